@@ -44,4 +44,4 @@ pub mod types;
 pub mod unit;
 
 #[doc(hidden)]
-pub use compat::cluster;
+pub use {compat::cluster, nokv_db::internal::within_budget};

@@ -24,7 +24,7 @@ pub struct Runtime {
 impl Runtime {
     /// With `slices_max`, loading a library fails after that many slices of steps, and reads no clock.
     pub fn new(slices_max: Option<u32>, parse_user: ParseUser) -> Self {
-        let (cache, libraries) = (ScriptCache::detached(), Libraries::with_slices_max(slices_max));
+        let (cache, libraries) = (ScriptCache::default(), Libraries::with_slices_max(slices_max));
         Self { cache, libraries, parse_user, users: Vec::new() }
     }
 
@@ -32,6 +32,14 @@ impl Runtime {
     pub fn prepare(&mut self, caller: &Caller) -> Answer<Option<Rc<dyn Permissions>>> {
         self.cache.install(&caller.code, &mut self.libraries).map_err(|_| WOULD_BLOCK)?;
         caller.user.as_ref().map(|rules| self.user(rules).ok_or(WOULD_BLOCK)).transpose()
+    }
+
+    /// Shrinks the caches to their limits. A worker calls it after a job, because it may then be idle for long.
+    pub fn trim(&mut self) {
+        self.cache.trim();
+        if self.libraries.exceed(self.cache.detached_bytes_max()) {
+            self.libraries.flush();
+        }
     }
 
     fn user(&mut self, rules: &Args) -> Option<Rc<dyn Permissions>> {

@@ -19,6 +19,7 @@ pub use selector::Selector;
 pub use user::User;
 
 use crate::config::Config;
+use crate::server::diagnosis::LogLimit;
 
 /// The user of clients that have not sent `AUTH`.
 pub const DEFAULT: &str = "default";
@@ -28,6 +29,7 @@ pub struct Acl {
     users: BTreeMap<String, Rc<User>>,
     /// The `ACL LOG` entries, newest first.
     pub log: std::collections::VecDeque<Refusal>,
+    log_limit: LogLimit,
     next_refusal: u64,
     /// A new user may use all channels: `acl-pubsub-default`.
     pub all_channels: bool,
@@ -109,6 +111,7 @@ impl Acl {
         Self {
             users,
             log: Default::default(),
+            log_limit: LogLimit::default(),
             next_refusal: 0,
             all_channels,
             declared: Vec::new(),
@@ -231,6 +234,7 @@ impl Acl {
     /// Logs a denial, keeping `max` entries. As in Redis, it is merged into a matching entry of the last minute
     /// if that is among the newest ten.
     pub fn note(&mut self, mut refusal: Refusal, max: usize) {
+        let bytes_of = |entry: &Refusal| entry.object.len() + entry.user.len() + entry.client.len();
         let is_same = |old: &Refusal| {
             old.reason == refusal.reason
                 && old.context == refusal.context
@@ -244,12 +248,12 @@ impl Acl {
             old.count += 1;
             old.updated_ms = refusal.updated_ms;
             old.client = refusal.client;
-            self.log.push_front(old);
+            self.log_limit.push(&mut self.log, old, bytes_of);
             return;
         }
         refusal.id = self.next_refusal;
         self.next_refusal += 1;
-        self.log.push_front(refusal);
+        self.log_limit.push(&mut self.log, refusal, bytes_of);
         self.log.truncate(max);
     }
 }

@@ -151,6 +151,9 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::text(format!("ERR Unknown option given: {}", String::from_utf8_lossy(unknown))));
     }
     refresh(call)?;
+    if !call.client.borrow().is_master {
+        call.state.scripts.libraries.admit(code)?;
+    }
     let name = call.state.scripts.libraries.load(code, !options.is_empty())?;
     store(call, &name, Some(code.to_vec()));
     Ok(Reply::bulk(name))
@@ -210,8 +213,13 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     let libraries = &mut call.state.scripts.libraries;
     let (before, was_changed) = (libraries.texts(), libraries.is_changed);
     let removed = if how == "flush" { libraries.flush() } else { Vec::new() };
-    let names: Answer<Vec<String>> =
-        codes.iter().map(|code| libraries.load(code, how == "replace")).collect();
+    let load = |code: &Vec<u8>| {
+        if !call.client.borrow().is_master {
+            libraries.admit(code)?;
+        }
+        libraries.load(code, how == "replace")
+    };
+    let names: Answer<Vec<String>> = codes.iter().map(load).collect();
     let names = names.map_err(|fail| {
         libraries.replace_all(&before);
         libraries.is_changed = was_changed;

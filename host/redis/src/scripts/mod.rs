@@ -18,7 +18,8 @@ use crate::server::state::State;
 /// The script cache, the function libraries and the state of the running script.
 #[derive(Debug, Default)]
 pub struct Scripts {
-    pub(crate) cache: ScriptCache,
+    #[doc(hidden)]
+    pub cache: ScriptCache,
     /// Functions.
     pub libraries: Libraries,
     /// The script that is paused on the connection thread.
@@ -43,12 +44,13 @@ impl Scripts {
     /// Compiles and caches a script, and returns its SHA-1.
     ///
     /// # Errors
-    /// The shebang is invalid, or the script does not compile.
+    /// The shebang is invalid, the script does not compile, or the loaded scripts have reached their memory limit.
     pub fn load(&mut self, body: &[u8]) -> Answer<sha1::Name> {
         self.cache.load(body)
     }
 
-    /// Finds a cached script by SHA-1.
+    /// Finds a cached script by SHA-1. If a full cache has dropped its compiled code, the value is nil until
+    /// [`Scripts::load`] compiles it again.
     pub fn find(&self, name: &[u8]) -> Option<(Value, ScriptFlags)> {
         self.cache.find(name)
     }

@@ -372,3 +372,24 @@ fn strings_and_numbers_keep_their_order_in_short_and_long_calls() {
         assert_eq!(eval(&mut bench, &script), expected);
     }
 }
+
+#[test]
+fn eval_evicts_the_least_recently_used_of_500_scripts_and_no_loaded_one() {
+    let mut bench = Bench::new();
+    let evalsha = |number: usize| {
+        format!("EVALSHA {} 0", super::sha1::name_of(format!("return {number}").as_bytes()).escape_ascii())
+    };
+    bench.run("SCRIPT LOAD 'return 0'");
+    bench.run("EVAL 'return 1' 0");
+    bench.run("SCRIPT LOAD 'return 1'");
+    (0..502).for_each(|number| drop(bench.run(&format!("EVAL 'return {number}' 0"))));
+    bench.run(&evalsha(2));
+    bench.run("EVAL 'return 502' 0");
+    assert!(bench.run(&evalsha(3)).starts_with("-NOSCRIPT"));
+    for number in (0..=502).filter(|number| *number != 3) {
+        assert_eq!(bench.run(&evalsha(number)), format!(":{number}"));
+    }
+    assert_eq!(bench.server.state.scripts.cache.evicted, 1);
+    bench.run("CONFIG RESETSTAT");
+    assert_eq!(bench.server.state.scripts.cache.evicted, 0);
+}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use nokv_core::formats::shown::Shown;
+use nokv_db::internal::within_budget;
 use nokv_db::stats::SlowCommand;
 
 use crate::commands::Table;
@@ -35,12 +36,47 @@ pub struct Slow {
     pub shown: SlowCommand,
 }
 
+/// The memory limit of `SLOWLOG` or `ACL LOG`.
+#[derive(Debug)]
+pub(crate) struct LogLimit {
+    /// At least the size of the log: entries that others remove count until the limit is reached.
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Default for LogLimit {
+    fn default() -> Self {
+        Self { bytes: 0, bytes_max: within_budget(usize::MAX) / 4 }
+    }
+}
+
+impl LogLimit {
+    /// Memory overhead per entry.
+    const ENTRY_BYTES: usize = 384;
+
+    /// Adds an entry at the front. At the limit, older entries are dropped until a quarter is free.
+    pub(crate) fn push<T>(&mut self, log: &mut VecDeque<T>, entry: T, bytes_of: impl Fn(&T) -> usize) {
+        let bytes_of = |entry: &T| Self::ENTRY_BYTES + bytes_of(entry);
+        self.bytes += bytes_of(&entry);
+        if self.bytes > self.bytes_max {
+            self.bytes = log.iter().chain([&entry]).map(bytes_of).sum();
+            while self.bytes > self.bytes_max / 4 * 3
+                && let Some(oldest) = log.pop_back()
+            {
+                self.bytes -= bytes_of(&oldest);
+            }
+        }
+        log.push_front(entry);
+    }
+}
+
 /// SLOWLOG: the newest first.
 #[derive(Debug, Default)]
 pub struct SlowLog {
     /// The commands.
     pub commands: VecDeque<Slow>,
     next: u64,
+    limit: LogLimit,
 }
 
 impl SlowLog {
@@ -48,7 +84,10 @@ impl SlowLog {
     pub fn note(&mut self, mut slow: Slow, max: usize) {
         slow.id = self.next;
         self.next += 1;
-        self.commands.push_front(slow);
+        self.limit.push(&mut self.commands, slow, |slow| {
+            let texts = slow.args.iter().map(Vec::capacity).chain(slow.shown.keys.iter().map(String::len));
+            slow.name.len() + texts.map(|bytes| bytes + 2 * size_of::<String>()).sum::<usize>()
+        });
         self.commands.truncate(max);
     }
 }
@@ -165,6 +204,17 @@ impl Histogram {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn log_at_its_memory_limit_drops_the_oldest_entries() {
+        let (mut limit, mut log) =
+            (LogLimit { bytes: 0, bytes_max: 4 * LogLimit::ENTRY_BYTES }, VecDeque::new());
+        (0..5).for_each(|entry| limit.push(&mut log, entry, |_| 0));
+        assert_eq!(log, [4, 3, 2]);
+        log.clear();
+        (5..9).for_each(|entry| limit.push(&mut log, entry, |_| 0));
+        assert_eq!(log, [8, 7, 6, 5]);
+    }
 
     #[test]
     fn buckets_are_in_order_and_narrow() {

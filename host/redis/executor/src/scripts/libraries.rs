@@ -97,7 +97,7 @@ impl Libraries {
         if texts.iter().all(|text| self.has(text)) {
             return Ok(());
         }
-        let fits = self.usage().0 <= bytes_max;
+        let fits = !self.exceed(bytes_max);
         if !fits || texts.iter().any(|text| !self.has(text) && self.load(text, true).is_err()) {
             // A cached library that has been deleted since may have a function of the same name.
             self.flush();
@@ -138,6 +138,30 @@ impl Libraries {
         let lua = self.lua.as_ref().and_then(|(lua, _)| lua.as_ref());
         let texts = self.by_name.values().map(|library| library.code.len()).sum();
         (lua.map_or(0, |lua| lua.heap.bytes_used()), texts)
+    }
+
+    /// Returns whether the libraries take more than `bytes_max`, not counting garbage.
+    pub(crate) fn exceed(&mut self, bytes_max: usize) -> bool {
+        // Each source is held twice.
+        let is_over = |(heap, texts): (usize, usize)| heap + 2 * texts > bytes_max;
+        is_over(self.usage()) && {
+            self.lua.iter_mut().flat_map(|(lua, _)| lua).for_each(|lua| lua.collect_now());
+            is_over(self.usage())
+        }
+    }
+
+    /// Refuses a client's library once the memory limit is reached, unless it replaces one that is at least as long.
+    /// Libraries are data, so none can be evicted.
+    #[doc(hidden)]
+    pub fn admit(&mut self, code: &[u8]) -> Answer<()> {
+        let bytes_max = nokv_redis_data::within_budget(super::STORED_BYTES_MAX);
+        let old = self.by_name.get(&flags::of_library(code)?.0);
+        if old.is_none_or(|old| old.code.len() < code.len()) && self.exceed(bytes_max) {
+            return Err(Fail::text(format!(
+                "OOM function libraries have reached their limit of {bytes_max} bytes. Use FUNCTION DELETE."
+            )));
+        }
+        Ok(())
     }
 
     fn lookup(&self, name: &[u8]) -> Option<&Function> {

@@ -99,11 +99,11 @@ impl Executor<'_> {
         let (found, name) = match source {
             Source::Text => {
                 lists(args, source)?;
-                let name = scripts.cache.load(args[1])?;
-                (scripts.cache.find(&name), String::from_utf8_lossy(&name).into_owned())
+                let name = scripts.cache.load_for_eval(args[1])?;
+                (scripts.cache.function(&name)?, String::from_utf8_lossy(&name).into_owned())
             }
             Source::Sha1 => {
-                (scripts.cache.find(args[1]), String::from_utf8_lossy(args[1]).to_ascii_lowercase())
+                (scripts.cache.function(args[1])?, String::from_utf8_lossy(args[1]).to_ascii_lowercase())
             }
             Source::Function => {
                 (scripts.libraries.find(args[1]), String::from_utf8_lossy(args[1]).into_owned())
@@ -127,7 +127,7 @@ impl Executor<'_> {
             return Err(Fail::of("ERR Can not execute a script with write flag using *_ro command."));
         }
         let scripts = self.site.scripts();
-        let lua = if is_function { scripts.libraries.take() } else { scripts.cache.lua.take() };
+        let lua = if is_function { scripts.libraries.take() } else { scripts.cache.take() };
         let Some(mut lua) = lua else { return Err(Fail::of("ERR another script is running")) };
         scripts.cache.bytes_before = lua.heap.bytes_used();
         let lacks_room = flags.are_unsaid() && scripts.lacks_room;

@@ -12,6 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
+use nokv_db::internal::within_budget;
+
 use super::client::Client;
 use super::held::Names;
 use super::state::State;
@@ -23,7 +25,9 @@ use crate::store::effects::Effects;
 const CHANNEL: &str = "__redis__:invalidate";
 /// Average size allowed per entry (key and reader ids) in a full table.
 const KEY_BYTES: usize = 512;
-/// Maximum entries evicted from the table per call.
+/// Memory overhead per entry.
+const ENTRY_BYTES: usize = 192;
+/// Maximum entries evicted per call for `tracking-table-max-keys`.
 pub const EVICTED_AT_ONCE: usize = 1000;
 
 /// The keys for which a client receives invalidations.
@@ -153,11 +157,18 @@ impl Tracking {
         (self.bytes, self.items) = (0, 0);
     }
 
-    /// Evicts one key, round-robin, if the table exceeds `max` keys or its size limit.
-    fn evict(&mut self, max: usize) -> Option<(Vec<u8>, Vec<u64>)> {
-        if max == 0 || (self.keys.len() <= max && self.bytes <= max.saturating_mul(KEY_BYTES)) {
-            return None;
-        }
+    /// Approximate memory usage. `expiries` holds copies of the keys.
+    fn memory_bytes(&self) -> usize {
+        (self.bytes + self.keys.len() * ENTRY_BYTES) * if self.expiries.is_empty() { 1 } else { 2 }
+    }
+
+    /// Returns whether the table exceeds `max` keys, or the size that is allowed for so many.
+    fn exceeds(&self, max: usize) -> bool {
+        max != 0 && (self.keys.len() > max || self.bytes > max.saturating_mul(KEY_BYTES))
+    }
+
+    /// Evicts one key, round-robin.
+    fn evict(&mut self) -> Option<(Vec<u8>, Vec<u64>)> {
         let behind = (Excluded(&self.evicted[..]), Unbounded);
         let next = self.keys.range::<[u8], _>(behind).next().or_else(|| self.keys.first_key_value());
         self.evicted = next?.0.clone();
@@ -386,10 +397,19 @@ impl State {
         }
     }
 
-    /// Evicts a bounded number of keys from an oversized tracking table.
+    /// Evicts keys from an oversized tracking table.
     pub fn shrink_tracking(&mut self) {
-        for _ in 0..EVICTED_AT_ONCE {
-            let Some((key, readers)) = self.tracking.evict(self.config.tracked_keys_max) else { return };
+        self.shrink_tracking_to(within_budget(usize::MAX));
+    }
+
+    /// The memory limit holds at once, because one command can add more than [`EVICTED_AT_ONCE`] keys.
+    fn shrink_tracking_to(&mut self, bytes_max: usize) {
+        let mut evicted = 0;
+        while (self.tracking.memory_bytes() > bytes_max
+            || (evicted < EVICTED_AT_ONCE && self.tracking.exceeds(self.config.tracked_keys_max)))
+            && let Some((key, readers)) = self.tracking.evict()
+        {
+            evicted += 1;
             self.invalidate_readers(&readers, &key, None);
         }
     }

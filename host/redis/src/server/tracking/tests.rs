@@ -204,3 +204,15 @@ fn who_looks_for_a_key_that_expired_is_told_behind_the_reply() {
     bench.pass(100);
     assert_eq!(bench.run_as(&reader, "mget x y"), "[1 nil] >[invalidate [y]]");
 }
+
+#[test]
+fn table_over_its_memory_limit_invalidates_all_surplus_keys_at_once() {
+    let mut bench = Bench::new();
+    let reader = tracks(&mut bench, "");
+    let keys: String = (1000..4000).map(|number| format!(" {number}")).collect();
+    bench.run_as(&reader, &format!("mget{keys}"));
+    let tenth = bench.server.state.tracking.memory_bytes() / 10;
+    bench.server.state.shrink_tracking_to(tenth);
+    assert_eq!(bench.server.state.tracking.sizes()[0], 300);
+    assert_eq!(replies(&reader).matches("invalidate").count(), 2700);
+}

@@ -123,8 +123,8 @@ impl Frontend {
     }
 }
 
-/// The scripts that a unit names and this gateway's cache lacks.
-fn missing_scripts(state: &State, unit: &Pending) -> Vec<Name> {
+/// The scripts that a unit names and this gateway's cache lacks. The others are added to `pins`.
+fn missing_scripts(state: &mut State, unit: &Pending, pins: &mut Vec<Arc<[u8]>>) -> Vec<Name> {
     let mut names = BTreeSet::new();
     for args in unit.unit.commands() {
         let args = borrowed(args);
@@ -138,18 +138,19 @@ fn missing_scripts(state: &State, unit: &Pending) -> Vec<Name> {
             }
             _ => continue,
         };
-        let missing = named.iter().filter(|name| state.scripts.find(name).is_none());
-        names.extend(missing.filter_map(|name| Name::try_from(name.to_ascii_lowercase()).ok()));
+        names.extend(named.iter().filter_map(|name| Name::try_from(name.to_ascii_lowercase()).ok()));
     }
+    names.retain(|name| state.scripts.cache.pin(name).map(|text| pins.push(text)).is_none());
     names.into_iter().collect()
 }
 
 impl Task {
     /// Adds the stored scripts that a unit names to the cache. Returns whether any were missing.
     pub(in crate::frontend) async fn fetch_scripts(&self, unit: &Pending, deadline_ms: u64) -> Answer<bool> {
-        let mut were_missing = false;
+        // The pins keep one script of the unit from evicting another.
+        let (mut were_missing, mut pins) = (false, Vec::new());
         loop {
-            let names = missing_scripts(&self.server().state, unit);
+            let names = missing_scripts(&mut self.server().state, unit, &mut pins);
             if names.is_empty() {
                 return Ok(were_missing);
             }
@@ -160,8 +161,10 @@ impl Task {
             self.host.until_resumed(false).await;
             match texts {
                 Some(texts) if epoch == self.with_shared_state(|shared| shared.script_epoch()) => {
-                    let scripts = &mut self.server().state.scripts;
-                    return texts.iter().try_for_each(|text| scripts.load(text).map(drop)).map(|()| true);
+                    for text in &texts {
+                        pins.push(self.server().state.scripts.cache.load_stored(text)?);
+                    }
+                    return Ok(true);
                 }
                 _ => self.reload(deadline_ms).await?,
             }
