@@ -107,10 +107,15 @@ pub fn run(seed: u64, extra_ms: i64) -> Verdict {
             app.run(rng.below(WRITES.len() as u64 + 3) as usize, start_ms, rng.chance(250))
         });
         let apps = join_all(Vec::from_iter(apps));
-        let (process, is_pause) = (process.clone(), rng.chance(400));
+        let (process, fault_at_ms, is_pause) = (process.clone(), 94 + rng.below(16), rng.chance(400));
         lab.clients.spawn(async move {
-            process.sleep(100).await;
-            if is_pause { process.pause(fault_ms) } else { process.cut_off(fault_ms) }
+            process.sleep(fault_at_ms).await;
+            if is_pause {
+                return process.pause(fault_ms);
+            }
+            process.cut_off_at_next_commit(fault_ms);
+            process.sleep(RECONNECT_MS).await;
+            process.cut_off(fault_ms - RECONNECT_MS);
         });
         let checks = lab.wait(apps);
         lab.clients.run(fault_ms + 2000);

@@ -50,6 +50,8 @@ struct Life {
     feed_lag_ms: AtomicU64,
     /// Until then, requests and responses lie in their sockets.
     cut_until_ms: AtomicU64,
+    /// A cut until then begins with the next attempt to commit.
+    planned_cut_ms: AtomicU64,
     /// Until then, none of its threads and tasks runs.
     paused_until_ms: AtomicU64,
     /// Added to the expiry of its attempts, as if the leaders' clocks were wrong.
@@ -122,6 +124,7 @@ impl Process {
             scan_lag_ms: AtomicU64::new(0),
             feed_lag_ms: AtomicU64::new(0),
             cut_until_ms: AtomicU64::new(0),
+            planned_cut_ms: AtomicU64::new(0),
             paused_until_ms: AtomicU64::new(0),
             expiry_shift_ms: AtomicI64::new(0),
             trace: Mutex::default(),
@@ -184,6 +187,10 @@ impl Process {
         self.0.cut_until_ms.store(self.now_ms() + ms, Ordering::Relaxed);
     }
 
+    pub fn cut_off_at_next_commit(&self, ms: u64) {
+        self.0.planned_cut_ms.store(self.now_ms() + ms, Ordering::Relaxed);
+    }
+
     pub fn pause(&self, ms: u64) {
         self.0.paused_until_ms.store(self.now_ms() + ms, Ordering::Relaxed);
     }
@@ -197,11 +204,7 @@ impl Process {
     }
 
     /// A request that is sent during a cut arrives after it, even if nobody waits for it any more.
-    async fn transmit(&self, address: &str, mut request: Request) -> Result<Response, Unreachable> {
-        if request.expires_ms != 0 {
-            let shift_ms = self.0.expiry_shift_ms.load(Ordering::Relaxed);
-            request.expires_ms = request.expires_ms.saturating_add_signed(shift_ms);
-        }
+    async fn transmit(&self, address: &str, request: Request) -> Result<Response, Unreachable> {
         let response = match self.time_until(&self.0.cut_until_ms) {
             None => self.0.net.call(address, request).await,
             Some(ms) => {
@@ -269,9 +272,14 @@ impl Process {
 }
 
 impl Net for Process {
-    async fn call(&self, address: &str, request: Request) -> Result<Response, Unreachable> {
+    async fn call(&self, address: &str, mut request: Request) -> Result<Response, Unreachable> {
         if self.is_dead() {
             return pending().await;
+        }
+        if request.expires_ms != 0 {
+            self.0.cut_until_ms.fetch_max(self.0.planned_cut_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+            let shift_ms = self.0.expiry_shift_ms.load(Ordering::Relaxed);
+            request.expires_ms = request.expires_ms.saturating_add_signed(shift_ms);
         }
         if matches!(request.command, Some(Command::Write(_) | Command::Run(Run { writes: true, .. })))
             && let Some(delayed) = &mut *self.0.delayed.lock()
