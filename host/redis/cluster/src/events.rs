@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::{Either, select};
 use nokv_client::{Bytes, Cluster, ClusterError, Net};
+use nokv_db::internal::within_budget;
 use nokv_proto::attached;
 use nokv_proto::features::Feature;
 use nokv_proto::v1::{self, Listen, Member, Notice, Post};
@@ -137,13 +138,11 @@ impl<N: Net> EventBus<N> {
 
     fn enqueue(&self, body: Bytes) {
         let (bytes, outbox) = (NOTICE_BYTES + body.len(), &mut *self.shared.outbox.lock());
-        while body.len() <= BODY_BYTES_MAX
-            && outbox.bytes + bytes > OUTBOX_BYTES_MAX
-            && !outbox.posted.is_empty()
-        {
+        let bytes_max = within_budget(OUTBOX_BYTES_MAX).max(2 * BODY_BYTES_MAX);
+        while body.len() <= BODY_BYTES_MAX && outbox.bytes + bytes > bytes_max && !outbox.posted.is_empty() {
             outbox.forget_oldest();
         }
-        if body.len() > BODY_BYTES_MAX || outbox.bytes + bytes > OUTBOX_BYTES_MAX {
+        if body.len() > BODY_BYTES_MAX || outbox.bytes + bytes > bytes_max {
             let now_ms = self.shared.cluster.net().now_ms();
             if outbox.quiet_until_ms <= now_ms {
                 outbox.quiet_until_ms = now_ms + PAUSE_MS;

@@ -20,6 +20,7 @@ use nokv_client::space::front::EXPIRIES;
 use nokv_client::{Bytes, Cluster, ClusterError, Mutation, MutationKind, Net, Pair, Span, delete, put};
 use nokv_db::Result;
 use nokv_db::core::formats::redis::split_expiry_key;
+use nokv_db::internal::within_budget;
 use nokv_proto::attached;
 use parking_lot::Mutex;
 
@@ -103,7 +104,7 @@ impl<N: Net> ExpiryIndex<N> {
         let queue = &mut *self.queue.lock();
         if let Some(wanted) = queue.wanted.get_mut(key) {
             *wanted = exists;
-        } else if queue.bytes < QUEUE_BYTES_MAX && attached::is_hint(key) {
+        } else if queue.bytes < within_budget(QUEUE_BYTES_MAX) && attached::is_hint(key) {
             queue.bytes += ENTRY_BYTES + key.len();
             queue.wanted.insert(Bytes::copy_from_slice(key), exists);
             if !std::mem::replace(&mut queue.is_writing, true) {

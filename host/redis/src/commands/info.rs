@@ -176,6 +176,7 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("expired_keys:{}", counters.expired));
     line(out, format_args!("evicted_keys:{}", counters.evicted));
     line(out, format_args!("evicted_clients:{}", counters.evicted_clients));
+    line(out, format_args!("evicted_scripts:{}", state.scripts.cache.evicted));
     let waits = state.waits();
     line(out, format_args!("cancelled_requests:{}", waits.cancelled));
     for wait in &waits.by_cause {

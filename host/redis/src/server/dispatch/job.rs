@@ -97,6 +97,7 @@ impl Job {
         keys.set_budget(self.budget.clone());
         let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None, parse_user));
         let answers = self.answer(&mut runtime, keys, slices_max);
+        runtime.trim();
         RUNTIME.set(Some(runtime));
         let responses = Vec::from_iter(answers?.into_iter().map(|answer| Response::encode(answer, protocol)));
         // Not every handler charges its reply.

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use nokv_db::internal::within_budget;
 use nokv_redis::commands::{Entry, Flags};
 use nokv_redis::internal::{Subscription, Topic, borrowed, peer_query};
 use nokv_redis::server::state::State;
@@ -249,7 +250,7 @@ impl Frontend {
             Body::Counts(counts) => {
                 // Wait queues change often, and no command waits for them.
                 let is_awaited = counts.first().is_none_or(|((topic, _), _)| *topic != Topic::Waiters);
-                let bytes_max = HELD_BYTES_MAX.saturating_sub(held - link.mirror.bytes);
+                let bytes_max = within_budget(HELD_BYTES_MAX).saturating_sub(held - link.mirror.bytes);
                 for (name, count) in counts {
                     if name.0 == Topic::Waiters {
                         state.note_peer_queue(&name.1);
@@ -271,7 +272,7 @@ impl Frontend {
                 link.answered = link.answered.max(request);
                 if let Some(answers) = peers.answers.get_mut(&request)
                     && answers.len() < PEERS_MAX
-                    && peers.answer_bytes + text.len() <= HELD_BYTES_MAX
+                    && peers.answer_bytes + text.len() <= within_budget(HELD_BYTES_MAX)
                 {
                     peers.answer_bytes += text.len();
                     answers.push(text);
