@@ -315,6 +315,11 @@ impl Budget {
         self.reply_item(bytes)
     }
 
+    /// About the encoded size of the reply so far.
+    pub const fn output_bytes(&self) -> usize {
+        self.used.output
+    }
+
     /// The current charges. Pass them to [`Budget::release`] to undo later ones.
     pub const fn usage(&self) -> Usage {
         self.used

@@ -202,7 +202,7 @@ impl Task {
                 }
                 let flight = Flight::start(&client, std::slice::from_ref(&unit));
                 let outcome = self.run(&client, vec![unit]).await;
-                if client.borrow().blocked.is_some() {
+                if client.borrow().blocked.is_some() && client.borrow().unblocked.is_none() {
                     progress.found_nothing();
                 }
                 flight.end(self, outcome);

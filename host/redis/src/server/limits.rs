@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use super::client::{Client, ClientRef, Close, ReplyMode};
 use super::loan::CacheLoan;
+use super::request::Need;
 use super::state::State;
 use crate::budget::{Budget, OutputBound, REQUEST_BYTES};
 use crate::resp::reply::Reply;
@@ -115,10 +116,14 @@ impl State {
         let max = self.config.clients_limit();
         let has_pool = max >= 2 * self.pool_capacity();
         let size = |client: &ClientRef| client.try_borrow().map_or(0, |client| bytes_of(&client));
-        let mut spared = Vec::from_iter(self.pool.overdrawn().into_iter().flatten().filter(|_| has_pool));
+        let overdrawn = self.pool.overdrawn();
+        let mut spared = Vec::from_iter(overdrawn.into_iter().flatten().filter(|_| has_pool));
         spared.dedup();
         spared.retain(|id| {
-            let bytes = self.clients.get(id).map(size).filter(|bytes| *bytes <= max);
+            // A budget keeps a reply within the limit, but does not count all of its framing.
+            let own_max =
+                if overdrawn[Need::Reply as usize] == Some(*id) { max.saturating_mul(2) } else { max };
+            let bytes = self.clients.get(id).map(size).filter(|bytes| *bytes <= own_max);
             total = total.saturating_sub(bytes.unwrap_or(0));
             bytes.is_some()
         });

@@ -122,3 +122,22 @@ impl AsyncWrite for Socket {
         self.with(|stream| stream.poll_shutdown(cx))
     }
 }
+
+#[cfg(all(test, unix))]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn is_read_closed_sees_a_close_behind_unread_input() {
+        let (near, mut far) = UnixStream::pair().expect("a socket pair");
+        far.write_all(b"PING").await.expect("a write");
+        near.readable().await.expect("input");
+        let socket = Socket::from(near);
+        assert!(!socket.is_read_closed());
+        far.shutdown().await.expect("a shutdown");
+        tokio::task::yield_now().await;
+        assert!(socket.is_read_closed());
+    }
+}

@@ -355,6 +355,7 @@ impl State {
 
     /// Updates the client's share of `clients_bytes`.
     pub fn note_bytes(&mut self, client: &mut Client) {
+        client.trim_output();
         // A client that is being dropped must not cause further evictions.
         let bytes = if client.close == Some(Close::Now) { 0 } else { client.bytes() };
         self.clients_bytes = (self.clients_bytes + bytes).saturating_sub(client.counted);

@@ -168,6 +168,19 @@ fn a_client_that_closes_at_once_is_served_through_a_short_wait_and_cancelled_in_
     assert!(lab.ask(&redis, "INFO stats").expect("a reply").word().contains("cancelled_requests:1\r"));
 }
 
+#[test]
+fn a_client_that_closes_at_once_is_served_by_a_script_that_works_for_seconds() {
+    let mut lab = Lab::with_regions(3);
+    lab.gateway().0.set_scan_lag(400);
+    let mut connection = Connection::to(&lab.ports[0]).expect("it listens");
+    let script = "for n = 1, 5 do redis.call('KEYS', 'a' .. n .. '*') end return redis.call('INCR', KEYS[1])";
+    let replies = lab.wait(async move {
+        connection.send(&format!("EVAL \"{script}\" 1 d\nPING")).await;
+        connection.finish().await
+    });
+    assert_eq!(replies, ":1\r\n+PONG\r\n");
+}
+
 /// Workers pop more than `maxmemory-clients` together, and begin to read only after a while.
 pub fn burst_of_pops(job_bytes: usize) -> Verdict {
     let mut lab = Lab::with(WorldOptions { mem_table_bytes: 8 << 20, ..WorldOptions::default() });

@@ -22,7 +22,7 @@ use nokv_redis::commands::{Entry, Flags};
 use nokv_redis::fail::Answer;
 use nokv_redis::internal::{Mode, Pending, Response, borrowed, declared_keys};
 use nokv_redis::scripts::run::Source;
-use nokv_redis::server::client::{Client, ClientRef};
+use nokv_redis::server::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 use tokio::sync::Notify;
@@ -119,10 +119,10 @@ impl Task {
         while !units.is_empty() && client.borrow().close.is_none() {
             let wants_memory = client.borrow_mut().end_attempt();
             let drained = self.server().state.drain(&mut client.borrow_mut());
-            if drained.is_some() || wants_memory {
-                Box::pin(self.wait_for_memory(client, drained)).await;
-            }
-            if self.host.ends_cancelled(client) {
+            let must_wait = drained.is_some() || wants_memory;
+            if (must_wait && !Box::pin(self.wait_for_memory(client, drained)).await)
+                || self.host.ends_cancelled(client)
+            {
                 break;
             }
             if units[0].needs_server && self.has_peers() {
@@ -198,13 +198,13 @@ impl Task {
     }
 
     /// Waits until the client's replies are `drained`, and for the memory that its last attempt has lacked. The wait does
-    /// not count towards its deadline.
-    async fn wait_for_memory(&self, client: &ClientRef, drained: Option<Rc<Notify>>) {
+    /// not count towards its deadline. Returns false if the request has ended meanwhile.
+    async fn wait_for_memory(&self, client: &ClientRef, drained: Option<Rc<Notify>>) -> bool {
         if let Some(drained) = drained {
             drained.notified().await;
         }
-        self.host.until_reserved(client, Client::is_cancelled).await;
         client.borrow_mut().deadline_ms = None;
+        self.host.until_attempt_reserved(client).await
     }
 
     /// Brings units up to date with the shared state and the script cache. Returns false as [`Server::renew`] does.

@@ -266,7 +266,9 @@ impl Task {
             let committed = begin_commit().and_then(|()| commit(&mut ran));
             Ended { ran, committed, rewatched: Rewatched::new() }
         };
+        client.borrow_mut().life.is_on_worker = true;
         let mut ended = worker.run(work).await?;
+        client.borrow_mut().life.is_on_worker = false;
         if would_block(&ended.ran.responses) && !client.borrow().lacks_memory() {
             match &mut ended.ran.units[..] {
                 [unit] => unit.escalate(),

@@ -11,7 +11,7 @@ use crate::server::request::{Meter, RATION_BYTES};
 
 /// The size of the first read for a client that has no query buffer yet.
 const FIRST_BYTES: usize = 256;
-/// How much of a pipeline is read behind a request that is overdue.
+/// How much of a pipeline is read behind a request that waits for a cluster, or is overdue.
 const WATCHED_BYTES_MAX: usize = 1 << 20;
 /// A client that has taken no output for this long has stopped reading.
 const STALL: Duration = Duration::from_secs(1);
@@ -95,9 +95,10 @@ impl Link<'_> {
         wake: &Notify,
     ) -> bool {
         // The end of a long pipeline arrives only after what precedes it is read.
-        let most = match self.client.borrow().life.is_overdue() {
-            true => (self.shared.server.borrow().state.reply_room() / 4).min(WATCHED_BYTES_MAX),
-            false => 0,
+        let most = {
+            let (state, client) = (&self.shared.server.borrow().state, self.client.borrow());
+            let reads_ahead = client.user.is_some() && (state.is_routed() || client.life.is_overdue());
+            if reads_ahead { (state.reply_room() / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
         let is_full = self.input.len() == self.input.capacity();
         let may_read = !self.is_at_end && (!is_full || self.input.len() < most.max(READ_BYTES));
@@ -163,6 +164,9 @@ impl Link<'_> {
                 return false;
             }
             state.note_bytes(&mut client);
+            if !client.in_flight {
+                client.end_attempt();
+            }
         }
         state.shed_clients();
         true

@@ -86,7 +86,7 @@ impl Link<'_> {
         };
         let fetch = scope.leave();
         if done > 0 && self.batch.is_empty() {
-            self.client.borrow_mut().life.end_wait();
+            self.client.borrow_mut().note_reply(true);
         }
         if let Some(scheduler) = server.state.scheduler.clone() {
             if self.needs_load {

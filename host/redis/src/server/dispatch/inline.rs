@@ -7,7 +7,7 @@ use nokv_redis_data::commands::Session;
 use nokv_redis_data::unit::SpaceKey;
 
 use super::{CONTENDED, TRIES, Ticket};
-use crate::budget::Budget;
+use crate::budget::{Budget, MemorySource};
 use crate::commands::adapter::ServerHost;
 use crate::commands::{Entry, Flags};
 use crate::executor::{Executor, Journal, Request, Site, would_block};
@@ -83,10 +83,6 @@ impl Server {
         let queued = multi.iter().flat_map(|multi| multi.commands.iter().flatten().map(Vec::as_slice));
         if is_tentative && is_large(args.iter().copied().chain(queued)) {
             return Err(Deferral::Slow);
-        }
-        // Such a transaction cannot be abandoned when its reply turns out large.
-        if !is_tentative && multi.is_some() && self.state.is_memory_short() {
-            return Err(Deferral::Queued(Vec::new()));
         }
         Ok(Mode { is_tentative, yields: true, ticket: None })
     }
@@ -207,6 +203,10 @@ impl Server {
             self.libraries_as_stored();
             return Err(Deferral::Queued(keys));
         }
+        if !mode.is_tentative && !self.reserves_reply(client, request, mode) {
+            self.libraries_as_stored();
+            return Err(Deferral::Queued(Vec::new()));
+        }
         // Rebuilding a collection that does not fit one batch takes long.
         let committed = if mode.is_tentative { self.keys.commit_as_is() } else { self.keys.commit() };
         let error = match committed {
@@ -226,6 +226,14 @@ impl Server {
             }
             CommitError::Store(error) => Ok(Some(Err(commit_failure(&self.keys, error)))),
         }
+    }
+
+    /// A transaction or script with server commands is not abandoned halfway, so it asks for the memory of its reply when
+    /// it has run. Returns false if it has to wait and run again.
+    fn reserves_reply(&mut self, client: &ClientRef, request: Request<'_>, mode: Mode<'_>) -> bool {
+        let is_compound = request.multi.is_some() || request.entry.command.flags.has(Flags::SCRIPT);
+        let (may_wait, bytes) = (mode.yields || mode.ticket.is_some(), self.keys.budget().output_bytes());
+        !(is_compound && may_wait) || self.state.meter(&mut client.borrow_mut()).cover(bytes)
     }
 
     /// Returns whether a worker's commit may have landed between two reads of the open transaction, such as those of a

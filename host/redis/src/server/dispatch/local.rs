@@ -22,7 +22,7 @@ use super::{CONTENDED, Deferral, Mode, Pending, Ran, Response, TRIES, Task, Tick
 use crate::commands::Flags;
 use crate::executor::{borrowed, would_block};
 use crate::fail::{Answer, Fail};
-use crate::server::client::{Client, ClientRef};
+use crate::server::client::ClientRef;
 use crate::server::exec::Server;
 use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
@@ -86,11 +86,9 @@ impl Task {
             if attempts.writes && !unit.is_retry {
                 self.until_served(&attempts.keys).await;
             }
-            // Such a unit cannot be abandoned when its reply turns out large, so it takes the overdraft.
-            if unit.needs_server && unit.is_compound() && self.server().state.is_memory_short() {
-                client.borrow_mut().want_memory(self.server().state.pool_capacity());
+            if !self.until_attempt_reserved(client).await {
+                return Some(());
             }
-            self.until_reserved(client, Client::is_cancelled).await;
             let ticket = self.scheduler.owners.enqueue(&attempts.keys);
             ticket.admit_writers(true);
             // The previous owner may have filled the cache, or built the index that this unit needs.
@@ -131,12 +129,22 @@ impl Task {
         client.borrow_mut().life.is_paused = false;
     }
 
-    /// Waits until the blocked clients woken by earlier writes to `keys` have been served.
+    /// Waits until the blocked clients woken by earlier writes to `keys` have been served. They may be waiting for memory,
+    /// so while anybody does, this ends at the next tick.
     async fn until_served(&self, keys: &[SpaceKey]) {
         if !self.scheduler.served.is_empty() {
             let ticket = self.scheduler.served.enqueue(keys);
             ticket.admit_writers(true);
-            ticket.granted().await;
+            loop {
+                tokio::select! {
+                    biased;
+                    () = ticket.granted() => return,
+                    () = self.scheduler.resumed.notified() => {}
+                }
+                if self.server().state.pool.has_waiters() {
+                    return;
+                }
+            }
         }
     }
 

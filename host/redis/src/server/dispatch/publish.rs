@@ -134,6 +134,7 @@ impl Server {
     /// Writes the reply of a concluded unit, and the replies that were ready behind it.
     #[doc(hidden)]
     pub fn write_response(&mut self, client: &ClientRef, pending: &Pending, response: Response) {
+        let is_progress = response.failure().is_none_or(Fail::is_of_command);
         match response {
             Response::Answer(answer) => {
                 let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));
@@ -149,7 +150,7 @@ impl Server {
             }
         }
         let mut client = client.borrow_mut();
-        client.life.end_wait();
+        client.note_reply(is_progress);
         if client.close.is_none() {
             client.out.extend_from_slice(&pending.later_replies);
         }

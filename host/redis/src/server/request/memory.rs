@@ -6,6 +6,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 use tokio::sync::Notify;
 
@@ -23,6 +24,8 @@ const STUCK_TICKS: u32 = 10;
 const PROGRESS_BYTES: usize = 4 << 10;
 /// It can be disconnected after this many.
 const EVICTION_TICKS: u32 = 30;
+/// An output buffer with more unused capacity is shrunk.
+const SPARE_BYTES_MAX: usize = 256 << 10;
 
 /// What a client holds of the pool, and what it waits for.
 #[derive(Debug, Default)]
@@ -73,6 +76,15 @@ impl Client {
         self.is_listener() || self.feed.is_some()
     }
 
+    /// A few bytes behind a large reply double the output buffer, which the pool has not granted.
+    #[inline]
+    pub(in crate::server) fn trim_output(&mut self) {
+        let (len, spare) = (self.out.len(), self.out.capacity() - self.out.len());
+        if spare > SPARE_BYTES_MAX && spare > len / 8 && !self.is_fed() {
+            self.out.shrink_to(len + len / 16);
+        }
+    }
+
     /// What the pool should know of the client's buffers, by [`Need`].
     #[inline]
     fn buffers(&self) -> [usize; 2] {
@@ -100,7 +112,7 @@ impl Client {
     }
 
     /// Releases the memory of the last attempt, whose reply is charged by now. Returns whether the next one needs
-    /// [`Task::until_reserved`].
+    /// [`Task::until_attempt_reserved`].
     #[doc(hidden)]
     #[inline]
     pub fn end_attempt(&mut self) -> bool {
@@ -259,9 +271,30 @@ impl State {
 }
 
 impl Task {
+    /// Waits for the memory of a unit's next attempt. Returns false if there is to be none, because the request is cancelled,
+    /// or because it is a blocked command whose time is up.
+    pub async fn until_attempt_reserved(&self, client: &ClientRef) -> bool {
+        let is_over = |client: &Client| {
+            let until = client.blocked.as_ref().and_then(|blocked| blocked.until);
+            client.is_cancelled()
+                || client.unblocked.is_some()
+                || until.is_some_and(|until| until <= Instant::now())
+        };
+        self.until_reserved(client, is_over).await;
+        if self.ends_cancelled(client) {
+            return false;
+        }
+        let client = &mut *client.borrow_mut();
+        let is_granted = client.life.memory.attempt.as_ref().is_none_or(|attempt| attempt.is_granted());
+        if !is_granted {
+            client.unblocked.get_or_insert(None);
+        }
+        is_granted
+    }
+
     /// Waits for the memory that the client's next attempt wants, or until it `is_pointless`. The caller must hold nothing
     /// that another attempt may wait for.
-    pub async fn until_reserved(&self, client: &ClientRef, is_pointless: fn(&Client) -> bool) {
+    pub(crate) async fn until_reserved(&self, client: &ClientRef, is_pointless: fn(&Client) -> bool) {
         let meter = self.server().state.meter(&mut client.borrow_mut());
         while !meter.is_granted() && !is_pointless(&client.borrow()) {
             tokio::select! {

@@ -9,7 +9,7 @@
 //! memory       charges clients to the pool, and deals with those that are stuck
 //! ```
 //! 1. A request is cancelled only between attempts. An attempt that has committed is answered.
-//! 2. Cancellation is final for the connection: the request gets an error, and nothing behind it runs.
+//! 2. A cancelled request gets an error, and nothing behind it on the connection runs.
 //! 3. Waits are measured in ticks, so a request that does not wait reads no clock.
 
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use super::state::State;
 use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
 
-pub(super) use self::pool::Pool;
 pub use self::pool::RATION_BYTES;
+pub(super) use self::pool::{Need, Pool};
 pub use self::reservation::Meter;
 pub(super) use self::watch::Watch;
 
@@ -35,6 +35,14 @@ mod watch;
 
 /// For how long a request may be held up and still run for a client that closed its side at once.
 const SHORT_WAIT_MS: u64 = 1000;
+/// The same for the rest of a bulk load, which must outlast an election or the write stall of a node.
+const LOAD_WAIT_MS: u64 = 5000;
+/// The least backlog of a bulk load.
+const LOAD_BYTES_MIN: usize = 16 << 10;
+/// A close counts as immediate if it is seen within this time of a wait.
+const AT_ONCE_MS: u64 = 200;
+/// More than the buffers of a connection hold. A client that sends this much after a wait was still there.
+const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 const CANCELLED: &str = "ERR request cancelled: the client closed the connection while it was waiting";
 
@@ -77,10 +85,23 @@ impl Cancellation {
 struct Wait {
     /// A tick has found the request held up.
     is_noticed: bool,
-    /// The time since then, except for [`Cause::Storage`]: a bulk load must survive the write stalls that it causes.
+    /// The time since then, except while the server itself works on the request or on its storage.
     held_ms: u64,
     /// The client has sent nothing for a whole tick of the wait. If it closes now, it has given up.
     is_awaited: bool,
+    /// The bytes that have moved since the request was last held up.
+    moved_bytes: usize,
+}
+
+/// How a client has closed its side.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Departure {
+    /// Right after sending.
+    AtOnce,
+    /// The same, with some requests answered and a backlog of others.
+    AfterLoad,
+    /// During a wait, so it may have timed out.
+    Late,
 }
 
 /// The state of a client's oldest unanswered request.
@@ -88,8 +109,11 @@ struct Wait {
 pub struct Life {
     pub cancellation: Cancellation,
     wait: Wait,
-    /// The client has closed its side.
-    has_left: bool,
+    departure: Option<Departure>,
+    /// An earlier request was answered.
+    has_reply: bool,
+    /// On a gateway: a worker is running the units in flight.
+    pub is_on_worker: bool,
     /// The connection is waiting for input, so it would see the client leave.
     pub(super) is_reading: bool,
     /// The connection is writing to the socket.
@@ -98,7 +122,7 @@ pub struct Life {
     has_moved: bool,
     /// The unit in flight is waiting for the end of `CLIENT PAUSE`.
     pub(super) is_paused: bool,
-    /// The unit in flight is a blocking pop.
+    /// The last unit in flight is a blocking pop.
     pub(super) is_pop: bool,
     /// Also for a TLS connection.
     pub(super) socket: Option<Socket>,
@@ -114,16 +138,25 @@ impl Life {
 
     /// Records bytes that were received or sent.
     #[inline]
-    pub(super) const fn note_moved(&mut self, bytes: usize) {
+    pub(super) fn note_moved(&mut self, bytes: usize) {
         (self.has_moved, self.wait.is_awaited) = (true, false);
         self.memory.moved_bytes = self.memory.moved_bytes.saturating_add(bytes);
+        self.wait.moved_bytes += bytes;
+        if self.wait.moved_bytes > BUFFERED_BYTES_MAX {
+            self.end_wait();
+        }
     }
 
     /// Returns whether the request has waited for too long to run for a client that has left.
     #[inline]
     pub(super) const fn is_overdue(&self) -> bool {
-        // A pop that waits could take what is pushed after its client has left.
-        self.wait.held_ms >= if self.is_pop { 1 } else { SHORT_WAIT_MS }
+        let held_ms_max = match self.departure {
+            Some(Departure::AfterLoad) => LOAD_WAIT_MS,
+            // A pop that waits could take what is pushed after its client has left.
+            _ if self.is_pop => 1,
+            _ => SHORT_WAIT_MS,
+        };
+        self.wait.held_ms >= held_ms_max
     }
 }
 
@@ -152,13 +185,40 @@ impl Client {
     #[doc(hidden)]
     #[inline]
     pub fn is_cancelled(&self) -> bool {
-        self.life.cancellation.is_set() || (self.life.has_left && self.blocked.is_some())
+        self.life.cancellation.is_set() || (self.life.departure.is_some() && self.blocked.is_some())
+    }
+
+    /// Records a reply. If it `is_progress`, a client that only closed early is served on, however slow the reply was.
+    #[inline]
+    pub(super) fn note_reply(&mut self, is_progress: bool) {
+        let life = &mut self.life;
+        (life.wait, life.has_reply) = (Wait::default(), true);
+        if matches!(life.departure, Some(Departure::AtOnce | Departure::AfterLoad))
+            && is_progress
+            && self.close.is_none()
+            && life.cancellation.is_set()
+        {
+            life.cancellation = Cancellation::default();
+        }
+    }
+
+    fn note_departure(&mut self) {
+        let life = &mut self.life;
+        life.departure.get_or_insert(
+            if life.wait.is_awaited || life.wait.held_ms > AT_ONCE_MS || self.blocked.is_some() {
+                Departure::Late
+            } else if life.has_reply && self.query_bytes + life.memory.unit_bytes >= LOAD_BYTES_MIN {
+                Departure::AfterLoad
+            } else {
+                Departure::AtOnce
+            },
+        );
     }
 
     /// Records that a read has met the end of the input.
     pub(super) fn note_end_of_input(&mut self) {
-        self.life.has_left = true;
-        if self.life.wait.is_awaited {
+        self.note_departure();
+        if self.life.wait.is_awaited && self.life.departure == Some(Departure::Late) {
             self.life.cancellation.set();
         }
         self.check_presence();
@@ -166,13 +226,12 @@ impl Client {
 
     /// Cancels an overdue or blocked request if its client has left, even if there is unread input.
     pub(super) fn check_presence(&mut self) {
-        let life = &mut self.life;
-        if life.is_overdue() || self.blocked.is_some() {
-            life.has_left = life.has_left || life.socket.as_ref().is_some_and(Socket::is_read_closed);
-            if life.has_left {
-                life.cancellation.set();
-                self.wake.notify_one();
-            }
+        if self.life.socket.as_ref().is_some_and(Socket::is_read_closed) {
+            self.note_departure();
+        }
+        if self.life.departure.is_some() && (self.life.is_overdue() || self.blocked.is_some()) {
+            self.life.cancellation.set();
+            self.wake.notify_one();
         }
     }
 

@@ -248,12 +248,13 @@ fn run(seed: u64) -> Result<(), String> {
         let (request, reply) = match tick.cmp(&pause_at) {
             std::cmp::Ordering::Equal => ("CLIENT PAUSE 3600000 WRITE\n", "+OK"),
             _ if tick == pause_at + 6 => ("CLIENT UNPAUSE\n", "+OK"),
-            _ => ("EXISTS missing\n", ":0"),
+            _ => ("MULTI\nUNWATCH\nEXISTS missing\nEXEC\n", "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:0"),
         };
         ensure(world.ask(request) == reply, || format!("{request:?} has to wait at tick {tick}"))?;
         world.settle(&mut peers);
         world.tick(tick);
         let bytes = pool.bytes();
+        // Beyond its half of the limit, it has two overdrafts, and the arguments in flight count twice.
         ensure(bytes <= LIMIT + 2 * VALUE_BYTES_MAX, || format!("the pool has {bytes} bytes"))?;
         let mut is_over = tick >= pause_at + 6;
         for (n, (peer, manner)) in
@@ -337,5 +338,58 @@ fn a_slow_upload_above_the_pool_delays_no_other_upload_and_is_not_idle() {
             assert!(active(&peers[0]) >= start);
             assert_eq!(world.ask(set(PAGE_BYTES)), "+OK");
         }
+    });
+}
+
+#[test]
+fn a_pop_above_half_of_the_limit_is_delivered_with_the_reply_behind_it() {
+    without_time(|| {
+        let (world, job) = (&mut World::new(1), "j".repeat(9 << 20));
+        assert_eq!(world.ask(array(&["RPUSH", "jobs", &job])), ":1");
+        assert!(world.ask("MULTI\nLPOP jobs\nUNWATCH\nEXEC\n").ends_with(&format!("{job}\r\n+OK")));
+    });
+}
+
+#[test]
+fn a_woken_pop_that_waits_for_memory_lets_others_push_and_can_be_unblocked() {
+    without_time(|| {
+        let (world, job) = (&mut World::new(1), "j".repeat(5 << 20));
+        world.ask(array(&["SET", "file", &job]));
+        let mut peers = Vec::from(
+            ["GET file\n", "BRPOP q 0\n", "BRPOP q 0\n"].map(|line| world.connect(line.into(), Vec::new())),
+        );
+        peers[0].credit = 100;
+        world.settle(&mut peers);
+        assert_eq!(world.ask(array(&["LPUSH", "q", &job])), ":1");
+        assert_eq!(peers[1].client.borrow().held_up_by(false), Some(Cause::Memory));
+        peers.push(world.connect("LPUSH q small\n".into(), Vec::new()));
+        let id = peers[1].client.borrow().id;
+        assert_eq!(world.ask(format!("CLIENT UNBLOCK {id}\n")), ":1");
+        for tick in 0..3 {
+            world.tick(tick);
+            world.settle(&mut peers);
+        }
+        assert_eq!((&peers[1].received[..], &peers[3].received[..]), (&b"*-1\r\n"[..], &b":2\r\n"[..]));
+        peers[0].credit = usize::MAX;
+        world.settle(&mut peers);
+        assert!(peers[2].received == array(&["q", &job]).as_bytes());
+    });
+}
+
+#[test]
+fn the_rest_of_a_bulk_load_outlasts_a_pause_of_three_seconds() {
+    without_time(|| {
+        let world = &mut World::new(1);
+        world.ask("CLIENT PAUSE 3600000 WRITE\n");
+        let mut peers = [world.connect(format!("PING\n{}", "INCR n\n".repeat(5000)).into(), Vec::new())];
+        world.settle(&mut peers);
+        peers[0].close_sending_side();
+        for tick in 0..30 {
+            world.settle(&mut peers);
+            world.tick(tick);
+        }
+        world.ask("CLIENT UNPAUSE\n");
+        world.settle(&mut peers);
+        assert!(peers[0].received.ends_with(b":5000\r\n"));
     });
 }

@@ -168,6 +168,10 @@ impl Pool {
         self.ledger.lock().overdrawn
     }
 
+    pub(crate) fn has_waiters(&self) -> bool {
+        !self.ledger.lock().waiters.is_empty()
+    }
+
     /// Returns whether an account of `client` is in the way of another client.
     pub(super) fn is_awaited(&self, client: u64) -> bool {
         let ledger = self.ledger.lock();

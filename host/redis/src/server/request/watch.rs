@@ -8,6 +8,7 @@ use super::{Cause, SHORT_WAIT_MS};
 use crate::planted::{self, Bug};
 use crate::server::client::Client;
 use crate::server::remote::Event;
+use crate::server::remote::contact::SUSPECT_MS;
 use crate::server::state::State;
 
 /// For this long after a pause, a gateway may still find requests that have lain in sockets, or in the listen queue.
@@ -51,6 +52,7 @@ impl State {
     }
 
     pub(super) fn watch_requests_at(&mut self, now_ms: u64) {
+        let has_contact = self.silence_ms() < SUSPECT_MS;
         let (is_routed, now, watch) = (self.is_routed(), Instant::now(), &mut self.watch);
         let passed_ms = watch.checked_ms.replace(now_ms).map_or(0, |last| now_ms.saturating_sub(last));
         let was_paused = is_routed && passed_ms >= SHORT_WAIT_MS && !planted::is(Bug::PausesGoUnnoticed);
@@ -76,10 +78,12 @@ impl State {
             let wait = &mut client.life.wait;
             if client.blocked.is_none() {
                 if wait.is_noticed || was_paused {
-                    wait.held_ms += if cause == Cause::Storage { 0 } else { passed_ms };
+                    let is_working =
+                        cause == Cause::Storage || (client.life.is_on_worker && has_contact && !was_paused);
+                    wait.held_ms += if is_working { 0 } else { passed_ms };
                     wait.is_awaited = client.life.is_reading && !has_moved;
                 }
-                wait.is_noticed = true;
+                (wait.is_noticed, wait.moved_bytes) = (true, 0);
                 if client.in_flight && !client.life.is_reading {
                     client.wake.notify_one();
                 }

@@ -99,7 +99,7 @@ impl Server {
             }
             Rest::Elements { .. } => Ok(is_more),
         });
-        client.life.end_wait();
+        client.note_reply(true);
         client.life.memory.collected_bytes = match (&stepped, &*rest) {
             (Ok(true), Rest::Found { written, .. }) => written.capacity(),
             _ => 0,
