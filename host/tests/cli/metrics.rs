@@ -492,6 +492,7 @@ fn every_metric_in_the_manual_exists() {
         "cli/src/commands/cluster/monitor/diagnostics.rs",
         "cli/src/process/certificates.rs",
         "metrics/src/histogram.rs",
+        "metrics/src/redis.rs",
     ] {
         known.extend(names_in(&read(file)));
     }
