@@ -49,6 +49,11 @@ impl Clock {
         self
     }
 
+    /// The first sample.
+    pub(super) const fn started(&self) -> Instant {
+        self.since
+    }
+
     /// The latest sample.
     pub fn last(&self) -> Instant {
         self.since + self.passed

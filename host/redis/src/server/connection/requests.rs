@@ -68,6 +68,10 @@ impl Link<'_> {
             return false;
         }
         server.refresh_clock();
+        let now = server.clock.started();
+        if server.state.watch.stall.is_draining(now) && !self.client.borrow().life.has_left() {
+            return true;
+        }
         (self.alone_to, self.seen) = (0, 0..0);
         let mut done = 0;
         self.needs_load = false;

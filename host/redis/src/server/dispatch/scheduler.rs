@@ -251,6 +251,7 @@ impl Flight {
         let mut own = client.borrow_mut();
         own.in_flight = true;
         own.life.memory.unit_bytes = units.iter().map(|unit| unit.bytes).sum();
+        own.life.memory.has_written |= units.iter().any(Pending::writes);
         own.life.is_pop = matches!(units, [.., unit] if unit.may_block() && unit.writes());
         let keys = match (&own.blocked, units.last().filter(|unit| unit.may_block())) {
             (Some(blocked), _) => &blocked.keys.iter().map(|key| (blocked.db, key.clone())).collect(),

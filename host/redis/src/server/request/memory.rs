@@ -24,6 +24,9 @@ const STUCK_TICKS: u32 = 10;
 const PROGRESS_BYTES: usize = 4 << 10;
 /// It can be disconnected after this many.
 const EVICTION_TICKS: u32 = 30;
+/// The same while it is sent the reply to a write, which it cannot ask for again. TCP shows a reader's progress in steps of
+/// 100 KB or more, so a slow one looks stuck between them.
+const WRITER_EVICTION_TICKS: u32 = 200;
 /// An output buffer with more unused capacity is shrunk.
 const SPARE_BYTES_MAX: usize = 256 << 10;
 
@@ -45,6 +48,8 @@ pub(crate) struct Holdings {
     wanted_bytes: usize,
     pub(super) moved_bytes: usize,
     stalled_ticks: u32,
+    /// A reply that is not yet sent may be that of a write.
+    pub(crate) has_written: bool,
     /// The client is stuck, and has left the pool.
     pub(crate) is_set_aside: bool,
 }
@@ -52,6 +57,10 @@ pub(crate) struct Holdings {
 impl Holdings {
     pub(super) fn is_waiting(&self) -> bool {
         self.upload.iter().chain(&self.attempt).any(|reservation| !reservation.is_granted())
+    }
+
+    const fn may_be_evicted(&self) -> bool {
+        self.stalled_ticks >= if self.has_written { WRITER_EVICTION_TICKS } else { EVICTION_TICKS }
     }
 
     /// The reservation that the query buffer waits for.
@@ -234,6 +243,7 @@ impl State {
                 && !(client.in_flight || client.is_postponed || client.life.memory.is_waiting())
                 && client.sending == 0;
             let bytes: usize = client.buffers().iter().sum();
+            client.life.memory.has_written &= client.in_flight || client.reply_bytes() > 0;
             let (own, is_sending) = (&mut client.life.memory, client.life.is_sending);
             if own.moved_bytes >= PROGRESS_BYTES || !(owes_input || is_sending) {
                 (own.moved_bytes, own.stalled_ticks, own.is_set_aside) = (0, 0, false);
@@ -256,7 +266,7 @@ impl State {
             let client = &mut *client.borrow_mut();
             if limit == 0 || client.no_evict || aside_bytes + bytes <= limit / 4 {
                 (aside_bytes, client.life.memory.is_set_aside) = (aside_bytes + bytes, true);
-            } else if client.life.memory.stalled_ticks >= EVICTION_TICKS && self.pool.is_awaited(client.id) {
+            } else if client.life.memory.may_be_evicted() && self.pool.is_awaited(client.id) {
                 tracing::warn!(
                     client = client.id,
                     bytes,

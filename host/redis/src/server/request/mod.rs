@@ -4,6 +4,7 @@
 //! ```text
 //! mod          what a request waits for, and when it is cancelled
 //! watch        the periodic check of all requests, and their statistics
+//! stall        the order of requests after a standalone server has stood still
 //! pool         who may hold how much memory
 //! reservation  the memory of one attempt, which grows while it runs on any thread
 //! memory       charges clients to the pool, and deals with those that are stuck
@@ -31,6 +32,7 @@ mod memory;
 mod model;
 mod pool;
 mod reservation;
+mod stall;
 mod watch;
 
 /// For how long a request may be held up and still run for a client that closed its side at once.
@@ -147,6 +149,11 @@ impl Life {
         }
     }
 
+    /// Returns whether the client has closed its side, even behind unread input.
+    pub(super) fn has_left(&self) -> bool {
+        self.departure.is_some() || self.socket.as_ref().is_some_and(Socket::is_read_closed)
+    }
+
     /// Returns whether the request has waited for too long to run for a client that has left.
     #[inline]
     pub(super) const fn is_overdue(&self) -> bool {
@@ -226,7 +233,7 @@ impl Client {
 
     /// Cancels an overdue or blocked request if its client has left, even if there is unread input.
     pub(super) fn check_presence(&mut self) {
-        if self.life.socket.as_ref().is_some_and(Socket::is_read_closed) {
+        if self.life.has_left() {
             self.note_departure();
         }
         if self.life.departure.is_some() && (self.life.is_overdue() || self.blocked.is_some()) {

@@ -16,9 +16,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use nokv_testkit::Rng;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
+use super::stall::Stall;
 use super::{CANCELLED, Cause};
 use crate::server::client::{Client, ClientRef};
-use crate::server::connection::{Shared, serve_requests};
+use crate::server::connection::{Link, Shared, serve_requests};
 use crate::server::dispatch::{Scheduler, Work};
 use crate::server::remote::Later;
 use crate::server::syncer::SyncHandle;
@@ -391,5 +392,49 @@ fn the_rest_of_a_bulk_load_outlasts_a_pause_of_three_seconds() {
         world.ask("CLIENT UNPAUSE\n");
         world.settle(&mut peers);
         assert!(peers[0].received.ends_with(b":5000\r\n"));
+    });
+}
+
+#[test]
+fn a_reader_without_progress_for_ten_seconds_keeps_a_pop_and_loses_a_read_that_others_wait_for() {
+    let script = r#"EVAL "return redis.call('LPOP', KEYS[1])" 1 jobs"#;
+    let pops = ["LPOP jobs", "BLPOP jobs 0", "MULTI\nCLIENT GETNAME\nLPOP jobs\nEXEC", script];
+    for request in pops.into_iter().chain(["GET file"]) {
+        without_time(|| {
+            let (world, job) = (&mut World::new(1), "j".repeat(5 << 20));
+            world.ask(array(&["SET", "file", &job]));
+            world.ask(array(&["RPUSH", "jobs", &job]));
+            let mut peers =
+                vec![Peer { credit: 200, ..world.connect(format!("{request}\n").into(), Vec::new()) }];
+            world.settle(&mut peers);
+            peers.push(world.connect("GET file\n".into(), Vec::new()));
+            for tick in 0..100 {
+                world.settle(&mut peers);
+                world.tick(tick);
+            }
+            peers[0].credit = usize::MAX;
+            world.settle(&mut peers);
+            let is_served = |n: usize| peers[n].received.ends_with(bulk(&job).as_bytes());
+            assert_eq!((is_served(0), is_served(1)), (pops.contains(&request), true), "{request}");
+        });
+    }
+}
+
+#[test]
+fn after_a_stall_the_write_of_a_closed_connection_runs_before_that_of_an_open_one() {
+    without_time(|| {
+        let (world, now) = (&mut World::new(1), std::time::Instant::now());
+        let peers = [(); 2].map(|()| world.connect(Vec::new(), Vec::new()));
+        peers[1].client.borrow_mut().note_end_of_input();
+        let mut links = peers.each_ref().map(|peer| Link::new(&world.shared, &peer.client));
+        (links[0].input, links[1].input) = ("SET k new\n".into(), "SET k old\n".into());
+        for (end, has_more) in
+            [(now + std::time::Duration::from_secs(3600), [true, false]), (now, [false; 2])]
+        {
+            world.shared.server.borrow_mut().state.watch.stall = Stall::Draining(end);
+            assert_eq!(links.each_mut().map(Link::take_requests), has_more);
+        }
+        drop(links);
+        assert_eq!(world.ask("GET k\n"), "$3\r\nnew");
     });
 }

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use nokv_db::stats::{RedisWait, RedisWaits};
 
+use super::stall::Stall;
 use super::{Cause, SHORT_WAIT_MS};
 use crate::planted::{self, Bug};
 use crate::server::client::Client;
@@ -22,6 +23,7 @@ pub(crate) struct Watch {
     checked_ms: Option<u64>,
     /// When this gateway resumed after a pause, until [`AFTER_PAUSE_MS`] later.
     resumed_ms: Option<u64>,
+    pub(in crate::server) stall: Stall,
     /// By cause.
     waited_ms: [u64; Cause::NAMES.len()],
     pub(super) cancelled: u64,
@@ -47,6 +49,9 @@ fn counted_cause(client: &Client, is_routed: bool) -> Option<Cause> {
 impl State {
     /// Checks all requests. Call it on each tick.
     pub(in crate::server) fn watch_requests(&mut self) {
+        if !self.is_routed() {
+            self.watch.stall.note_tick(Instant::now());
+        }
         let now_ms = self.routed().and_then(|remote| remote.now_ms());
         self.watch_requests_at(now_ms.unwrap_or_else(|| self.started.elapsed().as_millis() as u64));
     }

@@ -1,0 +1,60 @@
+//! Orders the requests that arrived while a standalone server stood still: its process was paused, or one command held
+//! its thread.
+//!
+//! Their clients had no other server to go to, and nothing was acknowledged meanwhile. So all of them run, as in Redis.
+//! Those on closed connections run first, so that a write that has timed out cannot undo one that gets a reply.
+
+use std::time::{Duration, Instant};
+
+/// A longer gap between two ticks is a stall.
+const GAP_MAX: Duration = Duration::from_millis(super::SHORT_WAIT_MS);
+/// The time for the runtime to accept and read the closed connections.
+const HEAD_START: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) enum Stall {
+    #[default]
+    Unwatched,
+    /// The next tick is due before this time.
+    NotBefore(Instant),
+    /// Only clients that have left are served until this time.
+    Draining(Instant),
+}
+
+impl Stall {
+    /// Returns whether the clients that are still there must let the others go first.
+    #[inline]
+    pub(in crate::server) fn is_draining(&mut self, now: Instant) -> bool {
+        match *self {
+            Self::NotBefore(due) if now >= due => *self = Self::Draining(now + HEAD_START),
+            Self::Draining(end) if now >= end => *self = Self::NotBefore(now + GAP_MAX),
+            _ => {}
+        }
+        matches!(self, Self::Draining(_))
+    }
+
+    pub(super) fn note_tick(&mut self, now: Instant) {
+        if !self.is_draining(now) {
+            *self = Self::NotBefore(now + GAP_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_between_ticks_starts_one_head_start_whether_a_tick_or_a_request_meets_it() {
+        for is_tick_first in [false, true] {
+            let (mut stall, start) = (Stall::default(), Instant::now());
+            stall.note_tick(start);
+            assert!(!stall.is_draining(start + GAP_MAX / 2));
+            if is_tick_first {
+                stall.note_tick(start + GAP_MAX);
+            }
+            let states = [0, 1, 2, 3].map(|n| stall.is_draining(start + GAP_MAX + HEAD_START / 2 * n));
+            assert_eq!(states, [true, true, false, false]);
+        }
+    }
+}
