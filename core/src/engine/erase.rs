@@ -19,6 +19,7 @@ use alloc::vec::Vec;
 use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
 use crate::engine::open::sweep_tables;
+use crate::engine::state::Hold;
 use crate::engine::{Engine, SegmentId};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -43,6 +44,9 @@ enum Stage {
 pub struct Erasure {
     stage: Stage,
     up_to: Seq,
+    /// The merges choose tables by their seqs. If a later write replaced the entry that hides an old value, they would
+    /// miss its table.
+    hold: Option<Hold>,
     first_log_segment: u32,
     /// Tables from this id on were written without older readers.
     first_table: Option<TableId>,
@@ -75,11 +79,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn begin_erasure(&self) -> Result<Erasure> {
         self.health.check_writable()?;
         let log = self.wal.log().ok_or(Error::Closed)?;
-        let up_to = self.published();
+        let hold = self.snapshots.hold(&self.publisher);
         let segments = self.seal_segments();
         let _appending = self.appending.lock();
         let first_log_segment = log.continue_in_new_file()?;
-        Ok(Erasure { stage: Stage::Flush, up_to, first_log_segment, first_table: None, segments })
+        Ok(Erasure {
+            stage: Stage::Flush,
+            up_to: hold.seq,
+            hold: Some(hold),
+            first_log_segment,
+            first_table: None,
+            segments,
+        })
     }
 
     /// Starts new value-log segments, and returns all earlier ones that still have a file, in order.
@@ -150,6 +161,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 }
             }
             Stage::Rewrite => {
+                erasure.hold = None;
                 let first_new = erasure.first_table.unwrap_or_else(|| self.directory.next_table_id());
                 match self.claim_old_table(up_to, first_new)? {
                     Some(claim) => return self.compact_now(claim, is_cancelled),

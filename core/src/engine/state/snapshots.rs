@@ -16,7 +16,7 @@ use crate::write::publish::Publisher;
 /// Open snapshots, and the expiry cutoffs of running merges.
 pub(crate) struct Snapshots {
     clock: Arc<dyn Clock>,
-    list: Mutex<SnapshotList>,
+    list: Arc<Mutex<SnapshotList>>,
     /// The highest expiry cutoff among running merges; 0 if none runs.
     expiry_cut: AtomicU64,
     /// Merges keep entries that expire at or after this time.
@@ -41,7 +41,7 @@ impl Snapshots {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
-            list: Mutex::default(),
+            list: Arc::default(),
             expiry_cut: AtomicU64::new(0),
             expired_kept_from: AtomicU64::new(u64::MAX),
         }
@@ -69,6 +69,12 @@ impl Snapshots {
     #[inline]
     pub(crate) fn release(&self, id: u64) {
         self.list.lock().open.remove(&id);
+    }
+
+    /// Like [`Snapshots::acquire`], for an owner that reads nothing.
+    pub(crate) fn hold(&self, publisher: &Publisher) -> Hold {
+        let (id, seq, _) = self.acquire(publisher);
+        Hold { list: self.list.clone(), id, seq }
     }
 
     /// Seqs and times of the open snapshots, oldest first.
@@ -126,6 +132,25 @@ impl Snapshots {
         list.cuts.insert(id, cut_ms);
         drop(list);
         Horizon { snapshots: self, id, seqs, cut_ms }
+    }
+}
+
+/// Makes merges keep what is visible at `seq`.
+pub(crate) struct Hold {
+    list: Arc<Mutex<SnapshotList>>,
+    id: u64,
+    pub(crate) seq: Seq,
+}
+
+impl core::fmt::Debug for Hold {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_tuple("Hold").field(&self.seq).finish()
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.list.lock().open.remove(&self.id);
     }
 }
 

@@ -150,3 +150,29 @@ fn an_erasure_removes_deleted_values_that_a_collection_has_moved_since_it_began(
     assert_eq!(erase(&db, &mut erasure), ErasureStep::Done);
     assert_eq!(files_with_secrets(&fs, "db"), [""; 0]);
 }
+
+#[test]
+fn erasure_removes_the_old_value_of_a_key_that_is_rewritten_at_every_step() {
+    let old = b"the value before the erasure";
+    for deletes in [false, true] {
+        let fs = MemFs::new();
+        let compression = nokv_db::Compression::None;
+        let db =
+            open_db(fs.clone(), Options { background_threads: false, compression, ..Options::new("db") })
+                .unwrap();
+        (0..10_000u32).for_each(|n| db.set(&n.to_be_bytes(), &[7; 100]).unwrap());
+        db.set(b"session", old).and_then(|()| db.compact()).unwrap();
+        let rewrite = || if deletes { db.del(b"session") } else { db.set(b"session", b"new") }.unwrap();
+        rewrite();
+        let mut erasure = db.engine().begin_erasure().unwrap();
+        rewrite();
+        while db.erase_step(&mut erasure, &|| false).unwrap() != ErasureStep::Done {
+            rewrite();
+            db.wait_idle().unwrap();
+        }
+        for path in nokv_harness::small_db::files(&fs, "db") {
+            assert!(!fs.contents(&path).unwrap().windows(old.len()).any(|part| part == old), "{path}");
+        }
+        assert!(db.engine().open_snapshots().is_empty());
+    }
+}
