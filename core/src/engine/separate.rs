@@ -6,12 +6,19 @@ use nokv_formats::vlog::record_len;
 use nokv_formats::{Kind, varint};
 
 use crate::engine::Engine;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::sync::Arc;
 use crate::table::family::ByFamily;
 use crate::vfs::Vfs;
 use crate::vlog::StoredValue;
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// A failed value log stays failed, even if the cause was transient or another thread has yet to report it.
+    pub(super) fn note_failed_append(&self, error: &Error) {
+        if self.vlog.has_failed() { self.health.poison(error) } else { self.health.poison_if_fatal(error) }
+    }
+}
 
 /// Separates the values of one write. The caller holds [`Engine::register_in_flight`] until the pointers are published.
 pub(super) struct Separator<'e, V: Vfs, I: MemIndex> {
@@ -50,14 +57,7 @@ impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
         let value =
             StoredValue { bytes: compressed.as_deref().unwrap_or(op.value), value_len: op.value.len() };
         let appended = engine.vlog.append_stored(op.key, op.version, value, engine.heat.is_hot(op.key));
-        let ptr = appended.inspect_err(|error| {
-            // A failed value log stays failed, even if the cause was transient or another thread has yet to report it.
-            if engine.vlog.has_failed() {
-                engine.health.poison(error)
-            } else {
-                engine.health.poison_if_fatal(error)
-            }
-        })?;
+        let ptr = appended.inspect_err(|error| engine.note_failed_append(error))?;
         self.appended_bytes += record_len(op.key.user_key.len(), ptr.stored_len());
         Ok(store(&Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..*op }))
     }

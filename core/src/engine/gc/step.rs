@@ -72,7 +72,10 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
         self.moved_bytes += value.bytes.len() as u64;
         engine.signals.collection_io(value.bytes.len() as u64);
         let hot = ptr.bucket < engine.options.value_log_hot_buckets;
-        let moved = engine.vlog.append_stored(key, version, value, hot)?;
+        let moved = engine
+            .vlog
+            .append_stored(key, version, value, hot)
+            .inspect_err(|error| engine.note_failed_append(error))?;
         engine.notify_rotations();
         Ok(Some(moved))
     }

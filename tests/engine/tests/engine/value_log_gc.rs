@@ -345,3 +345,30 @@ fn a_damaged_value_ends_the_collection_of_its_segment_and_no_other() {
         }
     }
 }
+
+#[test]
+fn after_a_full_disk_at_any_call_of_a_collection_health_says_whether_large_values_can_be_written() {
+    let value = |n: u8| nokv_testkit::Rng::new(n.into()).bytes(5000);
+    for call in 0.. {
+        let fs = nokv_vfs_mem::FaultFs::new(MemFs::new());
+        let options = Options {
+            background_threads: false,
+            value_log_segment_bytes: 64 << 10,
+            value_log_bucket_count: 1,
+            wal_segment_bytes: 256 << 10,
+            mem_table_bytes: 64 << 10,
+            ..Options::new("db")
+        };
+        let db = nokv_testkit::open_db(fs.clone(), options).unwrap();
+        (0..60).for_each(|n| db.set(&[n], &value(n)).unwrap());
+        (0..60).step_by(3).for_each(|n| db.del(&[n]).unwrap());
+        db.flush().unwrap();
+        fs.fail_call(fs.calls() + 1 + call, false, nokv_core::vfs::IoErrorKind::NoSpace);
+        let result = db.compact();
+        if fs.failures() == 0 {
+            assert!(call > 25, "{call}");
+            break;
+        }
+        assert_eq!(db.health().writable, db.set(b"later", &value(0)).is_ok(), "call {call}: {result:?}");
+    }
+}
