@@ -5,15 +5,35 @@ use nokv_formats::value_ptr::VALUE_PTR_BYTES;
 use nokv_formats::vlog::record_len;
 use nokv_formats::{Kind, varint};
 
-use crate::engine::Engine;
+use crate::engine::{Engine, Separated};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::sync::Arc;
 use crate::table::family::ByFamily;
 use crate::vfs::Vfs;
 use crate::vlog::StoredValue;
+use crate::write::WriteBatch;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Adds `ops`, which are encoded in `bytes`, to `batch`. Their large values go straight to the value log. Keep the
+    /// guard until the batch is published or given up.
+    #[doc(hidden)]
+    pub fn push_separated<'a>(
+        &self,
+        batch: &mut WriteBatch,
+        mut ops: impl Iterator<Item = Op<'a>>,
+        bytes: usize,
+    ) -> Result<Separated<'_, V, I>> {
+        self.health.check_writable()?;
+        self.check_free_space(bytes as u64)?;
+        let (guard, mut separator) = (self.register_in_flight(), Separator::new(self));
+        let pushed = ops.try_for_each(|op| separator.pass(&op, |op| batch.push(op))?);
+        separator.finish();
+        pushed?;
+        self.counters.shared.separated_bytes.add(bytes.saturating_sub(batch.bytes()) as u64);
+        Ok(guard)
+    }
+
     /// A failed value log stays failed, even if the cause was transient or another thread has yet to report it.
     pub(super) fn note_failed_append(&self, error: &Error) {
         if self.vlog.has_failed() { self.health.poison(error) } else { self.health.poison_if_fatal(error) }

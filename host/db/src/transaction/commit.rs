@@ -45,6 +45,9 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         let mut batch = take(&mut self.conditions);
         let mut rows = Vec::from_iter(state.writes.rows());
         rows.sort_unstable_by_key(|row| row.stamp());
+        if bytes > self.db.options().mem_table_bytes {
+            return self.db.commit_separated(batch, &rows, bytes, options);
+        }
         rows.into_iter().flat_map(Row::ops).try_for_each(|op| batch.push(&op))?;
         debug_assert_eq!(batch.bytes(), bytes);
         drop(state);
@@ -66,6 +69,30 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
+    /// Commits rows that fit a memtable only without their large values, which are never copied into the batch. The
+    /// deadline applies until the first value is written.
+    fn commit_separated(
+        &self,
+        mut batch: WriteBatch,
+        rows: &[&Row],
+        bytes: usize,
+        options: &WriteOptions,
+    ) -> Result<Seq> {
+        let engine = &self.inner.engine;
+        let _separated = {
+            let _admitted = self.inner.admission.admit(options.deadline)?;
+            let _entered = self.enter()?;
+            self.check(CfId::DEFAULT)?;
+            self.retry_while_busy(options.deadline, || match engine.stall() {
+                Stall::Stop => Err(Error::Busy("level 0 is full")),
+                _ if engine.is_paused() => Err(Error::Busy("an ingest is in progress")),
+                _ => Ok(()),
+            })?;
+            engine.push_separated(&mut batch, rows.iter().flat_map(|row| row.ops()), bytes)?
+        };
+        self.write(batch, &WriteOptions { deadline: None, ..*options })
+    }
+
     /// The deadline applies to the wait for a turn. Once other writers are paused, the commit runs to its end.
     fn commit_as_tables(
         &self,

@@ -245,3 +245,18 @@ fn iterators_over_many_own_deletes_match_a_model() {
         }
     }
 }
+
+#[test]
+fn a_commit_of_large_values_above_a_memtable_is_one_logged_batch_that_can_conflict() {
+    let (fs, value) = (MemFs::new(), |n: u8| Rng::new(n.into()).bytes(8000));
+    let db = open_with_old_key(fs.clone());
+    let results = [db.begin().unwrap(), db.begin().unwrap()].map(|mut tx| {
+        tx.get(CF, &[0]).unwrap();
+        (0..40).for_each(|n| tx.set(CF, &[n], &value(n)).unwrap());
+        tx.commit(&WriteOptions { sync: Some(true), ..WriteOptions::default() })
+    });
+    assert_eq!(results, [Ok(Seq(41)), Err(Error::Conflict)]);
+    let db = open_db(fs.crash_clone(0, CrashMode::Posix, CrashImage::None), options()).unwrap();
+    let [(_, batch)] = &db.changes_since(Seq(1)).unwrap()[..] else { panic!("not one batch") };
+    assert!(batch.iter().map(|op| op.value.to_vec()).eq((0..40).map(value)));
+}
