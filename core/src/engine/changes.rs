@@ -8,6 +8,7 @@ use nokv_formats::envelope::SECTION_BATCH;
 use nokv_formats::{Kind, Seq, ValuePtr};
 
 use crate::engine::Engine;
+use crate::engine::markers::Marker;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
@@ -36,11 +37,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns the published writes after `since` in commit order, each record with the seq of its first operation.
     /// Value pointers are resolved. Batches that bypassed the WAL are omitted.
     ///
-    /// Ingested tables are omitted too. The call returns all changes at once, so use it only for
-    /// short gaps.
+    /// The call returns all changes at once, so use it only for short gaps.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the log does not go back to `since` any more, or if a later transaction was
+    /// [`Error::InvalidArgument`] if the log does not go back to `since` any more, or if a later ingest or transaction was
     /// committed as tables: start from a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
         self.health.check_open()?;
@@ -62,15 +62,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let mut seq = record.first_seq;
             // If the seq of a marker is used again, its commit failed.
             table_commit.take_if(|marked| *marked == seq);
+            if Marker::of(record) == Some(Marker::Intent) && seq > since && seq <= published {
+                table_commit.get_or_insert(seq);
+            }
             let mut batch = WriteBatch::new();
             let mut first = None;
             for section in record.sections() {
                 let section = section.map_err(|m| Error::malformed("log record", record.start.offset, m))?;
                 if section.kind != SECTION_BATCH {
                     continue;
-                }
-                if section.bytes.is_empty() && seq > since && seq <= published {
-                    table_commit.get_or_insert(seq);
                 }
                 for op in Ops::new(section.bytes) {
                     let op = op.map_err(|m| Error::malformed("log record", record.start.offset, m))?;
@@ -89,7 +89,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         })?;
         match table_commit {
             Some(seq) => Err(Error::InvalidArgument(alloc::format!(
-                "the transaction at seq {seq} was too large for the log: start again from a snapshot or a checkpoint"
+                "the ingest or transaction at seq {seq} was too large for the log: start again from a snapshot or a checkpoint"
             ))),
             None => Ok(changes),
         }

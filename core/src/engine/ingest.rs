@@ -101,7 +101,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             return Err(error);
         }
-        self.sync_typed()?;
         self.install_external(metas, replace, seq, ticket)?;
         Ok(seq)
     }
@@ -182,7 +181,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             metas.splice(0..0, deletes);
         }
-        self.install_newest(&mut self.install.lock(), &metas, Vec::new(), last, ticket)
+        self.commit_tables(&mut self.install.lock(), &metas, Vec::new(), (last, ticket))
     }
 
     /// Adds tables whose seqs follow all others and end at `last` to level 0, and publishes them. Writes are paused.

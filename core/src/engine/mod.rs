@@ -54,6 +54,7 @@ mod ingest;
 mod links;
 mod log_trim;
 mod maintenance;
+mod markers;
 mod open;
 mod options;
 mod outputs;

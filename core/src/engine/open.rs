@@ -12,6 +12,7 @@
 //!
 //! If the open had to truncate a torn WAL or manifest, it skips step f, and a later open removes those files.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use nokv_formats::names::parse_table as parse_table_name;
@@ -48,6 +49,9 @@ use crate::write::publish::Publisher;
 
 /// A higher table number can only come from corruption, and incrementing it could overflow.
 const TABLE_NUMBER_MAX: u64 = 1 << 62;
+
+/// How often a read-only open starts over beside a writer.
+const READ_ONLY_RETRIES_MAX: u32 = 64;
 
 /// Recovery details from opening the database.
 #[derive(Debug, Clone, Default)]
@@ -116,8 +120,48 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         shared: Arc<TableShared>,
     ) -> Result<Arc<Self>> {
         options.validate()?;
+        let (mut last_failure, mut retries) = (None, 0);
+        loop {
+            let mut manifest_end = None;
+            let opened = Self::try_open(
+                &fs,
+                dir,
+                options.clone(),
+                environment.clone(),
+                shared.clone(),
+                &mut manifest_end,
+            );
+            let Err(error) = opened else { return opened };
+            // A writer makes the files look inconsistent, but only damage fails in the same way twice.
+            let may_be_race = match &error {
+                Error::Io { source, .. } => {
+                    matches!(source.kind, IoErrorKind::NotFound | IoErrorKind::UnexpectedEof)
+                }
+                error => matches!(error, Error::Corrupt { .. }),
+            };
+            let failure = Some((error.clone(), manifest_end));
+            if !options.read_only
+                || !may_be_race
+                || failure == last_failure
+                || retries == READ_ONLY_RETRIES_MAX
+            {
+                return Err(error);
+            }
+            (last_failure, retries) = (failure, retries + 1);
+        }
+    }
+
+    /// Sets `manifest_end` to the path and length of the manifest that it has read.
+    fn try_open(
+        fs: &V,
+        dir: &str,
+        options: EngineOptions<I::Config>,
+        environment: Environment,
+        shared: Arc<TableShared>,
+        manifest_end: &mut Option<(String, u64)>,
+    ) -> Result<Arc<Self>> {
         let started_ns = environment.clock.monotonic_ns();
-        let (fs, anchor) = open_dir(&fs, dir, options.create_if_missing && !options.read_only)?;
+        let (fs, anchor) = open_dir(fs, dir, options.create_if_missing && !options.read_only)?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, dir)?) };
         let mut report = OpenReport::default();
         if !probe(&fs, dir)? {
@@ -132,6 +176,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let opened = Manifest::open(fs.clone(), dir, options.read_only)?;
         let mut manifest = opened.manifest;
+        *manifest_end = Some((manifest.path(), manifest.len_bytes()));
         manifest.set_rewrite_threshold(match options.manifest_rewrite_bytes {
             0 => u64::MAX / 2,
             bytes => bytes,

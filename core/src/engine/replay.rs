@@ -11,6 +11,7 @@ use nokv_formats::walfs::{Position, parse_segment_file_name};
 use nokv_formats::{CfId, Kind, Seq, ValuePtr};
 
 use crate::engine::gc::reuse::is_in_tables;
+use crate::engine::markers::Marker;
 use crate::engine::open::list_or_empty;
 use crate::engine::{EngineOptions, OpenReport, TABLE_DIR, WAL_DIR};
 use crate::error::{Error, IoContext, Result};
@@ -53,6 +54,11 @@ pub(super) struct Replay<'o, I: MemIndex> {
 
 impl<I: MemIndex> Replay<'_, I> {
     fn take(&mut self, record: &BatchLogRecord<'_>) -> Result<()> {
+        if matches!(Marker::of(record), Some(Marker::Receipt(committed)) if committed > self.flushed) {
+            let what =
+                "the log confirms a commit of tables that are not listed: the end of the manifest is lost";
+            return Err(Error::corrupt(&self.manifest, 0, what));
+        }
         let file = "log record";
         let mut seq = record.first_seq;
         let (mut has_ops, mut ranges) = (false, Vec::new());

@@ -4,27 +4,23 @@
 //! |---|---|
 //! | a. memtables flushed, preconditions checked | all earlier writes |
 //! | b. large values and tables written and synced | garbage, and orphan tables that the open deletes |
-//! | c. a WAL record with an empty batch synced, which marks the commit for [`Engine::changes_since`] | a marker that the next record cancels |
-//! | d. one manifest edit {add tables, value-log segments, flushed seq} | the whole commit |
+//! | c. the [commit](super::markers) of the tables and value-log segments | all of them, or none |
 //!
 //! Each table has two seqs of its own, one for deletes and one for puts, so level 0 keeps its order and a repair needs no
 //! manifest. All are published at once.
 
-use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use nokv_formats::batch::Op;
-use nokv_formats::envelope::SECTION_BATCH;
 use nokv_formats::{EntryRef, Seq};
 
 use crate::compact::run::Outputs;
 use crate::engine::outputs::NewTables;
 use crate::engine::separate::Separator;
 use crate::engine::{Engine, WritePause};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
-use crate::wal::Section;
 use crate::write::WriteBatch;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -42,7 +38,7 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
     /// and deletes in key order, encoded in `bytes`. A put may be followed by the delete of its key that preceded it.
     ///
     /// # Errors
-    /// [`Error::Busy`] while another thread flushes; [`Error::Conflict`]; an I/O error. A full
+    /// [`crate::Error::Busy`] while another thread flushes; [`crate::Error::Conflict`]; an I/O error. A full
     /// disk commits nothing.
     pub fn commit_as_tables<'a>(
         &self,
@@ -64,20 +60,10 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         // ORDER: values are durable before the edit that adds their pointers.
         let segments =
             engine.value_segments().sync().inspect_err(|error| engine.health.poison_if_fatal(error))?;
-        let mut install = engine.install.lock();
-        // No other record may start at `first` after the marker, unless the commit fails.
-        let appending = engine.appending.lock();
-        engine.append_sections(&appending, &[Section { kind: SECTION_BATCH, group: 0, parts: &[] }])?;
-        engine.sync_log()?;
-        let (tables, mut edits) =
-            (outputs.commit().inspect_err(|error| engine.health.poison_if_fatal(error))?, Vec::new());
+        let tables = outputs.commit().inspect_err(|error| engine.health.poison_if_fatal(error))?;
+        let (mut install, mut edits) = (engine.install.lock(), Vec::new());
         engine.value_segments().push_edits(&install, &segments, &mut edits);
-        engine.install_newest(&mut install, &tables, edits, last, ticket).map_err(|error| {
-            match engine.health.failure() {
-                Some(_) => Error::OutcomeUnknown(error.to_string()),
-                None => error,
-            }
-        })?;
+        engine.commit_tables(&mut install, &tables, edits, (last, ticket))?;
         tally.done(bytes);
         engine.counters.shared.flushed_bytes.add(tables.iter().map(|table| table.file_bytes).sum());
         Ok(last)

@@ -236,8 +236,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// each open: until then, a close or a pause in the writes may empty the WAL.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`, or if a later transaction was too large
-    /// for it. Start again from a snapshot or a checkpoint.
+    /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`, or if an ingest or a transaction that
+    /// was too large for it came later. Start again from a snapshot or a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;

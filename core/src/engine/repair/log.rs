@@ -8,6 +8,7 @@ use nokv_formats::envelope::SECTION_BATCH;
 use nokv_formats::walfs::Position;
 
 use super::LogBounds;
+use crate::engine::markers::Marker;
 use crate::engine::{RecordKind, WAL_DIR};
 use crate::error::{Error, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
@@ -30,6 +31,8 @@ pub(super) struct LogEnd {
     pub typed: u64,
     /// The first seq in it.
     pub first_seq: Option<Seq>,
+    /// The seq of its last [`Marker::Receipt`].
+    pub flushed: Seq,
 }
 
 /// Delivers the operations of all whole batches, with seq and where the batch starts.
@@ -53,6 +56,9 @@ pub(super) fn read_log<V: Vfs>(
     let mut visit = |record: BatchLogRecord<'_>| {
         let (ops, typed) = decode(&record)?;
         log.typed += typed;
+        if let Some(Marker::Receipt(seq)) = Marker::of(&record) {
+            log.flushed = log.flushed.max(seq);
+        }
         log.first_seq.get_or_insert(record.first_seq);
         for (seq, op) in (record.first_seq.0..).zip(&ops) {
             if let Err(error) = take(record.start, op, Seq(seq)) {

@@ -77,10 +77,18 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         rebuilt,
     };
     // Missing tables mean that the torn tail lost more than the last, unfinished edit.
-    let cut = found.cut || (found.torn && survey.misses_tables()?);
+    let (confirmed, recorded) = (survey.confirmed_seq()?, survey.plan.work.state.flushed_seq);
+    let cut = found.cut || confirmed > recorded || (found.torn && survey.misses_tables()?);
     if cut {
-        survey.adopt_tables()?;
+        survey.adopt_tables(confirmed)?;
         survey.raise_floor()?;
+    }
+    if confirmed > survey.plan.work.state.flushed_seq {
+        let found = core::mem::replace(&mut survey.plan.work.state.flushed_seq, confirmed);
+        let what = format!("replay it after write {confirmed}: the earlier ones were committed to tables");
+        let lost = format!("the writes after {found}, unless compaction has removed them: no table has one");
+        survey.step(join(dir, WAL_DIR), what, lost);
+        survey.plan.work.losses.add(LostRange::everything());
     }
     survey.find_lost_log()?;
     survey.check_tables()?;
@@ -206,13 +214,21 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(self.plan.work.state.tables().any(|(_, _, meta)| !is_there(meta.id)))
     }
 
+    /// The seq up to which the log proves that all writes were in tables.
+    fn confirmed_seq(&self) -> Result<Seq> {
+        let state = &self.plan.work.state;
+        let Some(first) = segments_of(self.fs, self.dir)?.first().copied() else { return Ok(Seq::ZERO) };
+        let bounds = LogBounds { floor: first.max(state.wal_floor), clean: None };
+        Ok(read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, _, _| Ok(()))?.flushed)
+    }
+
     fn table(&self, meta: &TableMeta) -> Arc<Table<V>> {
         let path = table_path(self.dir, meta.id);
         Arc::new(Table::new(self.fs.clone(), &path, meta.clone(), self.shared.clone()))
     }
 
     /// Adopts tables created after the last readable manifest edit.
-    fn adopt_tables(&mut self) -> Result<()> {
+    fn adopt_tables(&mut self, confirmed: Seq) -> Result<()> {
         let state = &self.plan.work.state;
         let newest = state.tables().map(|(_, _, meta)| meta.props.seq_max).max().unwrap_or_default();
         let (flushed, next_id, mark) = (state.flushed_seq, state.next_file_id, repair_mark(state.db_id));
@@ -251,7 +267,9 @@ impl<V: Vfs> Survey<'_, V> {
             }
         }
         adopted.sort_by_key(|meta| meta.props.seq_min);
-        for meta in adopted.split_off(self.start_of_partial_flush(&adopted, newest.max(flushed))?) {
+        for meta in
+            adopted.split_off(self.start_of_partial_flush(&adopted, newest.max(flushed).max(confirmed))?)
+        {
             let path = table_path(self.dir, meta.id);
             self.plan.steps.retain(|step| step.file != path);
         }

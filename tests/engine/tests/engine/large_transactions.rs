@@ -260,3 +260,55 @@ fn a_commit_of_large_values_above_a_memtable_is_one_logged_batch_that_can_confli
     let [(_, batch)] = &db.changes_since(Seq(1)).unwrap()[..] else { panic!("not one batch") };
     assert!(batch.iter().map(|op| op.value.to_vec()).eq((0..40).map(value)));
 }
+
+#[test]
+fn open_refuses_a_manifest_without_its_large_commit_and_repair_restores_it() {
+    use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+    let fs = MemFs::new();
+    let db = open_with_old_key(fs.clone());
+    db.flush().unwrap();
+    let mut files = nokv_harness::small_db::files(&fs, "db").into_iter();
+    let path = files.find(|path| path.contains("MANIFEST")).unwrap();
+    let before = fs.size(&path).unwrap();
+    commit(load(&db)).unwrap();
+    let after = fs.size(&path).unwrap();
+    db.set_cf(CfId::LOCK, b"later", b"").and_then(|()| db.sync()).unwrap();
+    for len in [before, before + 9, after - 30] {
+        let image = fs.kill_clone();
+        image.open(&path, OpenMode::ReadWrite).and_then(|file| file.set_len(len)).unwrap();
+        for read_only in [false, true, false] {
+            assert!(matches!(
+                open_db(image.clone(), Options { read_only, ..options() }),
+                Err(Error::Corrupt { .. })
+            ));
+        }
+        nokv_db::repair::apply(&image, "db", &nokv_db::repair::plan(&image, "db").unwrap()).unwrap();
+        let db = open_db(image, options()).unwrap();
+        assert!(is_loaded(&db, "repaired") && db.get_cf(CfId::LOCK, b"later").unwrap().is_some());
+    }
+}
+
+#[test]
+fn a_read_only_open_with_a_large_commit_at_any_call_yields_a_state_that_the_database_had() {
+    use std::sync::atomic::{AtomicU64, Ordering};
+    for compacts in [false, true] {
+        for call in 0.. {
+            let (fs, calls) = (FaultFs::new(MemFs::new()), Arc::new(AtomicU64::new(0)));
+            let (writer, counted) = (open_with_old_key(fs.inner().clone()), calls.clone());
+            fs.observe(move |_, _| {
+                if counted.fetch_add(1, Ordering::Relaxed) == call {
+                    commit(load(&writer)).unwrap();
+                    compacts.then(|| writer.compact().unwrap());
+                    writer.set_cf(CfId::LOCK, b"later", b"").unwrap();
+                }
+            });
+            let reader = open_db(fs, Options { read_only: true, ..options() }).unwrap();
+            if calls.swap(u64::MAX / 2, Ordering::Relaxed) <= call {
+                assert!(call > 5);
+                break;
+            }
+            let has_later = reader.get_cf(CfId::LOCK, b"later").unwrap().is_some();
+            assert!(is_loaded(&reader, "the reader") || !has_later, "call {call}");
+        }
+    }
+}
