@@ -1,20 +1,23 @@
 //! Bulk ingest: installs external tables in one manifest edit, with one global seq for all their entries.
 //!
-//! Writers pause (they get `Busy`) while it runs. Everything older is flushed first, so that memtables hold
+//! Writers pause (they get `Busy`) from step b on. Everything older is flushed first, so that memtables hold
 //! nothing older than the new tables, and replay has nothing to put above them.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. memtables flushed | a flushed database |
-//! | b. external tables copied under new numbers, verified, synced | orphan tables, deleted at open |
-//! | c. one edit {add tables, flushed seq = their seq, [range delete table]} | all of them, or none |
+//! | a. external tables verified, and [copied](crate::table::import) under new numbers | unfinished tables, deleted at open |
+//! | b. memtables flushed | the same, in a flushed database |
+//! | c. the copies completed with their seq, and a table for the replaced range written | orphan tables, deleted at open |
+//! | d. their [commit](super::markers) | all of them, or none |
 
 use alloc::vec::Vec;
+use core::cell::Cell;
 
 use nokv_formats::manifest::Edit;
-use nokv_formats::{CfId, KeyRef, RangeDelete, Seq, TableMeta};
+use nokv_formats::{CfId, KeyRef, RangeDelete, Seq, TableId, TableMeta};
 
-use crate::engine::checkpoint::copy_file;
+use crate::compact::run::Outputs;
+use crate::cursor::Cursor;
 use crate::engine::outputs::NewTables;
 use crate::engine::tree::TreeChange;
 use crate::engine::writes::check_seqs;
@@ -23,7 +26,8 @@ use crate::error::{Error, IoContext, Result};
 use crate::index::MemIndex;
 use crate::read::view::View;
 use crate::sync::{Arc, PanicWatch};
-use crate::table::Table;
+use crate::table::import::{Import, set_global_seq};
+use crate::table::{CursorOptions, Table, TableShared};
 use crate::vfs::Vfs;
 
 /// A range whose content the new tables replace.
@@ -36,6 +40,8 @@ pub struct ReplacedRange {
     /// Exclusive end key.
     pub end: Vec<u8>,
 }
+
+type Retry<'r> = &'r dyn Fn(&dyn Fn() -> Result<Seq>) -> Result<Seq>;
 
 /// While this exists, other writers get [`Error::Busy`].
 pub struct WritePause<'e, V: Vfs, I: MemIndex> {
@@ -91,97 +97,28 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// a value log, or tables that overlap one another, or leave the replaced range; [`Error::Busy`] while
     /// another thread flushes.
     pub fn ingest(&self, paths: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
-        let pause = self.pause_writes()?;
-        let (seq, ticket) = pause.flush()?;
-        let mut metas = Vec::new();
-        let result = self.copy_external(paths, replace, seq, &mut metas);
-        if let Err(error) = result {
-            for meta in &metas {
-                let _ = self.fs().unlink(&self.directory.table_path(meta.id));
-            }
-            return Err(error);
-        }
-        self.install_external(metas, replace, seq, ticket)?;
-        Ok(seq)
+        self.ingest_waiting(paths, replace, &|step| step())
     }
 
-    fn copy_external(
+    /// Like [`Engine::ingest`], but copies the tables only once while `retry` repeats a step that is [`Error::Busy`].
+    #[doc(hidden)]
+    pub fn ingest_waiting(
         &self,
         paths: &[&str],
         replace: Option<&ReplacedRange>,
-        seq: Seq,
-        metas: &mut Vec<Arc<TableMeta>>,
-    ) -> Result<()> {
-        for path in paths {
-            let external = Table::<V>::read_meta(self.fs(), path)?;
-            if external.props.pointers > 0 || external.props.range_deletes > 0 {
-                return Err(Error::InvalidArgument(alloc::format!(
-                    "{path} holds value pointers or range deletes: only plain tables can be ingested"
-                )));
-            }
-            let (low, high) = (&external.props.smallest, &external.props.largest);
-            let families = self.families();
-            if !(low.cf.0..=high.cf.0).all(|cf| families.is_live(CfId(cf))) {
-                return Err(Error::InvalidArgument(alloc::format!(
-                    "{path} holds keys of a column family that does not exist"
-                )));
-            }
-            if let Some(range) = replace {
-                let inside = low.as_ref() >= KeyRef::new(range.cf, &range.start)
-                    && high.as_ref() < KeyRef::new(range.cf, &range.end);
-                if !inside {
-                    return Err(Error::InvalidArgument(alloc::format!(
-                        "{path} has keys outside the replaced range"
-                    )));
-                }
-            }
-            if metas.iter().any(|m| m.props.smallest <= *high && *low <= m.props.largest) {
-                return Err(Error::InvalidArgument(alloc::format!(
-                    "{path} overlaps another table of this ingest"
-                )));
-            }
-            let id = self.directory.take_table_id();
-            let mut meta = TableMeta { id, global_seq: Some(seq), ..external };
-            meta.props.seq_min = seq;
-            meta.props.seq_max = seq;
-            let meta = Arc::new(meta);
-            metas.push(meta.clone());
-            copy_file(self.fs(), path, &self.directory.table_path(id), meta.file_bytes, &mut |_| {})?;
-            // Verify all checksums before the manifest references the table.
-            self.directory.table(meta).verify()?;
-        }
+        retry: Retry<'_>,
+    ) -> Result<Seq> {
+        self.health.check_writable()?;
+        let mut copies =
+            Copies { engine: self, files: Cell::default(), imports: Vec::new(), families: Vec::new() };
+        paths.iter().try_for_each(|path| copies.add(path, replace))?;
         let dir = self.directory.path(TABLE_DIR);
-        self.fs().sync_dir(&dir).at("sync", &dir)
-    }
-
-    fn install_external(
-        &self,
-        mut metas: Vec<Arc<TableMeta>>,
-        replace: Option<&ReplacedRange>,
-        seq: Seq,
-        ticket: u64,
-    ) -> Result<()> {
-        let mut last = seq;
-        if let Some(range) = replace {
-            // The range tombstone gets the lower seq, so it covers only the old entries.
-            let delete =
-                RangeDelete { cf: range.cf, start: range.start.clone(), end: range.end.clone(), seq };
-            let mut outputs = NewTables::new(self, (seq, seq));
-            let mut builder = crate::compact::run::Outputs::create(&mut outputs)?;
-            builder.add_range_delete(&delete);
-            crate::compact::run::Outputs::finished(&mut outputs, builder.finish()?)?;
-            let deletes = outputs.commit()?;
-            last = Seq(seq.0 + 1);
-            for meta in &mut metas {
-                let mut moved = TableMeta::clone(meta);
-                moved.global_seq = Some(last);
-                moved.props.seq_min = last;
-                moved.props.seq_max = last;
-                *meta = Arc::new(moved);
-            }
-            metas.splice(0..0, deletes);
-        }
-        self.commit_tables(&mut self.install.lock(), &metas, Vec::new(), (last, ticket))
+        self.fs().sync_dir(&dir).at("sync", &dir)?;
+        retry(&|| {
+            let pause = self.pause_writes()?;
+            let (seq, ticket) = pause.flush()?;
+            copies.commit(replace, seq, ticket).map(|()| seq)
+        })
     }
 
     /// Adds tables whose seqs follow all others and end at `last` to level 0, and publishes them. Writes are paused.
@@ -218,5 +155,99 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether an ingest has paused writes.
     pub fn is_paused(&self) -> bool {
         self.commit.lock().paused
+    }
+}
+
+/// The copies of an ingest's tables.
+struct Copies<'e, V: Vfs, I: MemIndex> {
+    engine: &'e Engine<V, I>,
+    /// The files that a failure deletes.
+    files: Cell<Vec<TableId>>,
+    imports: Vec<Import>,
+    /// The families that have keys, each with the path of a table.
+    families: Vec<(CfId, &'e str)>,
+}
+
+fn refused<T>(path: &str, why: &str) -> Result<T> {
+    Err(Error::InvalidArgument(alloc::format!("{path} {why}")))
+}
+
+impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
+    fn add(&mut self, path: &'e str, replace: Option<&ReplacedRange>) -> Result<()> {
+        let (fs, directory) = (self.engine.fs(), &self.engine.directory);
+        let mut meta = Table::<V>::read_meta(fs, path)?;
+        if meta.props.pointers > 0 || meta.props.range_deletes > 0 {
+            return refused(path, "holds value pointers or range deletes: only plain tables can be ingested");
+        }
+        let (low, high) = (&meta.props.smallest, &meta.props.largest);
+        if replace.is_some_and(|range| {
+            low.as_ref() < KeyRef::new(range.cf, &range.start)
+                || high.as_ref() >= KeyRef::new(range.cf, &range.end)
+        }) {
+            return refused(path, "has keys outside the replaced range");
+        }
+        if self
+            .imports
+            .iter()
+            .any(|other| other.meta.props.smallest <= *high && *low <= other.meta.props.largest)
+        {
+            return refused(path, "overlaps another table of this ingest");
+        }
+        // The entries must be in order even when they all have the same seq.
+        set_global_seq(&mut meta, Seq::ZERO);
+        let source = Arc::new(Table::new(fs.clone(), path, meta, Arc::new(TableShared::new(0, 1))));
+        let id = directory.take_table_id();
+        self.files.get_mut().push(id);
+        self.imports.push(Import::begin(&source, id, &directory.table_path(id))?);
+        let mut cursor = source.cursor(CursorOptions::COMPACTION);
+        cursor.seek_first()?;
+        while cursor.valid() {
+            let cf = cursor.key().cf;
+            self.check_family(cf, path)?;
+            self.families.push((cf, path));
+            let Some(next) = cf.0.checked_add(1) else { break };
+            cursor.seek(KeyRef::new(CfId(next), &[]))?;
+        }
+        Ok(())
+    }
+
+    fn check_family(&self, cf: CfId, path: &str) -> Result<()> {
+        match self.engine.families().is_live(cf) {
+            true => Ok(()),
+            false => refused(path, "holds keys of a column family that does not exist"),
+        }
+    }
+
+    /// Writes are paused, and everything before `seq` is flushed.
+    fn commit(&self, replace: Option<&ReplacedRange>, seq: Seq, ticket: u64) -> Result<()> {
+        let engine = self.engine;
+        self.families.iter().try_for_each(|(cf, path)| self.check_family(*cf, path))?;
+        // The range tombstone gets the lower seq, so it covers only the old entries.
+        let last = Seq(seq.0 + u64::from(replace.is_some()));
+        let finish =
+            |import: &Import| import.finish(engine.fs(), &engine.directory.table_path(import.meta.id), last);
+        let mut tables =
+            self.imports.iter().map(|import| finish(import).map(Arc::new)).collect::<Result<Vec<_>>>()?;
+        if let Some(ReplacedRange { cf, start, end }) =
+            replace.filter(|range| range.start < range.end).cloned()
+        {
+            let mut outputs = NewTables::new(engine, (seq, seq));
+            let mut builder = outputs.create()?;
+            builder.add_range_delete(&RangeDelete { cf, start, end, seq });
+            outputs.finished(builder.finish()?)?;
+            tables.splice(0..0, outputs.commit()?);
+        }
+        // From here on, the manifest may list them.
+        self.files.take();
+        engine.commit_tables(&mut engine.install.lock(), &tables, Vec::new(), (last, ticket))
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Drop for Copies<'_, V, I> {
+    fn drop(&mut self) {
+        // The next open deletes any that remain.
+        for id in self.files.take().into_iter().filter(|_| !crate::sync::is_unwinding()) {
+            let _ = self.engine.fs().unlink(&self.engine.directory.table_path(id));
+        }
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod family;
 mod fetch;
 mod files;
 mod filters;
+pub(crate) mod import;
 mod index;
 mod index_cache;
 mod iter;

@@ -61,14 +61,14 @@ pub(super) struct Loaded {
 }
 
 /// The sections after the filter.
-struct Tail {
+pub(super) struct Tail {
     footer: Footer,
     bytes: Vec<u8>,
 }
 
 impl Tail {
     /// The body of the section at `range` of the file.
-    fn section(&self, path: &str, range: Range<u64>) -> Result<&[u8]> {
+    pub(super) fn section(&self, path: &str, range: Range<u64>) -> Result<&[u8]> {
         let origin = BlockOrigin { file: path, uid: self.footer.uid, offset: range.start };
         let base = self.footer.filter_end;
         // The footer's parts ascend from `filter_end`, and `bytes` reaches to its end.
@@ -125,7 +125,7 @@ pub(crate) fn read_footer(file: &dyn VfsFile, path: &str) -> Result<Footer> {
     })
 }
 
-fn read_tail(file: &dyn VfsFile, path: &str) -> Result<Tail> {
+pub(super) fn read_tail(file: &dyn VfsFile, path: &str) -> Result<Tail> {
     let footer = read_footer(file, path)?;
     // At most as long as the file is.
     let len = usize::try_from(footer.index_end - footer.filter_end)

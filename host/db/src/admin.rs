@@ -184,7 +184,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn ingest(&self, tables: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
-        self.retry_while_busy(None, || self.inner.engine.ingest(tables, replace))
+        self.inner.engine.ingest_waiting(tables, replace, &|step| self.retry_while_busy(None, step))
     }
 
     /// Repeats `step` after background work, as long as it returns [`Error::Busy`].

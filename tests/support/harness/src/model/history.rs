@@ -92,6 +92,11 @@ impl History {
         self.seq
     }
 
+    /// Makes the next operation follow `seq`, so that operations on different keys can share a seq.
+    pub(super) const fn rewind(&mut self, seq: Seq) {
+        self.seq = seq;
+    }
+
     /// Adds a family.
     pub fn create(&mut self, cf: CfId) {
         assert!(self.families.insert(cf, Family::default()).is_none(), "family {cf} exists");

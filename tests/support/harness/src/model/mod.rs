@@ -10,6 +10,7 @@
 
 mod choices;
 mod history;
+mod ingest;
 mod life;
 pub mod metamorphic;
 mod reads;
