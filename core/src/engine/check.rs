@@ -71,6 +71,9 @@ impl<'e, V: Vfs> Checker<'e, V> {
             note(&mut report, result)?;
             progress(bytes);
         }
+        if report.is_clean() {
+            note(&mut report, level::check_key_order(&view.tables, self.cursor_options))?;
+        }
         for memtable in view.memtables() {
             let mut cursor = memtable.index().cursor();
             let result = cursor.seek_first().and_then(|()| self.check_cursor(&mut cursor, None, &mut report));

@@ -10,6 +10,7 @@ use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableId, Ta
 
 use super::families::has_redis;
 use super::log::read_log;
+use super::merge::merged_bytes;
 use super::survey::{plan_repair, repair_mark, table_path, tables_of};
 use super::values::Values;
 use super::{LogBounds, RepairPlan, Work};
@@ -19,8 +20,8 @@ use crate::engine::open::{open_dir, take_lock};
 use crate::error::{Error, IoContext, Result};
 use crate::manifest::{Manifest, ManifestState, VlogSegmentState};
 use crate::sync::Arc;
-use crate::table::{TableBuilder, TableOptions, salvage};
-use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
+use crate::table::{Compression, TableBuilder, TableOptions, is_available, salvage};
+use crate::vfs::{IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join};
 use crate::vlog::list_segments;
 
 /// Does what `plan` lists, under the database's lock. Interrupted at any point, it can be planned and applied again.
@@ -39,12 +40,15 @@ pub fn apply_repair<V: Vfs>(fs: &V, dir: &str, plan: &RepairPlan) -> Result<()> 
         let text = "the database changed after the repair was planned: plan it again";
         return Err(Error::InvalidArgument(text.to_string()));
     }
+    if now.work.merges && fs.free_space(dir).unwrap_or(u64::MAX) < merged_bytes(&now.work.state) {
+        return Err(Error::io("merge the tables of", dir, IoError::new(IoErrorKind::NoSpace)));
+    }
     Repair { fs, dir, values: Values::new(fs, dir), next_table: 0 }.run(now.work)
 }
 
-struct Repair<'a, V: Vfs> {
-    fs: &'a V,
-    dir: &'a str,
+pub(super) struct Repair<'a, V: Vfs> {
+    pub(super) fs: &'a V,
+    pub(super) dir: &'a str,
     values: Values<'a, V>,
     next_table: u64,
 }
@@ -64,6 +68,13 @@ impl<V: Vfs> Repair<'_, V> {
                 let set = if rewrite.ingest { &mut level.ingest } else { &mut level.tables };
                 set.insert(meta.id, Arc::new(meta));
             }
+        }
+        if work.merges {
+            let first_output = self.next_table;
+            // The database cannot be opened to delete them, and the next attempt needs their space.
+            self.merge_all(&mut state).inspect_err(|_| {
+                (first_output..self.next_table).for_each(|id| drop(fs.unlink(&table_path(dir, TableId(id)))));
+            })?;
         }
         if let Some(bounds) = &work.fold
             && let Some(meta) = self.fold_log(&state, bounds)?
@@ -117,13 +128,18 @@ impl<V: Vfs> Repair<'_, V> {
         self.fs.sync_dir(dir).at("sync directory", dir)
     }
 
-    fn create(&mut self, db_id: u64, seqs: (Seq, Seq)) -> Result<(TableId, TableBuilder<V::File>)> {
+    pub(super) fn create(
+        &mut self,
+        db_id: u64,
+        seqs: (Seq, Seq),
+    ) -> Result<(TableId, TableBuilder<V::File>)> {
         let id = TableId(self.next_table);
         self.next_table += 1;
         let path = table_path(self.dir, id);
         let file = self.fs.create(&path).at("create", &path)?;
         let uid = u128::from(repair_mark(db_id)) << 64 | u128::from(id.0);
-        let options = TableOptions { seqs, ..TableOptions::new(record_len) };
+        let compression = if is_available(Compression::Lz4) { Compression::Lz4 } else { Compression::None };
+        let options = TableOptions { seqs, compression, ..TableOptions::new(record_len) };
         Ok((id, TableBuilder::new(file, &path, options, uid)?))
     }
 
@@ -140,10 +156,11 @@ impl<V: Vfs> Repair<'_, V> {
             }
         })?;
         salvaged.ranges.iter().flatten().for_each(|range| builder.add_range_delete(range));
-        self.finish(id, builder)
+        // Tables of one ingest may share their seq in level 0.
+        Ok(self.finish(id, builder)?.map(|meta| TableMeta { global_seq: old.global_seq, ..meta }))
     }
 
-    fn finish(&self, id: TableId, builder: TableBuilder<V::File>) -> Result<Option<TableMeta>> {
+    pub(super) fn finish(&self, id: TableId, builder: TableBuilder<V::File>) -> Result<Option<TableMeta>> {
         if builder.is_empty() {
             let path = table_path(self.dir, id);
             drop(builder);

@@ -10,7 +10,7 @@
 //!    their older or deleted values may reappear; the step reports this.
 //! 3. A WAL that cannot be replayed is replaced by a table built from its valid prefix.
 //! 4. If manifest edits are lost, unlisted tables are adopted. Unless they are all newer than the rest, all tables
-//!    go into one ingest set, where the highest seq wins regardless of order.
+//!    are merged by seq. So are tables that have the writes of a key in the wrong order. The next open deletes the inputs.
 //! 5. If the database has Redis data, the key ranges that lose entries are left in a file: see `losses.rs`.
 //!
 //! | step of applying | crash after it leaves |
@@ -21,10 +21,12 @@
 //! | d. a new manifest, then `CURRENT`, durable | the repaired database, old names beside the new ones |
 //! | e. the old names unlinked | nothing to do |
 
+mod adopt;
 mod apply;
 mod families;
 mod log;
 mod losses;
+mod merge;
 mod survey;
 mod values;
 
@@ -83,6 +85,8 @@ struct Work {
     /// The format number for `CURRENT`. It follows from the values, because the old file may be lost.
     format: u16,
     rewrites: Vec<Rewrite>,
+    /// The tables are in no valid order.
+    merges: bool,
     /// The log as it was, when it is replaced by a table.
     fold: Option<LogBounds>,
     /// Value-log segments whose header is written anew.

@@ -14,6 +14,7 @@ use nokv_formats::{CfId, EntryRef, KeyBuf, Kind, Seq, TableId, TableMeta, TableP
 use super::families::{Named, SeenFamilies, has_redis, may_hide_redis};
 use super::log::read_log;
 use super::losses::Losses;
+use super::merge::merged_bytes;
 use super::values::Values;
 use super::{LogBounds, RepairPlan, RepairStep, Rewrite, Work};
 use crate::cursor::Cursor;
@@ -23,7 +24,7 @@ use crate::engine::replay::unknown_log;
 use crate::engine::{TABLE_DIR, WAL_DIR};
 use crate::error::{Error, Result};
 use crate::frames::{Frames, ParsedFrame};
-use crate::level::range_of;
+use crate::level::{Version, check_key_order};
 use crate::manifest::{BUILT_IN_FAMILIES, Family, ManifestState, VlogSegmentState, find_state, probe};
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Salvaged, Table, TableShared, salvage};
@@ -49,6 +50,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
             format: nokv_formats::versions::CURRENT,
             state: ManifestState::default(),
             rewrites: Vec::new(),
+            merges: false,
             fold: None,
             headers: Vec::new(),
             aside: Vec::new(),
@@ -92,6 +94,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     }
     survey.find_lost_log()?;
     survey.check_tables()?;
+    survey.check_order()?;
     survey.check_log(LogBounds { floor: survey.plan.work.state.wal_floor, clean: found.clean })?;
     survey.check_value_log()?;
     if survey.values.has_compressed {
@@ -156,6 +159,15 @@ pub(super) fn table_path(dir: &str, id: TableId) -> String {
     join(&join(dir, TABLE_DIR), &table_name(id))
 }
 
+pub(super) fn open_table<V: Vfs>(
+    fs: &V,
+    dir: &str,
+    meta: &TableMeta,
+    shared: &Arc<TableShared>,
+) -> Arc<Table<V>> {
+    Arc::new(Table::new(fs.clone(), &table_path(dir, meta.id), meta.clone(), shared.clone()))
+}
+
 /// The table files, ascending, with their lengths.
 pub(super) fn tables_of<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<(TableId, u64)>> {
     let entries = list_or_empty(fs, &join(dir, TABLE_DIR))?;
@@ -181,7 +193,7 @@ pub(super) const fn repair_mark(db_id: u64) -> u64 {
 }
 
 /// Whether the error means that data is corrupt or lost.
-fn is_damage(error: &Error) -> bool {
+pub(super) fn is_damage(error: &Error) -> bool {
     match error {
         Error::Corrupt { .. } => true,
         Error::Io { source, .. } => {
@@ -191,24 +203,24 @@ fn is_damage(error: &Error) -> bool {
     }
 }
 
-struct Survey<'a, V: Vfs> {
-    fs: &'a V,
-    dir: &'a str,
-    plan: RepairPlan,
+pub(super) struct Survey<'a, V: Vfs> {
+    pub(super) fs: &'a V,
+    pub(super) dir: &'a str,
+    pub(super) plan: RepairPlan,
     values: Values<'a, V>,
     shared: Arc<TableShared>,
     /// Column families seen in adopted tables and in the WAL.
     families: SeenFamilies,
     /// No manifest is left at all.
-    rebuilt: bool,
+    pub(super) rebuilt: bool,
 }
 
 impl<V: Vfs> Survey<'_, V> {
-    fn step(&mut self, file: String, what: impl Into<String>, lost: impl Into<String>) {
+    pub(super) fn step(&mut self, file: String, what: impl Into<String>, lost: impl Into<String>) {
         self.plan.steps.push(RepairStep { file, what: what.into(), lost: lost.into() });
     }
 
-    fn misses_tables(&self) -> Result<bool> {
+    pub(super) fn misses_tables(&self) -> Result<bool> {
         let found = tables_of(self.fs, self.dir)?;
         let is_there = |id| found.binary_search_by_key(&id, |(id, _)| *id).is_ok();
         Ok(self.plan.work.state.tables().any(|(_, _, meta)| !is_there(meta.id)))
@@ -222,119 +234,30 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, _, _| Ok(()))?.flushed)
     }
 
-    fn table(&self, meta: &TableMeta) -> Arc<Table<V>> {
-        let path = table_path(self.dir, meta.id);
-        Arc::new(Table::new(self.fs.clone(), &path, meta.clone(), self.shared.clone()))
+    pub(super) fn table(&self, meta: &TableMeta) -> Arc<Table<V>> {
+        open_table(self.fs, self.dir, meta, &self.shared)
     }
 
-    /// Adopts tables created after the last readable manifest edit.
-    fn adopt_tables(&mut self, confirmed: Seq) -> Result<()> {
-        let state = &self.plan.work.state;
-        let newest = state.tables().map(|(_, _, meta)| meta.props.seq_max).max().unwrap_or_default();
-        let (flushed, next_id, mark) = (state.flushed_seq, state.next_file_id, repair_mark(state.db_id));
-        let mut adopted: Vec<Arc<TableMeta>> = Vec::new();
-        for (id, _) in tables_of(self.fs, self.dir)? {
-            if self.plan.work.state.table(id).is_some() || self.plan.work.state.is_retired(id) {
-                continue;
+    /// Plans a merge if the tables are in no valid order, as a repair by version 0.4.0 or earlier could leave them.
+    fn check_order(&mut self) -> Result<()> {
+        let (dir, state) = (join(self.dir, TABLE_DIR), &self.plan.work.state);
+        let why = if self.plan.work.merges {
+            "their order is lost".to_string()
+        } else {
+            let tables =
+                Version::new(state.tables().map(|(level, ingest, meta)| (level, ingest, self.table(meta))));
+            match check_key_order(&tables, CursorOptions::COMPACTION) {
+                Err(error @ Error::Corrupt { .. }) => error.to_string(),
+                other => return other,
             }
-            let path = table_path(self.dir, id);
-            let read = Table::<V>::read_meta(self.fs, &path).map(|meta| TableMeta { id, ..meta });
-            let read = read.and_then(|meta| self.table(&meta).verify().map(|()| meta));
-            match read {
-                Ok(meta) if (meta.props.uid >> 64) as u64 == mark && !self.rebuilt => {}
-                Ok(meta) if id.0 >= next_id || meta.props.seq_min > flushed => {
-                    self.note_families(&meta)?;
-                    let what = "add it to the tree: a lost manifest edit may have listed it";
-                    // Only a transaction that is committed as tables gives many entries the same seq.
-                    let lost = if meta.props.seq_max.0 <= meta.props.seq_min.0 + 1 && meta.props.entries() > 2
-                    {
-                        "if it was already compacted: deleted keys may reappear; if its commit was interrupted: \
-                         part of a transaction appears"
-                    } else {
-                        "if it was already compacted: deleted keys may reappear"
-                    };
-                    self.step(path, what, lost);
-                    adopted.push(Arc::new(meta));
-                }
-                Ok(_) => {}
-                Err(error) if is_damage(&error) => {
-                    let lost = "its entries, if a lost manifest edit listed it";
-                    self.step(path.clone(), format!("leave it out: {error}"), lost);
-                    self.plan.work.aside.push(path);
-                    self.plan.work.losses.add(LostRange::everything());
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        adopted.sort_by_key(|meta| meta.props.seq_min);
-        for meta in
-            adopted.split_off(self.start_of_partial_flush(&adopted, newest.max(flushed).max(confirmed))?)
-        {
-            let path = table_path(self.dir, meta.id);
-            self.plan.steps.retain(|step| step.file != path);
-        }
-        let in_order = adopted.windows(2).all(|pair| match pair {
-            [a, b] => a.props.seq_max < b.props.seq_min,
-            _ => true,
-        });
-        let newer = in_order && adopted.first().is_none_or(|first| first.props.seq_min > newest);
-        let state = &mut self.plan.work.state;
-        if !newer {
-            let mut all = core::mem::take(&mut state.levels);
-            let mut ingest = core::mem::take(&mut state.levels[1].ingest);
-            for level in &mut all {
-                ingest.append(&mut level.ingest);
-                ingest.append(&mut level.tables);
-            }
-            state.levels[1].ingest = ingest;
-        }
-        for meta in adopted {
-            state.flushed_seq = state.flushed_seq.max(meta.props.seq_max);
-            state.last_seq = state.last_seq.max(meta.props.seq_max);
-            state.next_file_id = state.next_file_id.max(meta.id.0.saturating_add(1));
-            let set = if newer { &mut state.levels[0].tables } else { &mut state.levels[1].ingest };
-            set.insert(meta.id, meta);
-        }
+        };
+        let bytes = merged_bytes(state);
+        self.step(dir, format!("merge the tables, which needs about {bytes} bytes of free space: {why}"), "");
+        self.plan.work.merges = true;
         Ok(())
     }
 
-    /// A flush may write several tables. Adopting only some would make replay skip the keys of the others. So the newest of
-    /// `tables` are left out if the WAL has all writes of their time, and one of those is in none of them. Returns the index
-    /// of the first to leave out. `tables` are ordered by their lowest seqs, and the listed tables end at `listed`.
-    fn start_of_partial_flush(&self, tables: &[Arc<TableMeta>], listed: Seq) -> Result<usize> {
-        let state = &self.plan.work.state;
-        let last = tables.iter().map(|meta| meta.props.seq_max).max();
-        let Some((first, last)) = segments_of(self.fs, self.dir)?.first().copied().zip(last) else {
-            return Ok(tables.len());
-        };
-        // The newest logged seqs without a gap, and the logged seqs that no table can hold.
-        let (mut logged, mut missing) = (0..0, Vec::new());
-        let bounds = LogBounds { floor: first.max(state.wal_floor), clean: None };
-        read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, op, seq| {
-            if seq <= last {
-                logged = if logged.end == seq.0 { logged.start } else { seq.0 }..seq.0 + 1;
-                if !tables.iter().any(|meta| seq <= meta.props.seq_max && range_of(meta).contains(&op.key)) {
-                    missing.push(seq);
-                }
-            }
-            Ok(())
-        })?;
-        // Where the list can be cut, with the last seq before the cut.
-        let (mut cuts, mut before) = (Vec::new(), listed);
-        for (at, meta) in tables.iter().enumerate() {
-            if before < meta.props.seq_min
-                && logged.contains(&meta.props.seq_min.0)
-                && logged.contains(&last.0)
-            {
-                cuts.push((at, before));
-            }
-            before = before.max(meta.props.seq_max);
-        }
-        let cut = missing.iter().find_map(|seq| cuts.iter().rfind(|(_, before)| before < seq));
-        Ok(cut.map_or(tables.len(), |(at, _)| *at))
-    }
-
-    fn note_families(&mut self, meta: &TableMeta) -> Result<()> {
+    pub(super) fn note_families(&mut self, meta: &TableMeta) -> Result<()> {
         [meta.props.smallest.cf, meta.props.largest.cf].into_iter().for_each(|id| self.families.note_id(id));
         let mut cursor = self.table(meta).cursor(CursorOptions::COMPACTION);
         cursor.seek_first()?;

@@ -44,6 +44,7 @@ mod priority;
 mod read_modes;
 mod reference_api;
 mod repair;
+mod repair_order;
 mod scan_compaction;
 mod scan_runs;
 mod serializable;

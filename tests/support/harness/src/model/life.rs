@@ -1,6 +1,6 @@
 //! Operations on the database as a whole: flush, compaction, families, copies, reopening.
 
-use nokv_db::{Db, Error, MemIndex, Vfs};
+use nokv_db::{Db, Error, MemIndex, Vfs, repair};
 use nokv_testkit::AnyFs;
 
 use super::choices::{self, pick};
@@ -172,8 +172,27 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         self.compare_copy(&copy);
         let report = copy.check_all().expect("check_all");
         assert!(report.is_clean(), "{report:#?}");
-        copy.set(b"only in the copy", b"x").expect("set");
+        self.model.families().iter().for_each(|cf| copy.set_cf(*cf, b"only in the copy", b"x").expect("set"));
         copy.close().expect("close");
         assert_eq!(self.db().get(b"only in the copy").expect("get"), None);
+        self.repair_copy(&target);
+    }
+
+    /// A closed copy loses its manifest, and still equals the original after a repair.
+    fn repair_copy(&mut self, dir: &str) {
+        let fs = AnyFs::new(self.setup.fs.clone());
+        for entry in fs.list(dir).expect("list").iter().filter(|entry| entry.name.starts_with("MANIFEST")) {
+            fs.unlink(&format!("{dir}/{}", entry.name)).expect("unlink");
+        }
+        repair::apply(&fs, dir, &repair::plan(&fs, dir).expect("a plan")).expect("repair");
+        let options = choices::options(&mut self.options_course, dir, &self.clock);
+        let copy =
+            Db::<AnyFs, I>::open_with(fs, (self.setup.index)(&options), options).expect("open after repair");
+        self.model.families().iter().for_each(|cf| copy.del_cf(*cf, b"only in the copy").expect("del"));
+        self.compare_copy(&copy);
+        let report = copy.check_all().expect("check_all");
+        assert!(report.is_clean(), "{report:#?}");
+        copy.compact().expect("compact");
+        self.compare_copy(&copy);
     }
 }
