@@ -15,6 +15,9 @@ use crate::vfs::Vfs;
 use crate::wal::BatchLogRecord;
 use crate::write::WriteBatch;
 
+/// Unless it states a size, a follower may be this fraction of a segment behind.
+const DEFAULT_RETAINED_SHARE: u64 = 4;
+
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Adds `op`, with its value in place of a pointer to it.
     fn push_resolved(&self, batch: &mut WriteBatch, op: &Op<'_>) -> Result<()> {
@@ -34,6 +37,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         op.kind == Kind::Pointer && seq <= self.flushed_seq() && !self.vlog.segments().iter().any(is_there)
     }
 
+    /// Keeps the newest `bytes` of the log after they are flushed, and makes [`Engine::changes_since`] fail instead of
+    /// omitting a write.
+    #[doc(hidden)]
+    pub fn retain_log(&self, bytes: u64) {
+        self.wal.retention.state(bytes);
+    }
+
     /// Returns the published writes after `since` in commit order, each record with the seq of its first operation.
     /// Value pointers are resolved. Batches that bypassed the WAL are omitted.
     ///
@@ -47,7 +57,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some(batch_log) = self.wal.log() else {
             return Err(Error::InvalidArgument("a read-only database has no log to follow".to_string()));
         };
-        self.log_trim.note_follower();
+        let needs_all =
+            self.wal.retention.note_follower(self.options.wal_segment_bytes / DEFAULT_RETAINED_SHARE);
         let published = self.published();
         if since >= published {
             return Ok(Vec::new());
@@ -87,10 +98,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             changes.extend(first.map(|first| (first, batch)));
             Ok(())
         })?;
+        let count: u64 = changes.iter().map(|(_, batch)| batch.len() as u64).sum();
         match table_commit {
             Some(seq) => Err(Error::InvalidArgument(alloc::format!(
                 "the ingest or transaction at seq {seq} was too large for the log: start again from a snapshot or a checkpoint"
             ))),
+            None if needs_all && count != published.0 - since.0 => {
+                Err(Error::InvalidArgument(alloc::format!(
+                    "a write or a repair after seq {since} bypassed the log: start again from a snapshot or a checkpoint"
+                )))
+            }
             None => Ok(changes),
         }
     }

@@ -83,6 +83,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let segments = self.seal_segments();
         let _appending = self.appending.lock();
         let first_log_segment = log.continue_in_new_file()?;
+        self.wal.retention.note_erasure(first_log_segment);
         Ok(Erasure {
             stage: Stage::Flush,
             up_to: hold.seq,

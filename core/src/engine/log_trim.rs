@@ -13,7 +13,7 @@ use crate::engine::Engine;
 use crate::engine::state::is_transient;
 use crate::error::Result;
 use crate::index::MemIndex;
-use crate::sync::{AtomicBool, AtomicU64, Ordering};
+use crate::sync::{AtomicU64, Ordering};
 use crate::vfs::Vfs;
 
 /// The database is *quiet* if it wrote less than [`QUIET_BYTES`] in this many idle checks.
@@ -29,14 +29,6 @@ pub(crate) struct LogTrim {
     checks: AtomicU64,
     /// [`Engine::written_bytes`] at the start of the period.
     written_bytes: AtomicU64,
-    has_follower: AtomicBool,
-}
-
-impl LogTrim {
-    /// Keeps the recent records, because [`Engine::changes_since`] is in use.
-    pub(super) fn note_follower(&self) {
-        self.has_follower.store(true, Ordering::Relaxed);
-    }
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -64,7 +56,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Steps a and b. Returns false if a follower or Raft needs the segments, or the disk has no space for a new one.
     pub(super) fn restart_log(&self) -> Result<bool> {
-        let has_follower = self.log_trim.has_follower.load(Ordering::Relaxed);
+        let has_follower = self.wal.retention.bytes() > 0;
         let Some(log) = self.wal.log().filter(|log| !has_follower && !log.has_groups()) else {
             return Ok(false);
         };

@@ -232,8 +232,23 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.middle_key(cf, lower, upper)
     }
 
+    /// Keeps the newest `bytes` of the WAL for [`Db::changes_since`], in whole segments, even after they are flushed. From
+    /// then on, that call fails instead of omitting writes that bypassed the WAL. Call this right after each open.
+    ///
+    /// An open reads the whole WAL, so a large size slows it. An erasure drops the retained records, and value-log garbage
+    /// collection can remove their overwritten values; a follower that needs them gets an error.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub fn retain_log(&self, bytes: u64) -> Result<()> {
+        self.check(CfId::DEFAULT)?;
+        self.inner.engine.retain_log(bytes);
+        Ok(())
+    }
+
     /// Reads from the WAL the batches committed after sequence number `since`, in commit order. Call it once right after
-    /// each open: until then, a close or a pause in the writes may empty the WAL.
+    /// each open: until then, a close or a pause in the writes may empty the WAL. Afterwards a quarter of
+    /// `wal_segment_bytes` is retained, or what [`Db::retain_log`] says.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`, or if an ingest or a transaction that

@@ -6,6 +6,7 @@ mod catalog;
 mod directory;
 mod health;
 mod in_flight;
+mod retention;
 mod retired;
 mod scan_buffers;
 mod schedule;

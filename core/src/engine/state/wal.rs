@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use nokv_formats::walfs::parse_segment_file_name;
 
 use crate::engine::state::Directory;
+use crate::engine::state::retention::Retention;
 use crate::engine::{LogStats, WAL_DIR, WalSegment};
 use crate::error::{Error, Result};
 use crate::manifest::{ManifestState, RaftPointer};
@@ -22,13 +23,20 @@ pub(crate) struct Wal<V: Vfs> {
     batch_log: Option<BatchLog<V>>,
     wal_floor: AtomicU32,
     typed_from: AtomicU32,
+    pub(crate) retention: Retention,
     /// Record counts and end position from WAL replay. Used in read-only mode.
     replayed: (Tally, Position),
 }
 
 impl<V: Vfs> Wal<V> {
     pub(crate) fn new(batch_log: Option<BatchLog<V>>, floor: u32, replayed: (Tally, Position)) -> Self {
-        Self { batch_log, wal_floor: AtomicU32::new(floor), typed_from: AtomicU32::new(0), replayed }
+        Self {
+            batch_log,
+            wal_floor: AtomicU32::new(floor),
+            typed_from: AtomicU32::new(0),
+            retention: Retention::default(),
+            replayed,
+        }
     }
 
     /// The open log; `None` when read-only.
@@ -68,7 +76,8 @@ impl<V: Vfs> Wal<V> {
         flush_floor: u32,
         gone: Option<(u64, Position)>,
     ) -> u32 {
-        let mut floor = flush_floor;
+        let retained = self.log().and_then(|log| self.retention.floor(log));
+        let mut floor = flush_floor.min(retained.unwrap_or(flush_floor));
         for pointer in state.raft.values().filter_map(RaftPointer::position) {
             floor = floor.min(pointer.segment);
         }

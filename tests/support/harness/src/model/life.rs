@@ -4,6 +4,7 @@ use nokv_db::{Db, Error, MemIndex, Vfs, repair};
 use nokv_testkit::AnyFs;
 
 use super::choices::{self, pick};
+use super::history::Read;
 use super::run::Run;
 
 impl<V: Vfs, I: MemIndex> Run<V, I> {
@@ -55,6 +56,23 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
     pub(super) fn sync(&mut self) {
         self.note(|_| "sync".to_owned());
         assert_eq!(self.db().sync().expect("sync"), self.model.seq());
+    }
+
+    /// A follower that retains the log gets each of some writes, although they are flushed.
+    pub(super) fn follow(&mut self) {
+        self.note(|_| "follow".to_owned());
+        self.db().retain_log(1 << 20).expect("retain_log");
+        // An iterator keeps the files of collected values.
+        let (since, _reader) = (self.model.seq(), self.db().iter(Default::default()).expect("iter"));
+        (0..5).for_each(|_| self.set());
+        self.flush();
+        let changes = self.db().changes_since(since).expect("changes_since");
+        assert!(changes.iter().map(|(seq, _)| seq.0).eq(since.0 + 1..=self.model.seq().0));
+        for (seq, batch) in changes {
+            let (op, at) = (batch.iter().next().expect("a write"), Read { seq, ..self.now() });
+            let put = self.model.get(op.key.cf, op.key.user_key, at, op.version).expect("a value");
+            assert_eq!((put.seq, &*put.value), (seq, op.value));
+        }
     }
 
     pub(super) fn wait_idle(&mut self) {

@@ -1,0 +1,50 @@
+//! How much of the log is kept for followers after it is flushed.
+
+use crate::sync::Mutex;
+use crate::vfs::Vfs;
+use crate::wal::BatchLog;
+
+#[derive(Default)]
+pub(crate) struct Retention(Mutex<Wishes>);
+
+#[derive(Default, Clone, Copy)]
+struct Wishes {
+    stated_bytes: Option<u64>,
+    /// Set once somebody follows the log.
+    default_bytes: Option<u64>,
+    /// An erasure needs the segments before this one to go.
+    erased_before: u32,
+}
+
+impl Retention {
+    pub(crate) fn state(&self, bytes: u64) {
+        self.0.lock().stated_bytes = Some(bytes);
+    }
+
+    /// Returns whether a size was stated.
+    pub(crate) fn note_follower(&self, default_bytes: u64) -> bool {
+        let mut wishes = self.0.lock();
+        wishes.default_bytes = Some(default_bytes);
+        wishes.stated_bytes.is_some()
+    }
+
+    pub(crate) fn note_erasure(&self, first_segment: u32) {
+        let mut wishes = self.0.lock();
+        wishes.erased_before = wishes.erased_before.max(first_segment);
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        let wishes = self.0.lock();
+        wishes.stated_bytes.or(wishes.default_bytes).unwrap_or(0)
+    }
+
+    /// The first segment that is retained, if any.
+    pub(super) fn floor<V: Vfs>(&self, log: &BatchLog<V>) -> Option<u32> {
+        let (bytes, mut newer) = (Some(self.bytes()).filter(|bytes| *bytes > 0)?, 0);
+        let retained = log.segments().into_iter().rev().take_while(|segment| {
+            newer += segment.end;
+            newer - segment.end < bytes
+        });
+        Some(retained.last()?.number.max(self.0.lock().erased_before))
+    }
+}
