@@ -60,6 +60,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let needs_all =
             self.wal.retention.note_follower(self.options.wal_segment_bytes / DEFAULT_RETAINED_SHARE);
         let published = self.published();
+        if needs_all && since > published {
+            return Err(Error::InvalidArgument(alloc::format!(
+                "seq {since} is beyond the last write, {published}"
+            )));
+        }
         if since >= published {
             return Ok(Vec::new());
         }

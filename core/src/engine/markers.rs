@@ -57,7 +57,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // No other record may start at the intent's seq, unless the commit fails.
         let appending = self.appending.lock();
         let intent = self.append_sections(&appending, &[EMPTY]).and_then(|_| self.sync_log());
-        intent.inspect_err(|error| self.directory.discard_if_full(tables, error))?;
+        // Their seqs will be used again. The next open deletes any table that remains.
+        intent.inspect_err(|_| {
+            tables.iter().for_each(|meta| drop(self.fs().unlink(&self.directory.table_path(meta.id))))
+        })?;
         self.install_newest(install, tables, edits, last, ticket).map_err(|error| {
             match self.health.failure() {
                 Some(_) => Error::OutcomeUnknown(error.to_string()),

@@ -236,7 +236,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// then on, that call fails instead of omitting writes that bypassed the WAL. Call this right after each open.
     ///
     /// An open reads the whole WAL, so a large size slows it. An erasure drops the retained records, and value-log garbage
-    /// collection can remove their overwritten values; a follower that needs them gets an error.
+    /// collection can remove their overwritten values; a follower that needs them gets an error. No more is retained
+    /// than the disk has free. A power failure undoes unsynced writes, so apply changes only up to the result of [`Db::sync`].
     ///
     /// # Errors
     /// [`Error::Closed`].

@@ -42,8 +42,8 @@ pub fn plan<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     nokv_core::engine::plan_repair(fs, dir)
 }
 
-/// Performs the steps of `plan`. No file is deleted: replaced and excluded files get the suffix `.damaged`. After an
-/// interruption at any point, plan and apply again.
+/// Performs the steps of `plan`. Damaged and excluded files get the suffix `.damaged`. Intact tables that it has merged
+/// are deleted by the next open. After an interruption at any point, plan and apply again.
 ///
 /// # Errors
 /// [`Error::Locked`] if the database is open; [`Error::InvalidArgument`] if the directory changed after planning;

@@ -1,24 +1,30 @@
 //! Finds the tables that lost manifest edits have listed.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
 
 use nokv_formats::redis::losses::LostRange;
-use nokv_formats::{Seq, TableId, TableMeta};
+use nokv_formats::{Kind, Seq, TableId, TableMeta, ValuePtr};
 
-use super::LogBounds;
 use super::log::read_log;
-use super::survey::{Survey, is_damage, repair_mark, segments_of, table_path, tables_of};
+use super::survey::{Survey, is_damage, repair_mark, table_path, tables_of};
 use crate::error::Result;
 use crate::level::range_of;
 use crate::sync::Arc;
 use crate::table::Table;
 use crate::table::import::set_global_seq;
 use crate::vfs::Vfs;
+use crate::vlog::list_segments;
+
+/// The uid of any other table ends with its number.
+const fn is_ingested(meta: &TableMeta) -> bool {
+    meta.props.uid as u64 != meta.id.0
+}
 
 /// Whether the table was ingested by version 0.4.0 or earlier, which recorded its seq only in the manifest.
 fn lacks_seq(meta: &TableMeta) -> bool {
-    meta.global_seq == Some(Seq::ZERO) && meta.props.uid as u64 != meta.id.0
+    meta.global_seq == Some(Seq::ZERO) && is_ingested(meta)
 }
 
 impl<V: Vfs> Survey<'_, V> {
@@ -31,8 +37,34 @@ impl<V: Vfs> Survey<'_, V> {
             .contains(&meta.props.uid);
         if !is_own && meta.props.seq_min == seq {
             set_global_seq(&mut meta, seq);
+        } else if is_ingested(&meta) {
+            // Its seqs are those of another database.
+            set_global_seq(&mut meta, Seq::ZERO);
         }
         self.table(&meta).verify().map(|()| meta)
+    }
+
+    /// Leaves out the tables of an ingest if the log has given their seq to another write.
+    fn drop_uncommitted(&mut self, adopted: &mut Vec<Arc<TableMeta>>) -> Result<()> {
+        let Some(bounds) = self.whole_log()? else { return Ok(()) };
+        let mut logged: BTreeMap<_, _> = adopted.iter().map(|meta| (meta.props.seq_min, None)).collect();
+        read_log(self.fs, self.dir, self.plan.work.state.db_id, &bounds, &mut |_, op, seq| {
+            logged.entry(seq).and_modify(|kind| *kind = Some(op.kind));
+            Ok(())
+        })?;
+        adopted.retain(|meta| {
+            let is_void = logged[&meta.props.seq_min].is_some_and(|kind| {
+                is_ingested(meta) || (meta.props.entries() == 0 && kind != Kind::RangeDelete)
+            });
+            if is_void {
+                let path = table_path(self.dir, meta.id);
+                self.plan.steps.retain(|step| step.file != path);
+                self.step(path.clone(), "leave it out: the log shows that its ingest did not commit", "");
+                self.plan.work.aside.push(path);
+            }
+            !is_void
+        });
+        Ok(())
     }
 
     /// Gives a seq to the tables that [lack one](lacks_seq). Such an ingest came after all tables with lower numbers, and
@@ -103,6 +135,7 @@ impl<V: Vfs> Survey<'_, V> {
                 Err(error) => return Err(error),
             }
         }
+        self.drop_uncommitted(&mut adopted)?;
         self.estimate_seqs(&mut adopted);
         adopted.sort_by_key(|meta| meta.props.seq_min);
         for meta in
@@ -112,6 +145,10 @@ impl<V: Vfs> Survey<'_, V> {
             self.plan.steps.retain(|step| step.file != path);
         }
         let in_order = adopted.windows(2).all(|pair| match pair {
+            // The tables of one ingest.
+            [a, b] if a.global_seq.is_some() && a.global_seq == b.global_seq => {
+                a.props.largest < b.props.smallest
+            }
             [a, b] => a.props.seq_max < b.props.seq_min,
             _ => true,
         });
@@ -133,15 +170,21 @@ impl<V: Vfs> Survey<'_, V> {
     fn start_of_partial_flush(&self, tables: &[Arc<TableMeta>], listed: Seq) -> Result<usize> {
         let state = &self.plan.work.state;
         let last = tables.iter().map(|meta| meta.props.seq_max).max();
-        let Some((first, last)) = segments_of(self.fs, self.dir)?.first().copied().zip(last) else {
+        let Some((bounds, last)) = self.whole_log()?.zip(last) else {
             return Ok(tables.len());
         };
         // The newest logged seqs without a gap, and the logged seqs that no table can hold.
         let (mut logged, mut missing) = (0..0, Vec::new());
-        let bounds = LogBounds { floor: first.max(state.wal_floor), clean: None };
+        let segments: BTreeSet<_> =
+            list_segments(self.fs, self.dir)?.into_iter().map(|(b, s, _)| (b, s)).collect();
         read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, op, seq| {
             if seq <= last {
                 logged = if logged.end == seq.0 { logged.start } else { seq.0 }..seq.0 + 1;
+                // After a collection, only the tables know where the value is.
+                let is_collected = |ptr: ValuePtr| !segments.contains(&(ptr.bucket, ptr.segment));
+                if op.kind == Kind::Pointer && ValuePtr::decode(op.value).is_ok_and(is_collected) {
+                    logged.start = logged.end;
+                }
                 if !tables.iter().any(|meta| seq <= meta.props.seq_max && range_of(meta).contains(&op.key)) {
                     missing.push(seq);
                 }

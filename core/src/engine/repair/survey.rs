@@ -226,11 +226,15 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(self.plan.work.state.tables().any(|(_, _, meta)| !is_there(meta.id)))
     }
 
+    /// What is left of the log, even if lost edits have released its first segments.
+    pub(super) fn whole_log(&self) -> Result<Option<LogBounds>> {
+        let first = segments_of(self.fs, self.dir)?.first().copied();
+        Ok(first.map(|first| LogBounds { floor: first.max(self.plan.work.state.wal_floor), clean: None }))
+    }
+
     /// The seq up to which the log proves that all writes were in tables.
     fn confirmed_seq(&self) -> Result<Seq> {
-        let state = &self.plan.work.state;
-        let Some(first) = segments_of(self.fs, self.dir)?.first().copied() else { return Ok(Seq::ZERO) };
-        let bounds = LogBounds { floor: first.max(state.wal_floor), clean: None };
+        let (Some(bounds), state) = (self.whole_log()?, &self.plan.work.state) else { return Ok(Seq::ZERO) };
         Ok(read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, _, _| Ok(()))?.flushed)
     }
 
@@ -252,7 +256,13 @@ impl<V: Vfs> Survey<'_, V> {
             }
         };
         let bytes = merged_bytes(state);
-        self.step(dir, format!("merge the tables, which needs about {bytes} bytes of free space: {why}"), "");
+        self.step(
+            dir,
+            format!(
+                "replace the tables by their merge, which needs about {bytes} bytes of free space: {why}"
+            ),
+            "",
+        );
         self.plan.work.merges = true;
         Ok(())
     }

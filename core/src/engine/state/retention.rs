@@ -12,6 +12,8 @@ struct Wishes {
     stated_bytes: Option<u64>,
     /// Set once somebody follows the log.
     default_bytes: Option<u64>,
+    /// No more is retained than is free, so that followers cannot fill the disk.
+    free_bytes: u64,
     /// An erasure needs the segments before this one to go.
     erased_before: u32,
 }
@@ -28,6 +30,10 @@ impl Retention {
         wishes.stated_bytes.is_some()
     }
 
+    pub(crate) fn note_free_bytes(&self, bytes: u64) {
+        self.0.lock().free_bytes = bytes;
+    }
+
     pub(crate) fn note_erasure(&self, first_segment: u32) {
         let mut wishes = self.0.lock();
         wishes.erased_before = wishes.erased_before.max(first_segment);
@@ -35,7 +41,7 @@ impl Retention {
 
     pub(crate) fn bytes(&self) -> u64 {
         let wishes = self.0.lock();
-        wishes.stated_bytes.or(wishes.default_bytes).unwrap_or(0)
+        wishes.stated_bytes.or(wishes.default_bytes).unwrap_or(0).min(wishes.free_bytes)
     }
 
     /// The first segment that is retained, if any.

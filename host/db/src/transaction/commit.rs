@@ -46,6 +46,7 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         let mut rows = Vec::from_iter(state.writes.rows());
         rows.sort_unstable_by_key(|row| row.stamp());
         if bytes > self.db.options().mem_table_bytes {
+            self.db.check_families(&state.writes)?;
             return self.db.commit_separated(batch, &rows, bytes, options);
         }
         rows.into_iter().flat_map(Row::ops).try_for_each(|op| batch.push(&op))?;
@@ -69,8 +70,13 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
+    fn check_families(&self, writes: &WriteSet) -> Result<()> {
+        std::iter::successors(Some(CfId::DEFAULT), |cf| writes.family_after(*cf))
+            .try_for_each(|cf| self.check(cf))
+    }
+
     /// Commits rows that fit a memtable only without their large values, which are never copied into the batch. The
-    /// deadline applies until the first value is written.
+    /// time for writing them does not count against the deadline.
     fn commit_separated(
         &self,
         mut batch: WriteBatch,
@@ -79,18 +85,20 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         options: &WriteOptions,
     ) -> Result<Seq> {
         let engine = &self.inner.engine;
-        let _separated = {
+        let (started, _separated) = {
             let _admitted = self.inner.admission.admit(options.deadline)?;
             let _entered = self.enter()?;
-            self.check(CfId::DEFAULT)?;
             self.retry_while_busy(options.deadline, || match engine.stall() {
                 Stall::Stop => Err(Error::Busy("level 0 is full")),
                 _ if engine.is_paused() => Err(Error::Busy("an ingest is in progress")),
                 _ => Ok(()),
             })?;
-            engine.push_separated(&mut batch, rows.iter().flat_map(|row| row.ops()), bytes)?
+            let started = options.deadline.map(|_| Instant::now());
+            (started, engine.push_separated(&mut batch, rows.iter().flat_map(|row| row.ops()), bytes)?)
         };
-        self.write(batch, &WriteOptions { deadline: None, ..*options })
+        let deadline =
+            options.deadline.zip(started).and_then(|(end, start)| end.checked_add(start.elapsed()));
+        self.write(batch, &WriteOptions { deadline, ..*options })
     }
 
     /// The deadline applies to the wait for a turn. Once other writers are paused, the commit runs to its end.
@@ -102,11 +110,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ) -> Result<Seq> {
         let _admitted = self.inner.admission.admit(deadline)?;
         let _entered = self.enter()?;
-        let mut family = Some(CfId::DEFAULT);
-        while let Some(cf) = family {
-            self.check(cf)?;
-            family = writes.family_after(cf);
-        }
+        self.check_families(writes)?;
         let (engine, bytes) = (&self.inner.engine, writes.size().bytes as usize);
         let pause = self.retry_while_busy(deadline, || match engine.stall() {
             Stall::Stop => Err(Error::Busy("level 0 is full")),

@@ -75,3 +75,14 @@ fn changes_since_fails_across_an_unlogged_write_once_the_log_is_retained() {
     db.retain_log(1 << 20).unwrap();
     assert!(matches!(db.changes_since(Seq(0)), Err(Error::InvalidArgument(_))));
 }
+
+#[test]
+fn a_retained_size_above_the_disk_does_not_stop_writes() {
+    let fs = MemFs::new();
+    fs.set_capacity(8 << 20);
+    let db = open_db(fs, small()).unwrap();
+    db.retain_log(u64::MAX).unwrap();
+    (0..20_000).for_each(|_| db.set(b"key", &[7; 1000]).unwrap());
+    assert_eq!(db.changes_since(Seq(19_500)).unwrap().len(), 500);
+    assert!(matches!(db.changes_since(Seq(20_001)), Err(Error::InvalidArgument(_))));
+}

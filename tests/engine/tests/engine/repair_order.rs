@@ -137,3 +137,25 @@ fn repair_keeps_an_ingest_and_warns_if_its_table_has_no_seq() {
         assert_repairs_to(&fs, Some(b"new"));
     }
 }
+
+#[test]
+fn repair_leaves_out_an_ingest_whose_seqs_went_to_logged_writes() {
+    let fs = MemFs::new();
+    write(&open(&fs), b"old");
+    let (other, range) =
+        (fs.kill_clone(), ReplacedRange { cf: CfId::DEFAULT, start: vec![0], end: vec![200] });
+    let mut table = TableWriter::create_on(&other, "load", Compression::None).unwrap();
+    (0..100).for_each(|n| table.put(CfId::DEFAULT, &[n], b"never committed").unwrap());
+    table.finish().unwrap();
+    let (db, ingesting) = (open(&fs), open(&other));
+    ingesting.ingest(&["load"], Some(&range)).unwrap();
+    (0..2).for_each(|n| db.set(&[n], b"old").unwrap());
+    let fs = killed_without_manifest(&fs);
+    let orphans =
+        Vec::from_iter(files(&other, "db/tables").into_iter().filter(|path| fs.size(path).is_err()));
+    assert_eq!(orphans.len(), 2);
+    for path in orphans {
+        fs.create(&path).and_then(|file| file.write_at(&other.contents(&path).unwrap(), 0)).unwrap();
+    }
+    assert_repairs_to(&fs, Some(b"old"));
+}
