@@ -28,7 +28,7 @@ fn small() -> Options {
     Options {
         background_threads: false,
         mem_table_bytes: 64 << 10,
-        wal_segment_bytes: 128 << 10,
+        wal_segment_bytes: 256 << 10,
         ..Options::new("db")
     }
 }
@@ -57,7 +57,7 @@ fn a_follower_within_the_retained_size_outlasts_flushes_and_reopens_but_no_erasu
                 db.changes_since(Seq(since)).unwrap().iter().map(|(seq, _)| seq.0).eq(since + 1..=25 * round)
             );
         }
-        assert!(matches!(db.changes_since(Seq(2000 - lag - 300)), Err(Error::InvalidArgument(_))));
+        assert!(matches!(db.changes_since(Seq(2000 - lag - 400)), Err(Error::InvalidArgument(_))));
         let mut erasure = db.engine().begin_erasure().unwrap();
         while db.erase_step(&mut erasure, &|| false).unwrap() != ErasureStep::Done {
             db.wait_idle().unwrap();

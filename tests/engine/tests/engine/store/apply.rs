@@ -154,9 +154,11 @@ fn an_ingest_is_told_at_once_also_behind_a_writer_that_waits() {
     let (go_on, may_go_on) = channel::<()>();
     let may_go_on = std::sync::Mutex::new(may_go_on);
     let armed = Arc::new(AtomicBool::new(false));
-    let is_armed = armed.clone();
+    let (is_armed, engine) = (armed.clone(), db.engine().clone());
     fs.set_call_hook(Box::new(move |_, op, path| {
-        if op == "create" && path.contains("tables") && is_armed.swap(false, Ordering::SeqCst) {
+        let is_paused = path.contains("tables") && engine.is_paused();
+        assert!(!(is_paused && op == "create"), "writers wait for the copy");
+        if is_paused && is_armed.swap(false, Ordering::SeqCst) {
             began.send(()).unwrap();
             let _ = may_go_on.lock().unwrap().recv_timeout(LONG);
         }
