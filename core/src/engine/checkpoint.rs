@@ -41,7 +41,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         // Held throughout, so that no live file is deleted.
         let install = self.install.lock();
-        let mut segments = self.value_segments().without_removed(&install, &self.value_segments().sync()?);
+        let mut segments = self.value_segments().without_removed(&install, &self.sync_values()?);
         segments.retain(|s| s.settled || !planted::is(Bug::CheckpointWithoutHeads));
         let mut state = install.manifest.state().clone();
         let tables = join(target, TABLE_DIR);

@@ -58,7 +58,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.remove_retired()?;
         // Seal the head segments so that the next open can verify their lengths.
         self.vlog.seal_heads();
-        let segments = self.value_segments().sync()?;
+        let segments = self.sync_values()?;
         let Some(batch_log) = self.wal.log() else { return Ok(()) };
         if flushed.is_ok() {
             self.restart_log()?;

@@ -250,7 +250,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.watermarks.note_dropped(stats.dropped);
         let read: u64 = taken.iter().map(|t| t.meta().file_bytes).sum();
         // ORDER: sync relocated values before the manifest references the tables that point to them.
-        let segments = self.value_segments().sync()?;
+        let segments = self.sync_values()?;
         let (tables, opened) = outputs.commit_and_open()?;
         let written: u64 = tables.iter().map(|t| t.file_bytes).sum();
         if !self.health.is_stopping() {

@@ -102,7 +102,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut watch = StopWatch::start(&*self.clock);
         let wait = watch.at.saturating_sub(memtable.sealed_at_ns());
         // ORDER: sync values before the table that points to them.
-        let segments = self.value_segments().sync()?;
+        let segments = self.sync_values()?;
         let value_sync = watch.lap();
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();

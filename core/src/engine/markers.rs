@@ -59,7 +59,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let intent = self.append_sections(&appending, &[EMPTY]).and_then(|_| self.sync_log());
         // Their seqs will be used again. The next open deletes any table that remains.
         intent.inspect_err(|_| {
-            tables.iter().for_each(|meta| drop(self.fs().unlink(&self.directory.table_path(meta.id))))
+            tables.iter().for_each(|meta| _ = self.fs().unlink(&self.directory.table_path(meta.id)))
         })?;
         self.install_newest(install, tables, edits, last, ticket).map_err(|error| {
             match self.health.failure() {

@@ -1,5 +1,7 @@
 //! Moves the large values of a write to the value log.
 
+use alloc::vec::Vec;
+
 use nokv_formats::batch::Op;
 use nokv_formats::value_ptr::VALUE_PTR_BYTES;
 use nokv_formats::vlog::record_len;
@@ -11,7 +13,7 @@ use crate::index::MemIndex;
 use crate::sync::Arc;
 use crate::table::family::ByFamily;
 use crate::vfs::Vfs;
-use crate::vlog::StoredValue;
+use crate::vlog::{SegmentInfo, StoredValue};
 use crate::write::WriteBatch;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -34,8 +36,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(guard)
     }
 
+    /// Syncs the value log, and returns the segments that are now durable.
+    pub(super) fn sync_values(&self) -> Result<Vec<SegmentInfo>> {
+        self.value_segments().sync().inspect_err(|error| self.note_value_log_error(error))
+    }
+
     /// A failed value log stays failed, even if the cause was transient or another thread has yet to report it.
-    pub(super) fn note_failed_append(&self, error: &Error) {
+    pub(super) fn note_value_log_error(&self, error: &Error) {
         if self.vlog.has_failed() { self.health.poison(error) } else { self.health.poison_if_fatal(error) }
     }
 }
@@ -77,7 +84,7 @@ impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
         let value =
             StoredValue { bytes: compressed.as_deref().unwrap_or(op.value), value_len: op.value.len() };
         let appended = engine.vlog.append_stored(op.key, op.version, value, engine.heat.is_hot(op.key));
-        let ptr = appended.inspect_err(|error| engine.note_failed_append(error))?;
+        let ptr = appended.inspect_err(|error| engine.note_value_log_error(error))?;
         self.appended_bytes += record_len(op.key.user_key.len(), ptr.stored_len());
         Ok(store(&Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..*op }))
     }

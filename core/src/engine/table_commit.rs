@@ -58,8 +58,7 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         separator.finish();
         let last = written?;
         // ORDER: values are durable before the edit that adds their pointers.
-        let segments =
-            engine.value_segments().sync().inspect_err(|error| engine.health.poison_if_fatal(error))?;
+        let segments = engine.sync_values()?;
         let tables = outputs.commit().inspect_err(|error| engine.health.poison_if_fatal(error))?;
         let (mut install, mut edits) = (engine.install.lock(), Vec::new());
         engine.value_segments().push_edits(&install, &segments, &mut edits);

@@ -75,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
         let moved = engine
             .vlog
             .append_stored(key, version, value, hot)
-            .inspect_err(|error| engine.note_failed_append(error))?;
+            .inspect_err(|error| engine.note_value_log_error(error))?;
         engine.notify_rotations();
         Ok(Some(moved))
     }

@@ -73,7 +73,7 @@ impl<V: Vfs> Repair<'_, V> {
             let first_output = self.next_table;
             // The database cannot be opened to delete them, and the next attempt needs their space.
             self.merge_all(&mut state).inspect_err(|_| {
-                (first_output..self.next_table).for_each(|id| drop(fs.unlink(&table_path(dir, TableId(id)))));
+                (first_output..self.next_table).for_each(|id| _ = fs.unlink(&table_path(dir, TableId(id))));
             })?;
         }
         if let Some(bounds) = &work.fold
