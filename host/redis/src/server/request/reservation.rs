@@ -14,7 +14,7 @@ use super::pool::{AccountId, Pool, RATION_BYTES};
 use crate::budget::MemorySource;
 use crate::planted::{self, Bug};
 
-/// The part of a [`Reservation`] that an attempt takes along to other threads.
+/// The part of a reservation that an attempt takes along to other threads.
 pub struct Meter {
     pool: Arc<Pool>,
     pub(super) account: AccountId,
