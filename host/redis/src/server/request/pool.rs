@@ -7,7 +7,7 @@
 //! 2. Of each kind, one account may be in *overdraft*: it grows without limit, and does not count. It returns to the pool
 //!    as soon as it fits.
 //! 3. The overdraft passes to the oldest waiter. So nobody starves, and half-read requests cannot deadlock each other.
-//!    Whoever holds memory for a reply never waits for that of a request, so the two kinds cannot either.
+//!    A client that holds memory for a reply never waits for that of a request, so the two kinds cannot either.
 //! 4. Buffers can also grow without asking, as for a client that sends a whole pipeline before it reads. Such an account
 //!    counts for at most half of the pool, and `maxmemory-clients` bounds it.
 
@@ -129,7 +129,7 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    /// Changes the ledger, and serves whoever can go on then.
+    /// Changes the ledger, and grants the waiting reservations that then fit.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
         let ledger = &mut *self.ledger.lock();
         let result = change(ledger);
