@@ -186,26 +186,30 @@ fn a_repair_causes_a_recount() {
 }
 
 #[test]
-fn the_size_is_corrected_after_another_program_has_compacted_expired_keys_away() {
-    let fs = MemFs::new();
-    let (mut bench, db) = start(&fs);
-    let keys = &mut bench.server.keys;
-    keys.begin(1_000);
-    let slot = keys.slot(0, b"brief").expect("a slot");
-    keys.put(slot, b"value".to_vec(), 2_000).expect("a put");
-    keys.commit().expect("a commit");
-    db.keep_expired_from(u64::MAX);
-    db.flush().expect("a flush");
-    db.compact_range(CfId::DEFAULT, None, None).expect("a compaction");
-    let fs = fs.kill_clone();
-    let (mut bench, _db) = start(&fs);
-    bench.server.expire_due(100).expect("expiry");
-    assert_eq!(stored(&fs), None);
-    bench.server.keys.recount_if_inexact().expect("a thread");
-    while bench.server.keys.counts().may_have_strays() {
-        std::thread::yield_now();
+fn the_size_is_corrected_after_a_compaction_has_dropped_an_expired_key() {
+    for restarts in [true, false] {
+        let mut fs = MemFs::new();
+        let (mut bench, db) = start(&fs);
+        let keys = &mut bench.server.keys;
+        keys.begin(1_000);
+        let slot = keys.slot(0, b"brief").expect("a slot");
+        keys.put(slot, b"value".to_vec(), 2_000).expect("a put");
+        keys.commit().expect("a commit");
+        db.keep_expired_from(u64::MAX);
+        db.flush().expect("a flush");
+        db.compact_range(CfId::DEFAULT, None, None).expect("a compaction");
+        if restarts {
+            fs = fs.kill_clone();
+            bench = start(&fs).0;
+        }
+        bench.server.expire_due(100).expect("expiry");
+        assert_eq!(stored(&fs), None);
+        bench.server.keys.recount_if_inexact().expect("a thread");
+        while bench.server.keys.counts().may_have_strays() {
+            std::thread::yield_now();
+        }
+        assert_eq!((bench.server.keys.size(), stored(&fs)), (Some(0), Some([Totals::ZERO; SPACES])));
     }
-    assert_eq!((bench.server.keys.size(), stored(&fs)), (Some(0), Some([Totals::ZERO; SPACES])));
 }
 
 #[test]

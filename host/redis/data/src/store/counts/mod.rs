@@ -3,9 +3,9 @@
 //! An embedded database commits them with the data (`../embedded/ledger.rs`). If another program has written to it, a
 //! background thread counts the keys as of startup, while later changes accumulate here.
 //!
-//! A key without an expiry is counted by its entry, and any other key by its row in `redis.expiries`. While no server
-//! runs, the engine may drop an expired entry. The row then shows that the key has not yet been subtracted, but its size
-//! is lost, so finding such a row also causes a recount.
+//! A key without an expiry is counted by its entry, and any other key by its row in `redis.expiries`. A compaction
+//! that began before the engine was told to retain an expired entry may drop it, even after a recount has seen it. The row
+//! then shows that the key has not yet been subtracted, but its size is lost, so finding such a row causes a recount.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -57,8 +57,6 @@ pub struct Counts {
     totals: [Totals; SPACES],
     known: Known,
     counting: Option<Box<(Receiver<Answer<Counted>>, Baseline)>>,
-    /// Whether the totals come from an earlier process, and so may include entries that the engine has dropped.
-    is_inherited: bool,
     is_inexact: bool,
     may_have_strays: bool,
     failed: Option<Fail>,
@@ -87,7 +85,7 @@ impl Counts {
     /// Loads what is stored and valid.
     pub(super) fn load(txn: &mut Txn) -> Answer<Self> {
         if let Some(totals) = txn.backend().counter_store().map(CounterStore::load).transpose()?.flatten() {
-            return Ok(Self { totals, known: Known::All, is_inherited: true, ..Self::unknown(None) });
+            return Ok(Self { totals, known: Known::All, ..Self::unknown(None) });
         }
         // Earlier releases, and other backends, store the sizes and the counts as the last writes of a clean shutdown.
         let (mut counts, last) = (Self::unknown(None), txn.backend().seq());
@@ -112,7 +110,6 @@ impl Counts {
             totals: [Totals::ZERO; SPACES],
             known: Known::Nothing,
             counting: None,
-            is_inherited: false,
             is_inexact: false,
             may_have_strays: false,
             failed,
@@ -127,7 +124,7 @@ impl Counts {
 
     /// Starts a background count. The totals must include all commits so far; those that are known stay available.
     pub(super) fn recount(&mut self, backend: &Arc<dyn Backend>) -> Answer<()> {
-        (self.is_inherited, self.is_inexact) = (false, false);
+        self.is_inexact = false;
         let mut recount = None;
         let open = &mut || recount = Some(Recount::open(backend));
         let ticket = backend.counter_store().and_then(|store| store.begin_recount(open));
@@ -218,10 +215,6 @@ impl Counts {
     /// Returns whether the data size is known or being measured.
     pub(super) const fn tracks_bytes(&self) -> bool {
         matches!(self.known, Known::KeysAndBytes | Known::All) || self.counting.is_some()
-    }
-
-    pub(super) const fn is_inherited(&self) -> bool {
-        self.is_inherited
     }
 
     pub(super) const fn needs_recount(&self) -> bool {

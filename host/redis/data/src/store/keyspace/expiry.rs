@@ -57,7 +57,7 @@ impl Due {
             next: std::array::from_fn(|_| (time, Vec::new())),
             first: time,
             moved_from: Vec::new(),
-            kept_from: u64::MAX,
+            kept_from: time,
             added: None,
         }
     }
@@ -117,6 +117,14 @@ impl Due {
         while let Some((space, time, key)) = self.moved_from.pop() {
             self.add(space, time, &key);
         }
+    }
+
+    /// Returns the time for `Backend::keep_expired_from`, if the transaction adds an expiry before the retained ones.
+    pub(super) fn before_commit(&mut self) -> Option<u64> {
+        (self.first < self.kept_from).then(|| {
+            self.kept_from = self.first;
+            self.first
+        })
     }
 
     /// Confirms the positions after a commit. Returns the time for `Backend::keep_expired_from`, if it changed.
@@ -256,8 +264,8 @@ impl Keyspace {
         if stored == Some(time) {
             self.unweigh(space, key)?;
             self.txn.delete(table, key);
-        } else if self.counts.is_inherited() {
-            // The engine dropped the entry while no server ran, and the totals still include its size.
+        } else if self.counts.tracks_bytes() {
+            // The engine dropped the entry, and the totals may still include its size.
             self.txn.deltas().is_inexact = true;
         }
         if !kind.is_single() && collection != redis::packed::NUMBER {

@@ -73,6 +73,10 @@ impl Keyspace {
         if !self.is_remote {
             self.txn.deltas().complete(&self.effects.counts);
         }
+        // ORDER: before the commit, or a flush right behind it could drop an entry with a short expiry.
+        if let Some(unix_ms) = self.due.before_commit().filter(|_| self.origin.is_none()) {
+            self.txn.backend().keep_expired_from(unix_ms);
+        }
         let ranked = self.ranks.prepare(&mut self.txn);
         match checked.and_then(|()| commit(self)) {
             Ok(seq) => {
