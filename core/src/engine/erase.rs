@@ -82,7 +82,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let hold = self.snapshots.hold(&self.publisher);
         let segments = self.seal_segments();
         let _appending = self.appending.lock();
-        let first_log_segment = log.continue_in_new_file()?;
+        let first_log_segment =
+            log.continue_in_new_file().inspect_err(|error| self.health.poison_if_fatal(error))?;
         self.wal.retention.note_erasure(first_log_segment);
         Ok(Erasure {
             stage: Stage::Flush,

@@ -63,7 +63,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let _appending = self.appending.lock();
         match log.restart() {
             Err(error) if is_transient(&error) => Ok(false),
-            restarted => restarted.map(|()| true),
+            restarted => restarted.map(|()| true).inspect_err(|error| self.health.poison(error)),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! | step | crash after it leaves |
 //! |---|---|
 //! | a. [`Marker::Intent`] synced | an intent that the next record cancels, by starting at the same seq |
-//! | b. one manifest edit {add tables, flushed seq} | the whole commit |
+//! | b. one manifest edit {add tables, flushed seq} | the whole commit; the next open does step c |
 //! | c. [`Marker::Receipt`] appended, before any later write | the same, and a log that proves it |
 //!
 //! A marker is a record of one or two empty batch sections, which every release replays as nothing.
@@ -16,7 +16,7 @@ use nokv_formats::manifest::Edit;
 use nokv_formats::{Seq, TableMeta};
 
 use crate::engine::state::is_transient;
-use crate::engine::{Engine, Install};
+use crate::engine::{Appending, Engine, Install};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::sync::Arc;
@@ -26,7 +26,7 @@ use crate::wal::{BatchLogRecord, Section};
 const EMPTY: Section<'static> = Section { kind: SECTION_BATCH, group: 0, parts: &[] };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Marker {
+pub(crate) enum Marker {
     /// A commit may start at the record's seq. A follower must not pass it.
     Intent,
     /// The manifest has durably recorded that tables hold all writes up to this seq.
@@ -34,6 +34,15 @@ pub(super) enum Marker {
 }
 
 impl Marker {
+    /// As [`Marker::of`], but fails for the receipt of a commit that `manifest`, whose tables end at `flushed`, lacks.
+    pub(crate) fn check(record: &BatchLogRecord<'_>, flushed: Seq, manifest: &str) -> Result<Option<Self>> {
+        let what = "the log confirms a commit of tables that are not listed: the end of the manifest is lost";
+        match Self::of(record) {
+            Some(Self::Receipt(committed)) if committed > flushed => Err(Error::corrupt(manifest, 0, what)),
+            marker => Ok(marker),
+        }
+    }
+
     pub(super) fn of(record: &BatchLogRecord<'_>) -> Option<Self> {
         let sections = record.sections().map_while(core::result::Result::ok);
         match sections.take_while(|section| section.kind == SECTION_BATCH && section.bytes.is_empty()).count()
@@ -67,7 +76,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 None => error,
             }
         })?;
-        match self.append_sections(&appending, &[EMPTY, EMPTY]) {
+        self.append_receipt(&appending)
+    }
+
+    /// The manifest must have durably recorded that tables hold all writes.
+    pub(super) fn append_receipt(&self, appending: &Appending) -> Result<()> {
+        match self.append_sections(appending, &[EMPTY, EMPTY]) {
             // The commit is durable and visible, so a full disk can no longer fail it.
             Err(error) if is_transient(&error) => {
                 self.counters.background_error();

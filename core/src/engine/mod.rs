@@ -98,6 +98,7 @@ pub use gc::{
 pub use ingest::ReplacedRange;
 #[doc(hidden)]
 pub use ingest::WritePause;
+pub(crate) use markers::Marker;
 pub use open::{Environment, OpenReport};
 pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use options::EngineOptions;

@@ -11,6 +11,7 @@
 //! | f. orphan tables, collected value-log segments and unfinished WAL segments deleted | fewer of them |
 //!
 //! If the open had to truncate a torn WAL or manifest, it skips step f, and a later open removes those files.
+//! It renames the orphan tables whose seqs will be used again, because a repair would take them for commits.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -49,6 +50,9 @@ use crate::write::publish::Publisher;
 
 /// A higher table number can only come from corruption, and incrementing it could overflow.
 const TABLE_NUMBER_MAX: u64 = 1 << 62;
+
+/// Appended to the name of an orphan table that a repair must ignore.
+const VOID_SUFFIX: &str = ".void";
 
 /// How often a read-only open starts over beside a writer.
 const READ_ONLY_RETRIES_MAX: u32 = 64;
@@ -212,6 +216,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             last: state.last_seq.max(state.flushed_seq),
             done: Vec::new(),
             filling: None,
+            last_intent: None,
             batches: 0,
             ops: 0,
             tally: Tally::default(),
@@ -232,10 +237,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             manifest.begin_writes()?;
             make_table_dir(&fs, dir)?;
             let cut_any = report.cut.is_some() || opened.torn_at.is_some();
-            if !cut_any {
+            if cut_any {
+                rename_void_tables(&fs, dir, &state, replay.last)?;
+            } else {
                 report.swept_files = sweep_tables(&fs, dir, &state, next_table)? + manifest.sweep()? as u64;
-            }
-            if !cut_any {
                 report.swept_files += sweep_value_log(&state, &vlog)? + sweep_unfinished_log(&fs, dir)?;
                 if let Some(batch_log) = &batch_log {
                     batch_log.release_below(state.wal_floor)?;
@@ -251,6 +256,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             replay.last = replay.last.max(clean.last_seq);
         }
         let last = replay.last;
+        let lacks_receipt = last == state.flushed_seq && replay.last_intent.is_some_and(|seq| seq <= last);
         let wal_segment = batch_log.as_ref().map_or(0, |j| j.end().segment);
         let (active, sealed) = match replay.filling.take() {
             Some(filling) => (Arc::new(filling), replay.done),
@@ -312,6 +318,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !engine.options.read_only {
             engine.check_tree();
             engine.measure_free_bytes();
+            if lacks_receipt {
+                engine.append_receipt(&engine.appending.lock())?;
+            }
         }
         Ok(Arc::new(engine))
     }
@@ -421,13 +430,38 @@ fn sweep_unfinished_log<V: Vfs>(fs: &V, dir: &str) -> Result<u64> {
     }
 }
 
+/// Renames the unlisted tables that hold writes after `last`.
+fn rename_void_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, last: Seq) -> Result<()> {
+    let table_dir = join(dir, TABLE_DIR);
+    for entry in list_or_empty(fs, &table_dir)? {
+        if parse_table_name(&entry.name).is_none_or(|id| state.table(id).is_some()) {
+            continue;
+        }
+        let path = join(&table_dir, &entry.name);
+        match Table::<V>::read_meta(fs, &path) {
+            Ok(meta) if meta.props.seq_max > last => {
+                fs.rename(&path, &alloc::format!("{path}{VOID_SUFFIX}")).at("rename", &path)?;
+                fs.sync_dir(&table_dir).at("sync", &table_dir)?;
+            }
+            Err(error @ Error::Io { source, .. }) if source.kind != IoErrorKind::UnexpectedEof => {
+                return Err(error);
+            }
+            // No repair adopts an unfinished table.
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 /// Deletes the tables below the number `below` that the manifest does not list.
 pub(super) fn sweep_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, below: u64) -> Result<u64> {
     let table_dir = join(dir, TABLE_DIR);
     let mut swept = 0;
     for entry in list_or_empty(fs, &table_dir)? {
-        let Some(id) = parse_table_name(&entry.name) else { continue };
-        if id.0 < below && state.table(id).is_none() {
+        let is_void = entry.name.strip_suffix(VOID_SUFFIX).and_then(parse_table_name).is_some();
+        if is_void
+            || parse_table_name(&entry.name).is_some_and(|id| id.0 < below && state.table(id).is_none())
+        {
             let path = join(&table_dir, &entry.name);
             fs.unlink(&path).at("unlink", &path)?;
             swept += 1;

@@ -42,6 +42,8 @@ pub(super) struct Replay<'o, I: MemIndex> {
     /// Seq before the first record.
     pub(super) before: Seq,
     pub(super) last: Seq,
+    /// The seq of the last record, if that is a [`Marker::Intent`].
+    pub(super) last_intent: Option<Seq>,
     pub(super) done: Vec<Arc<Memtable<I>>>,
     pub(super) filling: Option<Memtable<I>>,
     pub(super) batches: u64,
@@ -54,11 +56,8 @@ pub(super) struct Replay<'o, I: MemIndex> {
 
 impl<I: MemIndex> Replay<'_, I> {
     fn take(&mut self, record: &BatchLogRecord<'_>) -> Result<()> {
-        if matches!(Marker::of(record), Some(Marker::Receipt(committed)) if committed > self.flushed) {
-            let what =
-                "the log confirms a commit of tables that are not listed: the end of the manifest is lost";
-            return Err(Error::corrupt(&self.manifest, 0, what));
-        }
+        let marker = Marker::check(record, self.flushed, &self.manifest)?;
+        self.last_intent = (marker == Some(Marker::Intent)).then_some(record.first_seq);
         let file = "log record";
         let mut seq = record.first_seq;
         let (mut has_ops, mut ranges) = (false, Vec::new());

@@ -172,8 +172,7 @@ impl<T: TableInfo> Version<T> {
         })
     }
 
-    /// The tables whose key range holds `key`, newest source first. Within one ingest set their order says
-    /// nothing of a single key: the highest seq there wins.
+    /// The tables whose key range holds `key`, newest source first.
     #[inline]
     pub fn sources_for_key<'a>(&'a self, key: KeyRef<'a>) -> impl Iterator<Item = Source<'a, T>> {
         self.levels.iter().zip(0u8..).flat_map(move |(level, n)| {

@@ -28,6 +28,7 @@ mod log;
 mod losses;
 mod merge;
 mod survey;
+mod survey_logs;
 mod values;
 
 use alloc::string::String;

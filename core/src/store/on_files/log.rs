@@ -19,7 +19,7 @@ use super::Batch;
 use super::files::{Files, WINDOW_BYTES, needs_engine};
 use super::manifest::Manifest;
 use super::memtable::Memtable;
-use crate::engine::{WAL_DIR, list_or_empty};
+use crate::engine::{Marker, WAL_DIR, list_or_empty};
 use crate::error::{Error, IoContext, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 use crate::wal::batch_log::{SEGMENT_EXT, replay_with_window};
@@ -61,6 +61,7 @@ impl<V: Vfs> Log<V> {
         let from = RecoverFrom { floor_segment: tree.wal_floor, clean_end, end_before: None };
         let mut next_record = 1;
         let mut visit = |record: BatchLogRecord<'_>| {
+            Marker::check(&record, tree.flushed_seq, &dir)?;
             next_record = record.record_no + 1;
             last_seq = last_seq.max(apply(&record, tree.flushed_seq, &dir, memtable)?);
             Ok(())

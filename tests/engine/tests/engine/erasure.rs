@@ -176,3 +176,13 @@ fn erasure_removes_the_old_value_of_a_key_that_is_rewritten_at_every_step() {
         assert!(db.engine().open_snapshots().is_empty());
     }
 }
+
+#[test]
+fn a_failed_log_switch_of_an_erasure_makes_the_database_read_only() {
+    use nokv_vfs_mem::{Op, Rule};
+    let fs = FaultFs::new(MemFs::new());
+    let db = open(fs.clone());
+    db.set(b"key", SECRET).unwrap();
+    fs.add_rule(Rule::new(Op::SyncDir, nokv_core::vfs::IoErrorKind::Other).path("wal"));
+    assert!(db.engine().begin_erasure().is_err() && !db.health().writable);
+}

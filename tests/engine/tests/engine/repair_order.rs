@@ -159,3 +159,26 @@ fn repair_leaves_out_an_ingest_whose_seqs_went_to_logged_writes() {
     }
     assert_repairs_to(&fs, Some(b"old"));
 }
+
+#[test]
+fn repair_ignores_an_interrupted_flush_whose_writes_the_next_open_has_undone() {
+    let (fs, images) = (MemFs::new(), Arc::new(Mutex::new(Vec::new())));
+    let (db, disk, taken) = (open(&fs), fs.clone(), images.clone());
+    (0..200).for_each(|n| db.set(&[n % 100], &[1; 50]).unwrap());
+    fs.set_call_hook(Box::new(move |_, _, _| {
+        taken
+            .lock()
+            .unwrap()
+            .extend((0..4).map(|seed| disk.crash_clone(seed, CrashMode::Posix, CrashImage::Random)));
+    }));
+    db.flush().unwrap();
+    fs.clear_call_hook();
+    let mut void_tables = 0;
+    for image in images.lock().unwrap().iter() {
+        let db = open(image);
+        write(&db, b"new");
+        void_tables += files(image, "db").iter().filter(|path| path.ends_with(".void")).count();
+        assert_repairs_to(&killed_without_manifest(image), Some(b"new"));
+    }
+    assert!(void_tables > 0);
+}
