@@ -143,35 +143,6 @@ fn a_large_commit_suffers_and_causes_conflicts() {
 }
 
 #[test]
-fn readers_see_large_commits_whole_beside_other_writers() {
-    let db = open_db(MemFs::new(), Options { background_threads: true, ..options() }).unwrap();
-    let fill = |round: u8| {
-        db.transaction(|tx| {
-            (0..ROWS).try_for_each(|n| {
-                tx.set(CF, &n.to_be_bytes(), &[&[round], &Rng::new(n).bytes(300)[..]].concat())
-            })
-        })
-    };
-    fill(0).unwrap();
-    std::thread::scope(|scope| {
-        let loaders =
-            [1..10, 10..20].map(|mut rounds| scope.spawn(move || rounds.try_for_each(fill).unwrap()));
-        let mut written = 0_usize;
-        while !loaders.iter().all(|loader| loader.is_finished()) {
-            db.set_cf(CfId::LOCK, &written.to_be_bytes(), b"").unwrap();
-            written += 1;
-            let rounds: Vec<u8> =
-                db.iter(IterOptions::default()).unwrap().map(|row| row.unwrap().1[0]).collect();
-            assert_eq!(rounds, [rounds[0]; ROWS as usize]);
-        }
-        assert_eq!(
-            db.iter(IterOptions { cf: CfId::LOCK, ..IterOptions::default() }).unwrap().count(),
-            written
-        );
-    });
-}
-
-#[test]
 fn a_set_after_a_delete_still_removes_the_versions_of_its_key() {
     for is_large in [false, true] {
         let db = open_db(MemFs::new(), options()).unwrap();

@@ -69,3 +69,8 @@ fn radix_tree_on_files() {
 fn one_history_under_many_option_sets() {
     nokv_harness::model::metamorphic::run_all(Scale::Slice);
 }
+
+#[test]
+fn histories_with_crashes_errors_repairs_and_races_match_the_model() {
+    nokv_harness::model::stress::run_all(Scale::of_suite(4));
+}

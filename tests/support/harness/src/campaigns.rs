@@ -55,6 +55,13 @@ pub const CAMPAIGNS: &[Campaign] = &[
         run: crate::model::metamorphic::run_all,
     },
     Campaign {
+        name: "stress",
+        fault: "crashes, I/O errors, repairs and races in random histories of all operations",
+        unit: "seeds",
+        floor: (48, 1_000),
+        run: crate::model::stress::run_all,
+    },
+    Campaign {
         name: "kills",
         fault: "SIGKILL of a real process, on real files",
         unit: "kills",

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::core::clock::ManualClock;
-use nokv_db::{Compression, MemTableEngine, Options};
+use nokv_db::core::table::is_available;
+use nokv_db::{CfOptions, Compression, MemTableEngine, Options};
 
 use crate::laws::index::Course;
+use crate::other_options::OTHER_VALUES;
 
 /// True once in `n` times.
 pub(super) fn one_in(course: &mut Course, n: u64) -> bool {
@@ -54,7 +56,11 @@ pub(super) fn value(course: &mut Course) -> Arc<[u8]> {
         1..40 => course.below(3_000),
         40..60 => 0,
         _ => course.below(120),
-    } as usize;
+    };
+    bytes(course, len as usize)
+}
+
+pub(super) fn bytes(course: &mut Course, len: usize) -> Arc<[u8]> {
     let mut bytes = vec![0; len];
     let stamp = course.next().to_le_bytes();
     for chunk in bytes.chunks_mut(16) {
@@ -65,9 +71,45 @@ pub(super) fn value(course: &mut Course) -> Arc<[u8]> {
     bytes.into()
 }
 
+pub(super) fn codec(course: &mut Course) -> Compression {
+    let codec = pick(
+        course,
+        &[Compression::None, Compression::None, Compression::Lz4, Compression::Lz4, Compression::Zstd],
+    );
+    if is_available(codec) { codec } else { Compression::None }
+}
+
+pub(super) fn family_options(course: &mut Course) -> CfOptions {
+    CfOptions {
+        compression: one_in(course, 2).then(|| codec(course)),
+        block_bytes: pick(course, &[None, Some(128), Some(32 << 10)]),
+        value_threshold_bytes: pick(course, &[None, Some(0), Some(20), Some(1000)]),
+    }
+}
+
+/// The defaults, or other values for all options that refuse no operation.
+fn base_options(course: &mut Course) -> Options {
+    let kept = [
+        "read_only",
+        "create_if_missing",
+        "mem_table_engine",
+        "detect_conflicts",
+        "max_batch_count",
+        "max_batch_bytes",
+        "write_hot_key_limit",
+    ];
+    let is_other = one_in(course, 2);
+    let changed = OTHER_VALUES.iter().filter(|(name, _)| is_other && !kept.contains(name));
+    let text = String::from_iter(changed.map(|(name, value)| format!("{name} = {value}\n")));
+    Options::from_toml_str(&text, "model").expect("valid options")
+}
+
 /// An option set for the next open.
 pub(super) fn options(course: &mut Course, dir: &str, clock: &Arc<ManualClock>) -> Options {
-    let mut options = Options::new(dir);
+    let mut options = Options { work_dir: dir.into(), ..base_options(course) };
+    options.seed = Some(course.next());
+    options.background_threads = one_in(course, 2);
+    options.keep_expired = one_in(course, 8);
     options.clock = Some(clock.clone());
     options.mem_table_engine = engine(course);
     options.mem_table_bytes = pick(course, &[160 << 10, 256 << 10, 512 << 10]);
@@ -75,7 +117,7 @@ pub(super) fn options(course: &mut Course, dir: &str, clock: &Arc<ManualClock>) 
     options.wal_segment_bytes = pick(course, &[256 << 10, 512 << 10, 1 << 20]);
     options.manifest_sync = !one_in(course, 3);
     options.manifest_rewrite_threshold_bytes = pick(course, &[0, 4 << 10, 64 << 10]);
-    options.value_threshold_bytes = pick(course, &[0, 1, 64, 512, 2048]);
+    options.value_threshold_bytes = pick(course, &[0, 0, 1, 64, 512, 2048]);
     options.value_log_segment_bytes = pick(course, &[64 << 10, 128 << 10, 512 << 10]);
     options.value_log_bucket_count = pick(course, &[1, 2, 4]);
     options.value_log_hot_bucket_count = u16::from(options.value_log_bucket_count > 1 && one_in(course, 3));
@@ -84,7 +126,7 @@ pub(super) fn options(course: &mut Course, dir: &str, clock: &Arc<ManualClock>) 
     options.value_log_gc_discard_ratio = pick(course, &[0.1, 0.5, 0.9]);
     options.block_bytes = pick(course, &[256, 1 << 10, 4 << 10, 16 << 10]);
     options.bloom_bits_per_key = pick(course, &[0, 4, 10]);
-    options.compression = pick(course, &[Compression::None, Compression::Lz4]);
+    options.compression = codec(course);
     options.table_bytes = pick(course, &[8 << 10, 32 << 10, 128 << 10]);
     options.block_cache_bytes = pick(course, &[0, 16 << 10, 1 << 20]);
     options.open_files_max = pick(course, &[1, 4, 64]);

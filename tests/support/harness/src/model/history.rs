@@ -6,6 +6,7 @@
 //! bound.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use nokv_db::{CfId, Seq, Version};
@@ -83,6 +84,10 @@ struct Family {
 #[derive(Default, Clone)]
 pub struct History {
     families: BTreeMap<CfId, Family>,
+    /// The seqs of the commits whose operations all stand at their last seq here, in order.
+    bulks: Vec<RangeInclusive<Seq>>,
+    /// The seq of the last repair. It is unknown which keys were touched before it.
+    pub(super) restarted_at: Seq,
     seq: Seq,
 }
 
@@ -95,6 +100,36 @@ impl History {
     /// Makes the next operation follow `seq`, so that operations on different keys can share a seq.
     pub(super) const fn rewind(&mut self, seq: Seq) {
         self.seq = seq;
+    }
+
+    pub(super) fn add_bulk(&mut self, seqs: RangeInclusive<Seq>) {
+        self.bulks.push(seqs);
+    }
+
+    /// Maps all seqs of a bulk commit to its last one.
+    pub(super) fn rounded(&self, seq: Seq) -> Seq {
+        let bulk = self.bulks.get(self.bulks.partition_point(|bulk| *bulk.end() < seq));
+        bulk.filter(|bulk| bulk.contains(&seq)).map_or(seq, |bulk| *bulk.end())
+    }
+
+    /// Undoes all other operations.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(Seq) -> bool) {
+        self.bulks.retain(|bulk| is_kept(*bulk.end()));
+        for family in self.families.values_mut() {
+            family.keys.values_mut().for_each(|ops| ops.retain(|op| is_kept(op.seq)));
+            family.ranges.retain(|range| is_kept(range.seq));
+        }
+    }
+
+    /// Continues after `seq`, and keeps the effects of operations with higher seqs.
+    pub(super) fn restart_at(&mut self, seq: Seq) {
+        (self.seq, self.restarted_at) = (seq, seq);
+        self.bulks.retain(|bulk| *bulk.start() <= seq);
+        self.bulks.iter_mut().for_each(|bulk| *bulk = *bulk.start()..=seq.min(*bulk.end()));
+        for family in self.families.values_mut() {
+            family.keys.values_mut().flatten().for_each(|op| op.seq = op.seq.min(seq));
+            family.ranges.iter_mut().for_each(|range| range.seq = range.seq.min(seq));
+        }
     }
 
     /// Adds a family.
@@ -192,7 +227,7 @@ impl History {
         let range = family.newest_range(key, self.seq);
         match family.keys.get(key).and_then(|ops| ops.last()) {
             Some(op) if op.seq > range => (op.seq, op.what == What::Put && !op.expired(now_ms)),
-            _ => (range, false),
+            _ => (self.rounded(range), false),
         }
     }
 

@@ -1,107 +1,116 @@
 //! Operations on the database as a whole: flush, compaction, families, copies, reopening.
 
-use nokv_db::{Db, Error, MemIndex, Vfs, repair};
-use nokv_testkit::AnyFs;
+use nokv_db::{Db, Error, MemIndex, Options, Result, Vfs, repair};
+use nokv_testkit::{AnyFs, ColdFs};
+use nokv_vfs_mem::FaultFs;
 
-use super::choices::{self, pick};
-use super::history::Read;
-use super::run::Run;
+use super::choices::{self, one_in, pick};
+use super::commits::Commits;
+use super::run::{Mode, Run};
+use crate::small_db::files;
 
 impl<V: Vfs, I: MemIndex> Run<V, I> {
-    /// Opens the database under a new option set.
-    pub(super) fn open(&mut self) {
-        let options = choices::options(&mut self.options_course, &self.dir, &self.clock);
-        self.options_text = format!(
-            "memtable {} x{} {:?} wal {} threshold {} vlog {} buckets {} gc {:?} block {} bloom {} {:?} table {} cache {} \
-             files {} l0 {} base {} x{} compactors {}",
-            options.mem_table_bytes,
-            options.sealed_mem_tables_max,
-            options.mem_table_engine,
-            options.wal_segment_bytes,
-            options.value_threshold_bytes,
-            options.value_log_segment_bytes,
-            options.value_log_bucket_count,
-            options.value_log_gc_interval,
-            options.block_bytes,
-            options.bloom_bits_per_key,
-            options.compression,
-            options.table_bytes,
-            options.block_cache_bytes,
-            options.open_files_max,
-            options.level0_compaction_tables,
-            options.level_base_bytes,
-            options.level_multiplier,
-            options.num_compactors,
-        );
-        let index = (self.setup.index)(&options);
-        let db = Db::open_with(AnyFs::new(self.setup.fs.clone()), index, options).expect("open");
-        assert_eq!(
-            db.published_seq(),
-            self.model.seq(),
-            "published seq after opening: {:?}",
-            db.open_report()
-        );
+    /// Opens and checks a database under a new option set.
+    pub(super) fn open_at(&mut self, dir: &str, fs: AnyFs) -> Db<AnyFs, I> {
+        let options = choices::options(&mut self.options_course, dir, &self.clock);
+        let db = Db::<AnyFs, I>::open_with(fs, (self.setup.index)(&options), options).expect("open");
         let report = db.check_all().expect("check_all");
         assert!(report.is_clean(), "after opening: {report:#?}");
-        self.db = Some(db);
-        self.unlogged = false;
+        db
     }
 
-    pub(super) fn flush(&mut self) {
+    pub(super) fn open(&mut self) {
+        let fs = &self.setup.fs;
+        (self.faults, self.cold) = (FaultFs::new(fs.clone()), ColdFs::new(fs.clone()));
+        let fs = match self.mode {
+            _ if one_in(&mut self.options_course, 5) => AnyFs::new(self.cold.clone()),
+            Mode::Stress { .. } => AnyFs::new(self.faults.clone()),
+            Mode::Plain | Mode::Compared => AnyFs::new(fs.clone()),
+        };
+        let db = self.open_at(&self.dir.clone(), fs);
+        assert_eq!(db.published_seq(), self.model.seq(), "after opening: {:?}", db.open_report());
+        self.options_text = format!("{:?}", db.options());
+        (self.db, self.commits) = (Some(db), Commits::default());
+        self.synced();
+    }
+
+    pub(super) fn open_read_only(&self) -> Result<Db<AnyFs, I>> {
+        let options = Options {
+            read_only: true,
+            mem_table_bytes: 1 << 20,
+            clock: Some(self.clock.clone()),
+            ..Options::new(&self.dir)
+        };
+        Db::open_with(AnyFs::new(self.setup.fs.clone()), (self.setup.index)(&options), options)
+    }
+
+    /// Drops the database, and continues with the files in `image`.
+    pub(super) fn abandon(&mut self, image: V) {
+        self.pasts.clear();
+        self.held.clear();
+        self.seen.add(&self.db.take().expect("it is open"));
+        self.setup.fs = image;
+    }
+
+    pub(super) fn remove_files(&self, dir: &str) {
+        files(&self.setup.fs, dir).iter().for_each(|path| self.setup.fs.unlink(path).expect("unlink"));
+    }
+
+    pub(super) fn flush(&mut self) -> Result<()> {
         self.note(|_| "flush".to_owned());
-        self.db().flush().expect("flush");
-        self.unlogged = false;
+        self.db().flush().map(|()| self.flushed())
     }
 
-    pub(super) fn sync(&mut self) {
+    pub(super) fn sync(&mut self) -> Result<()> {
         self.note(|_| "sync".to_owned());
-        assert_eq!(self.db().sync().expect("sync"), self.model.seq());
+        assert_eq!([self.db().sync()?, self.db().durable_seq()], [self.model.seq(); 2]);
+        self.synced();
+        Ok(())
     }
 
-    /// A follower that retains the log gets each of some writes, although they are flushed.
-    pub(super) fn follow(&mut self) {
-        self.note(|_| "follow".to_owned());
-        self.db().retain_log(1 << 20).expect("retain_log");
-        // An iterator keeps the files of collected values.
-        let (since, _reader) = (self.model.seq(), self.db().iter(Default::default()).expect("iter"));
-        (0..5).for_each(|_| self.set());
-        self.flush();
-        let changes = self.db().changes_since(since).expect("changes_since");
-        assert!(changes.iter().map(|(seq, _)| seq.0).eq(since.0 + 1..=self.model.seq().0));
-        for (seq, batch) in changes {
-            let (op, at) = (batch.iter().next().expect("a write"), Read { seq, ..self.now() });
-            let put = self.model.get(op.key.cf, op.key.user_key, at, op.version).expect("a value");
-            assert_eq!((put.seq, &*put.value), (seq, op.value));
+    /// Work that changes files, but no data.
+    pub(super) fn maintain(&mut self) -> Result<()> {
+        let (roll, checks) = (self.course.below(16), std::cell::Cell::new(self.course.below(10)));
+        self.note(|_| format!("maintenance {roll}"));
+        match roll {
+            0..4 => self.flush(),
+            4..8 => self.collect(),
+            8..11 => self.compact_range(),
+            11 => self.db().compact(),
+            12 => self.db().compact_until(|| checks.replace(checks.get().saturating_sub(1)) == 0).map(drop),
+            13 => self.db().wal_watchdog_step().map(drop),
+            14 => self.db().run_background_work(),
+            _ => self.db().wait_idle(),
         }
     }
 
-    pub(super) fn wait_idle(&mut self) {
-        self.note(|_| "wait_idle".to_owned());
-        self.db().wait_idle().expect("wait_idle");
-    }
-
-    pub(super) fn compact_range(&mut self) {
+    fn compact_range(&mut self) -> Result<()> {
         let cf = self.family();
         let (lower, upper) = (self.one_in(2).then(|| self.key()), self.one_in(2).then(|| self.key()));
-        self.note(|_| {
-            format!("compact {cf} {:?}..{:?}", lower.as_ref().map(Vec::len), upper.as_ref().map(Vec::len))
-        });
-        self.db().compact_range(cf, lower.as_deref(), upper.as_deref()).expect("compact_range");
-        self.unlogged = false;
+        self.db().compact_range(cf, lower.as_deref(), upper.as_deref()).map(|()| self.flushed())
     }
 
-    pub(super) fn collect(&mut self) {
+    fn collect(&mut self) -> Result<()> {
         let ratio = pick(&mut self.course, &[0.01, 0.3, 0.7]);
-        self.note(|_| format!("collect {ratio}"));
-        match self.db().run_value_log_gc(ratio) {
-            Ok(report) => assert!(
-                report.segments > 0 && report.refused == 0,
-                "{report:?}: {:?}",
-                self.db().health().value_log_refusals
-            ),
-            Err(Error::NothingToCollect | Error::GcRejected) => {}
-            Err(error) => panic!("run_value_log_gc: {error}"),
-        }
+        let report = match self.db().run_value_log_gc(ratio) {
+            Err(Error::NothingToCollect | Error::GcRejected) => return Ok(()),
+            report => report?,
+        };
+        let is_complete = report.segments > 0 && report.refused == 0;
+        assert!(
+            is_complete || self.faults.failures() > 0,
+            "{report:?}: {:?}",
+            self.db().health().value_log_refusals
+        );
+        Ok(())
+    }
+
+    pub(super) fn change_options(&mut self) {
+        let (cf, options) = (self.family(), choices::family_options(&mut self.options_course));
+        let kept_from = [0, self.now_ms(), u64::MAX, u64::MAX][self.options_course.below(4) as usize];
+        self.note(|_| format!("family {cf} gets {options:?}; expired entries stay from {kept_from}"));
+        self.db().set_cf_options(cf, options).expect("set_cf_options");
+        self.db().keep_expired_from(kept_from);
     }
 
     pub(super) fn create_family(&mut self) {
@@ -129,7 +138,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         self.note(|_| format!("drop {name}"));
         self.db().drop_cf(&name).expect("drop_cf");
         self.model.drop_family(cf);
-        self.seen.families += 1;
+        self.seen.count("families");
         assert_eq!(self.db().cf(&name), None);
         assert!(matches!(self.db().get_cf(cf, b"key"), Err(Error::UnknownFamily(_))));
         assert!(matches!(self.db().set_cf(cf, b"key", b""), Err(Error::UnknownFamily(_))));
@@ -141,16 +150,17 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         self.held.clear();
         let db = self.db.take().expect("it is open");
         self.seen.add(&db);
-        self.seen.reopens += 1;
+        self.seen.count("reopens");
         if self.course.below(4) == 0 {
             // The last handle closes.
             drop(db);
         } else {
             db.close().expect("close");
+            assert!(db.is_closed());
             assert_eq!(db.get(b"key").map(|v| v.is_some()), Err(Error::Closed));
         }
         self.open();
-        self.note(|run| format!("reopened, {}", run.options_text));
+        self.note(|_| "reopened".to_owned());
         assert!(self.db().open_report().clean, "{:?}", self.db().open_report());
         self.compare_all();
     }
@@ -158,42 +168,32 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
     /// The death of the process: nothing that was acknowledged is lost.
     pub(super) fn kill(&mut self) {
         let Some(kill) = self.setup.kill else { return self.reopen() };
-        if self.unlogged {
-            self.flush();
+        if self.commits.first_unflushed().is_some() {
+            self.flush().expect("flush");
         }
-        let left = kill(&self.setup.fs);
-        self.pasts.clear();
-        self.held.clear();
-        let killed = self.db.take().expect("it is open");
-        self.seen.add(&killed);
-        self.seen.kills += 1;
-        drop(killed);
-        self.setup.fs = left;
+        self.abandon(kill(&self.setup.fs));
+        self.seen.count("kills");
         self.open();
-        self.note(|run| format!("killed, {}", run.options_text));
+        self.note(|_| "killed".to_owned());
         self.compare_all();
     }
 
     /// A copy equals the original.
     pub(super) fn checkpoint(&mut self) {
-        self.seen.checkpoints += 1;
-        let target = format!("{}/copy{}", self.setup.dir, self.seen.checkpoints);
+        self.seen.count("checkpoints");
+        let target = format!("{}/copy{}", self.setup.dir, self.number);
         self.note(|_| format!("checkpoint {target}"));
         let seq = self.db().checkpoint(&target).expect("checkpoint");
-        self.unlogged = false;
+        self.flushed();
         assert_eq!(seq, self.model.seq());
-        let options = choices::options(&mut self.options_course, &target, &self.clock);
-        let index = (self.setup.index)(&options);
-        let copy = Db::<AnyFs, I>::open_with(AnyFs::new(self.setup.fs.clone()), index, options)
-            .expect("open the copy");
+        let copy = self.open_at(&target, AnyFs::new(self.setup.fs.clone()));
         assert_eq!(copy.published_seq(), seq);
         self.compare_copy(&copy);
-        let report = copy.check_all().expect("check_all");
-        assert!(report.is_clean(), "{report:#?}");
         self.model.families().iter().for_each(|cf| copy.set_cf(*cf, b"only in the copy", b"x").expect("set"));
         copy.close().expect("close");
         assert_eq!(self.db().get(b"only in the copy").expect("get"), None);
         self.repair_copy(&target);
+        self.remove_files(&target);
     }
 
     /// A closed copy loses its manifest, and still equals the original after a repair.
@@ -203,13 +203,9 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             fs.unlink(&format!("{dir}/{}", entry.name)).expect("unlink");
         }
         repair::apply(&fs, dir, &repair::plan(&fs, dir).expect("a plan")).expect("repair");
-        let options = choices::options(&mut self.options_course, dir, &self.clock);
-        let copy =
-            Db::<AnyFs, I>::open_with(fs, (self.setup.index)(&options), options).expect("open after repair");
+        let copy = self.open_at(dir, fs);
         self.model.families().iter().for_each(|cf| copy.del_cf(*cf, b"only in the copy").expect("del"));
         self.compare_copy(&copy);
-        let report = copy.check_all().expect("check_all");
-        assert!(report.is_clean(), "{report:#?}");
         copy.compact().expect("compact");
         self.compare_copy(&copy);
     }

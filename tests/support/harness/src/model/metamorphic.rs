@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use nokv_db::{BuiltinIndex, Options};
 use nokv_vfs_mem::MemFs;
 
-use super::run::{Setup, run_and_count};
+use super::run::{Mode, Setup, run_and_count};
 use super::seen::Seen;
 use crate::campaign::{Scale, run_cases};
 
@@ -31,16 +31,19 @@ pub fn run_all(scale: Scale) -> u64 {
         &cases,
         |case| format!("{}/{}", case.seed, case.option_set),
         |case| {
-            let (history, seen) = run_and_count::<_, BuiltinIndex>(Setup {
-                name: "one history",
-                fs: MemFs::new(),
-                dir: "m".into(),
-                index: |options: &Options| options.mem_table_engine,
-                kill: Some(MemFs::kill_clone),
-                seed: case.seed,
-                option_set: case.option_set,
-                ops,
-            });
+            let (history, seen) = run_and_count::<_, BuiltinIndex>(
+                Setup {
+                    name: "one history",
+                    fs: MemFs::new(),
+                    dir: "m".into(),
+                    index: |options: &Options| options.mem_table_engine,
+                    kill: Some(MemFs::kill_clone),
+                    seed: case.seed,
+                    option_set: case.option_set,
+                    ops,
+                },
+                Mode::Compared,
+            );
             let mut histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
             let (first, all) = histories.entry(case.seed).or_insert((history, Seen::default()));
             assert_eq!(history, *first, "another history than under other options");
@@ -52,7 +55,8 @@ pub fn run_all(scale: Scale) -> u64 {
         let histories = histories.into_inner().unwrap_or_else(PoisonError::into_inner);
         assert_eq!(histories.len() as u64, seeds, "seeds that ran");
         for (seed, (_, seen)) in histories {
-            seen.check_short().unwrap_or_else(|what| panic!("seed {seed} came to nothing: {what}"));
+            seen.assert_has(&[]);
+            assert!(seen.of("reopens") + seen.of("kills") > 0, "seed {seed} has no restart");
         }
     }
     count * ops

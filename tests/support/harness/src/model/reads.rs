@@ -3,7 +3,7 @@
 use nokv_db::{CfId, Entry, Iter, IterOptions, MemIndex, Version, Vfs};
 use nokv_testkit::AnyFs;
 
-use super::history::{Put, Read};
+use super::history::{History, Put, Read};
 use super::run::{Past, Run};
 use super::writes::short;
 
@@ -17,12 +17,12 @@ pub(super) struct Held<I: MemIndex> {
     at: Option<usize>,
 }
 
-fn same(got: Option<&Entry>, want: Option<&Put>) -> bool {
+fn same(model: &History, got: Option<&Entry>, want: Option<&Put>) -> bool {
     match (got, want) {
         (None, None) => true,
         (Some(got), Some(want)) => {
             got.value == *want.value
-                && (got.version, got.meta, got.seq) == (want.version, want.meta, want.seq)
+                && (got.version, got.meta, model.rounded(got.seq)) == (want.version, want.meta, want.seq)
                 && got.expires_at.unwrap_or(0) == want.expires_at
         }
         _ => false,
@@ -30,9 +30,13 @@ fn same(got: Option<&Entry>, want: Option<&Put>) -> bool {
 }
 
 impl<V: Vfs, I: MemIndex> Run<V, I> {
-    fn compare(&self, what: &str, cf: CfId, key: &[u8], got: Option<&Entry>, want: Option<&Put>) {
+    pub(super) fn compare(&self, what: &str, cf: CfId, key: &[u8], got: Option<&Entry>, want: Option<&Put>) {
         let shown = got.map(|e| (e.seq, e.version, e.meta, e.expires_at, e.value.len()));
-        assert!(same(got, want), "{what}: got {shown:?}, want {want:?}\n{}", self.story(cf, key));
+        assert!(
+            same(&self.model, got, want),
+            "{what}: got {shown:?}, want {want:?}\n{}",
+            self.story(cf, key)
+        );
     }
 
     pub(super) fn get(&mut self) {
@@ -55,10 +59,12 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         self.compare("get_versioned_entry", cf, &key, got.as_ref(), want);
     }
 
+    /// Empties the page cache first, so that the reads overlap.
     pub(super) fn multi_get(&mut self) {
         let cf = self.family();
         let keys: Vec<Vec<u8>> = (0..self.course.below(20)).map(|_| self.key()).collect();
         let refs: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+        self.cold.waits_of(|| {});
         let got = self.db().multi_get(cf, &refs).expect("multi_get");
         assert_eq!(got.len(), keys.len());
         for (key, got) in keys.iter().zip(got) {
@@ -109,7 +115,12 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         let got = self.db().touched_since(cf, &key, since).expect("touched_since");
         let (touched, _) = self.model.touched(cf, &key, self.now_ms());
         let want = (touched > since).then_some(touched);
-        assert_eq!(got, want, "touched_since {since}\n{}", self.story(cf, &key));
+        assert_eq!(
+            got.map(|seq| self.model.rounded(seq)),
+            want,
+            "touched_since {since}\n{}",
+            self.story(cf, &key)
+        );
     }
 
     /// Random bounds in a random direction.
@@ -249,9 +260,10 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             && key == want.as_ref().map(|(key, _)| key.clone())
             && match (&got, &want) {
                 (Some(got), Some((_, put))) if options.key_only => {
-                    got.value.is_empty() && (got.version, got.seq) == (put.version, put.seq)
+                    got.value.is_empty()
+                        && (got.version, self.model.rounded(got.seq)) == (put.version, put.seq)
                 }
-                (got, want) => same(got.as_ref(), want.as_ref().map(|(_, put)| put)),
+                (got, want) => same(&self.model, got.as_ref(), want.as_ref().map(|(_, put)| put)),
             };
         assert!(equal, "after {how}: {}", self.differs(options, read, key, want));
     }
@@ -331,17 +343,18 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         assert!(rest.is_none(), "{}", self.differs(options, read, None, rest));
     }
 
-    /// A copy of the database, opened: the same content at the model's present.
+    /// A copy of the database, opened: the same content at its last seq.
     pub(super) fn compare_copy(&self, copy: &nokv_db::Db<AnyFs, I>) {
+        let at = Read { seq: copy.published_seq(), ..self.now() };
         for (cf, family) in
             self.model.families().into_iter().map(|cf| (cf, IterOptions { cf, ..Default::default() }))
         {
             let iter = copy.iter(family.clone()).expect("iter");
-            self.compare_items(iter, &family, self.now(), self.wanted(&family, self.now(), usize::MAX));
+            self.compare_items(iter, &family, at, self.wanted(&family, at, usize::MAX));
             for key in &self.keys {
                 for version in [Version(2), Version(5), Version::MAX] {
                     let got = copy.get_versioned_entry(cf, key, version).expect("get");
-                    let want = self.model.get(cf, key, self.now(), version);
+                    let want = self.model.get(cf, key, at, version);
                     self.compare("get of a copy", cf, key, got.as_ref(), want);
                 }
             }

@@ -1,15 +1,17 @@
 //! One run: a database and the model side by side.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use nokv_db::core::clock::ManualClock;
 use nokv_db::core::formats::ValuePtr;
 use nokv_db::core::formats::vlog::record_len;
-use nokv_db::{CfId, Clock, Db, Kind, MemIndex, Options, Seq, Snapshot, Vfs};
-use nokv_testkit::AnyFs;
+use nokv_db::{CfId, Clock, Db, Kind, MemIndex, Options, Result, Seq, Snapshot, Vfs};
+use nokv_testkit::{AnyFs, ColdFs};
+use nokv_vfs_mem::FaultFs;
 
 use super::choices::{self, one_in};
+use super::commits::Commits;
 use super::history::{History, Read};
 use super::reads::Held;
 use super::seen::Seen;
@@ -36,6 +38,16 @@ pub struct Setup<V, C> {
     pub ops: u64,
 }
 
+pub(super) enum Mode<V> {
+    Plain,
+    /// The history must not depend on the options, so it leaves out what they decide.
+    Compared,
+    /// With faults. `power_cut` returns an image for a seed.
+    Stress {
+        power_cut: fn(&V, u64) -> V,
+    },
+}
+
 /// A snapshot and what the model needs to read there.
 pub(super) struct Past<I: MemIndex> {
     pub(super) snapshot: Snapshot<AnyFs, I>,
@@ -57,8 +69,11 @@ pub(super) struct Run<V: Vfs, I: MemIndex> {
     pub(super) held: Vec<Held<I>>,
     /// Families that were made, by name.
     pub(super) made: Vec<(String, CfId)>,
-    /// Writes without a log record since the last flush.
-    pub(super) unlogged: bool,
+    pub(super) commits: Commits,
+    pub(super) mode: Mode<V>,
+    /// The database may be open on one of these two.
+    pub(super) faults: FaultFs<V>,
+    pub(super) cold: ColdFs<V>,
     pub(super) seen: Seen,
     pub(super) number: u64,
     pub(super) last: VecDeque<String>,
@@ -70,18 +85,21 @@ pub(super) struct Run<V: Vfs, I: MemIndex> {
 /// # Panics
 /// When they differ; prints seed, operation number and the last operations.
 pub fn run<V: Vfs, I: MemIndex>(setup: Setup<V, I::Config>) -> u64 {
-    run_and_count::<V, I>(setup).0
+    run_and_count::<V, I>(setup, Mode::Plain).0
 }
 
 /// The same, with what the run came to before its end, which does everything once more.
-pub(super) fn run_and_count<V: Vfs, I: MemIndex>(mut setup: Setup<V, I::Config>) -> (u64, Seen) {
+pub(super) fn run_and_count<V: Vfs, I: MemIndex>(
+    mut setup: Setup<V, I::Config>,
+    mode: Mode<V>,
+) -> (u64, Seen) {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     setup.seed = number("NOKV_MODEL_SEED").unwrap_or(setup.seed);
     setup.ops = number("NOKV_MODEL_OPS").unwrap_or(setup.ops);
-    let mut run = Run::<V, I>::new(setup);
+    let mut run = Run::<V, I>::new(setup, mode);
     while run.number < run.setup.ops {
         run.number += 1;
-        run.step();
+        run.step().expect("an operation without a fault");
     }
     let mut seen = run.seen.clone();
     seen.add(run.db());
@@ -90,7 +108,7 @@ pub(super) fn run_and_count<V: Vfs, I: MemIndex>(mut setup: Setup<V, I::Config>)
 }
 
 impl<V: Vfs, I: MemIndex> Run<V, I> {
-    fn new(setup: Setup<V, I::Config>) -> Self {
+    fn new(setup: Setup<V, I::Config>, mode: Mode<V>) -> Self {
         let mut model = History::default();
         for cf in [CfId::DEFAULT, CfId::LOCK, CfId::WRITE] {
             model.create(cf);
@@ -106,7 +124,10 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             pasts: Vec::new(),
             held: Vec::new(),
             made: Vec::new(),
-            unlogged: false,
+            commits: Commits::default(),
+            mode,
+            faults: FaultFs::new(setup.fs.clone()),
+            cold: ColdFs::new(setup.fs.clone()),
             seen: Seen::default(),
             number: 0,
             last: VecDeque::new(),
@@ -155,9 +176,9 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         choices::pick(&mut self.course, &families)
     }
 
-    /// The seq and time that everything still open reads at, or a later one.
+    /// The seq and time before which nothing reads, even after a crash.
     fn oldest(&self) -> Read {
-        let mut oldest = self.now();
+        let mut oldest = Read { seq: self.commits.settled(), ..self.now() };
         for at in self.pasts.iter().map(|past| past.at) {
             oldest.seq = oldest.seq.min(at.seq);
             oldest.now_ms = oldest.now_ms.min(at.now_ms);
@@ -165,9 +186,19 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         oldest
     }
 
-    fn step(&mut self) {
+    fn step(&mut self) -> Result<()> {
+        if matches!(self.mode, Mode::Stress { .. }) {
+            match self.course.below(2000) {
+                0..6 => self.crash(),
+                6..14 => self.io_error(),
+                14..18 => self.damage_manifest(),
+                18..24 => self.read_beside(),
+                24 => self.race(),
+                _ => {}
+            }
+        }
         // A short run does at least as much to the database as a whole as a long one.
-        let rare = self.is_short() && self.one_in(100);
+        let rare = self.setup.ops < 50_000 && self.one_in(100);
         let roll = if rare { 99_800 + self.course.below(200) } else { self.course.below(100_000) };
         match roll {
             0..16_000 => self.set(),
@@ -176,11 +207,14 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             34_000..39_000 => self.delete(),
             39_000..43_000 => self.delete_versioned(),
             43_000..47_000 => self.purge(),
-            47_000..52_000 => self.batch(),
+            47_000..52_000 => self.batch()?,
             52_000..54_000 => self.batch_with_preconditions(),
             54_000..56_000 => self.transaction(),
             56_000..56_500 => self.delete_range(),
-            56_500..72_000 => self.get(),
+            56_500..57_500 => self.reuse_value()?,
+            57_500..59_500 => self.get_stored()?,
+            59_500..60_000 => self.scan_versions()?,
+            60_000..72_000 => self.get(),
             72_000..84_000 => self.get_versioned(),
             84_000..86_000 => self.multi_get(),
             86_000..90_000 => self.get_at_snapshot(),
@@ -190,19 +224,19 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             95_000..95_200 => self.hold_iterator(),
             95_200..97_000 => self.step_held(),
             97_000..99_500 => self.advance(),
-            99_500..99_800 => self.touched_since(),
-            99_800..99_825 => self.flush(),
-            99_825..99_835 => self.follow(),
-            99_835..99_850 => self.ingest(),
-            99_850..99_862 => self.compact_range(),
-            99_862..99_890 => self.collect(),
+            99_500..99_700 => self.touched_since(),
+            99_700..99_800 => self.change_options(),
+            99_800..99_865 => self.maintain()?,
+            99_865..99_875 => self.follow(),
+            99_875..99_885 => self.ingest()?,
+            99_885..99_890 => self.large_transaction()?,
             99_890..99_915 => self.create_family(),
             99_915..99_935 => self.drop_family(),
             99_935..99_945 => self.reopen(),
             99_945..99_955 => self.kill(),
             99_955..99_960 => self.checkpoint(),
-            99_960..99_965 => self.wait_idle(),
-            99_965..99_975 => self.sync(),
+            99_960..99_965 => self.erase()?,
+            99_965..99_975 => self.sync()?,
             _ => self.compare_all(),
         }
         assert_eq!(self.db().published_seq(), self.model.seq(), "published seq");
@@ -210,11 +244,11 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             let oldest = self.oldest();
             self.model.prune(oldest);
         }
+        Ok(())
     }
 
-    /// Short runs are compared with each other: what options may decide one way or the other is left out of them.
-    pub(super) const fn is_short(&self) -> bool {
-        self.setup.ops < 50_000
+    pub(super) const fn is_compared(&self) -> bool {
+        matches!(self.mode, Mode::Compared)
     }
 
     pub(super) fn look_at_levels(&mut self) {
@@ -256,7 +290,10 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         db.close().expect("close");
         if self.setup.ops >= 100_000 {
             say(&format!("{}, seed {}: {:?}", self.setup.name, self.setup.seed, self.seen));
-            self.seen.check(self.setup.kill.is_some());
+            let restarts = if self.setup.kill.is_some() { "kills" } else { "reopens" };
+            self.seen.assert_has(&["reopens", restarts, "checkpoints", "conflicts", "commits", "families"]);
+            let floors = [("flushes", 10), ("compactions", 10), ("dropped_entries", 100)];
+            assert!(floors.iter().all(|(event, floor)| self.seen.of(event) >= *floor));
         }
     }
 
@@ -285,9 +322,10 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         }
         self.db().flush().expect("flush");
         self.db().wait_idle().expect("wait_idle");
-        let mut want = BTreeMap::new();
+        // Entries of one key can share a record.
+        let (mut want, mut counted) = (BTreeMap::new(), BTreeSet::new());
         for entry in self.db().internal_iter().expect("internal_iter").flatten() {
-            if entry.kind == Kind::Pointer {
+            if entry.kind == Kind::Pointer && counted.insert(entry.value.clone()) {
                 let ptr = ValuePtr::decode(&entry.value).expect("a pointer");
                 let key = nokv_db::split_internal_key(&entry.key).expect("an internal key");
                 *want.entry((ptr.bucket, ptr.segment)).or_default() +=
@@ -304,7 +342,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         let mut text = format!("family {cf} key \"{}\"\nmodel:\n", key[..key.len().min(40)].escape_ascii());
         text += &self.model.describe(cf, key);
         text += "database:\n";
-        if let Ok(entries) = self.db().internal_iter() {
+        if let Some(Ok(entries)) = self.db.as_ref().map(Db::internal_iter) {
             for entry in entries.flatten() {
                 if let Some(at) =
                     nokv_db::split_internal_key(&entry.key).filter(|k| k.cf == cf && k.user_key == key)

@@ -3,20 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nokv_db::core::engine::ReadMode;
 use nokv_db::core::formats::batch::Op;
 use nokv_db::core::formats::{KeyRef, Kind};
-use nokv_db::{CfId, Error, Expiry, MemIndex, Seq, Version, Vfs, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Error, Expiry, MemIndex, Result, Seq, Version, Vfs, WriteBatch, WriteOptions};
 
 use super::choices::{self, pick};
+use super::commits::{Change, Changes, Route};
 use super::run::Run;
-
-/// An operation of a batch.
-pub(super) enum Change {
-    Put { version: Version, meta: u8, expires_at: u64, value: Arc<[u8]> },
-    Delete(Version),
-    Purge(Version),
-    Range(Vec<u8>),
-}
 
 impl<V: Vfs, I: MemIndex> Run<V, I> {
     pub(super) fn version(&mut self) -> Version {
@@ -27,7 +21,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         })
     }
 
-    fn expiry(&mut self) -> u64 {
+    pub(super) fn expiry(&mut self) -> u64 {
         match self.course.below(10) {
             // In the past: a delete at once.
             0 => self.now_ms().saturating_sub(self.course.below(3)),
@@ -117,7 +111,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
     }
 
     /// Operations for a batch.
-    fn changes(&mut self) -> Vec<(CfId, Vec<u8>, Change)> {
+    fn changes(&mut self) -> Changes {
         let count = if self.one_in(20) { 60 } else { 1 + self.course.below(6) };
         let same = self.one_in(4).then(|| self.key());
         (0..count)
@@ -141,27 +135,48 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             .collect()
     }
 
-    fn apply(&mut self, changes: Vec<(CfId, Vec<u8>, Change)>) {
-        for (cf, key, change) in changes {
-            match change {
-                Change::Put { version, meta, expires_at, value } => {
-                    self.model.put(cf, &key, version, meta, expires_at, value);
-                }
-                Change::Delete(version) => self.model.delete(cf, &key, version),
-                Change::Purge(version) => self.model.purge(cf, &key, version),
-                Change::Range(end) => self.model.delete_range(cf, &key, &end),
-            }
+    fn route(&mut self) -> Route {
+        if self.one_in(10) {
+            Route::Unlogged
+        } else {
+            pick(&mut self.course, &[Route::Logged, Route::Logged, Route::Synced])
         }
     }
 
-    fn write_options(&mut self) -> WriteOptions {
-        let sync = pick(&mut self.course, &[None, None, None, Some(false), Some(true)]);
-        // Not both: that is refused.
-        let disable_wal = sync != Some(true) && self.one_in(10);
-        WriteOptions { sync, disable_wal, deadline: None }
+    /// Commits a batch through any of the calls that take one.
+    pub(super) fn write(&mut self, changes: Changes, route: Route) -> Result<()> {
+        let (call, db, batch, options) =
+            (self.course.below(4), self.db(), batch_of(&changes), options_of(route));
+        let answer = match (call, route) {
+            (0, Route::Unlogged) => match db.try_apply(&batch) {
+                Err(Error::Busy(_)) => db.apply(batch),
+                answer => answer,
+            },
+            (1, Route::Unlogged) => db.apply(batch),
+            (0, _) => db.write_for_more(batch, &options).map(|(seq, _)| seq),
+            (1, _) => db.write_paced(batch, &options).map(|(seq, _)| seq),
+            _ => db.write(
+                batch,
+                &WriteOptions { sync: options.sync.or((call == 2).then_some(false)), ..options },
+            ),
+        };
+        self.committed(answer, changes, route)
     }
 
-    fn note_batch(&mut self, changes: &[(CfId, Vec<u8>, Change)], options: &WriteOptions) {
+    /// Changes an expiry without writing the value again.
+    pub(super) fn reuse_value(&mut self) -> Result<()> {
+        let (db, cf, key, expires_at) = (self.db().clone(), self.family(), self.key(), self.expiry());
+        let put = self.model.get(cf, &key, self.now(), Version::MAX);
+        let Some(put) = put.filter(|put| put.version == Version::MAX) else { return Ok(()) };
+        let change =
+            Change::Put { version: put.version, meta: put.meta, expires_at, value: put.value.clone() };
+        self.note(|_| format!("expire {cf} {} at {expires_at}", short(&key)));
+        let (reuse, mut batch) = (db.engine().reuse_values(), WriteBatch::new());
+        reuse.set_expiry(&mut batch, ReadMode::Latest, KeyRef::new(cf, &key), expires_at)?;
+        self.committed(db.write(batch, &WriteOptions::default()), vec![(cf, key, change)], Route::Logged)
+    }
+
+    fn note_batch(&mut self, changes: &[(CfId, Vec<u8>, Change)], route: Route) {
         self.note(|_| {
             let ops: Vec<String> = changes
                 .iter()
@@ -174,32 +189,25 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
                     Change::Range(end) => format!("range {cf} {}..{}", short(key), short(end)),
                 })
                 .collect();
-            format!("batch, no log {}: {}", options.disable_wal, ops.join(", "))
+            format!("batch, no log {}: {}", route == Route::Unlogged, ops.join(", "))
         });
     }
 
-    pub(super) fn batch(&mut self) {
-        let (changes, options) = (self.changes(), self.write_options());
-        self.note_batch(&changes, &options);
-        let count = changes.len() as u64;
-        let batch = batch_of(&changes);
-        if self.is_short() && batch.bytes() as u64 > ANY_LIMIT_BYTES {
-            return;
+    pub(super) fn batch(&mut self) -> Result<()> {
+        let (changes, route) = (self.changes(), self.route());
+        self.note_batch(&changes, route);
+        if self.is_compared() && batch_of(&changes).bytes() as u64 > ANY_LIMIT_BYTES {
+            return Ok(());
         }
-        match self.db().write(batch, &options) {
-            Ok(last) => {
-                assert_eq!(last.0, self.model.seq().0 + count, "the batch's last seq");
-                self.apply(changes);
-                self.unlogged |= options.disable_wal;
-            }
-            Err(Error::BatchTooLarge { bytes, limit, .. }) if bytes > limit => {}
-            Err(error) => panic!("write: {error}"),
+        match self.write(changes, route) {
+            Err(Error::BatchTooLarge { bytes, limit, .. }) if bytes > limit => Ok(()),
+            written => written,
         }
     }
 
     pub(super) fn batch_with_preconditions(&mut self) {
-        let (changes, options) = (self.changes(), self.write_options());
-        self.note_batch(&changes, &options);
+        let (changes, route) = (self.changes(), self.route());
+        self.note_batch(&changes, route);
         let mut batch = batch_of(&changes);
         let (mut must, mut may) = (false, false);
         for _ in 0..1 + self.course.below(3) {
@@ -215,7 +223,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
                 3 => touched,
                 _ => self.model.seq(),
             };
-            let now = self.now();
+            let (now, since) = (self.now(), self.model.rounded(since).max(self.model.restarted_at));
             let plain =
                 self.model.get(cf, &key, now, Version::MAX).is_some_and(|put| put.version == Version::MAX);
             if touched > since {
@@ -228,20 +236,14 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             batch.require_unchanged(cf, &key, since);
             self.note(|_| format!("require {cf} {} since {since}, touched {touched}", short(&key)));
         }
-        let count = changes.len() as u64;
-        if self.is_short() && (may != must || batch.bytes() as u64 > ANY_LIMIT_BYTES) {
+        if self.is_compared() && (may != must || batch.bytes() as u64 > ANY_LIMIT_BYTES) {
             return;
         }
-        match self.db().write(batch, &options) {
-            Ok(last) => {
-                assert!(!must, "a batch was written whose preconditions do not hold");
-                assert_eq!(last.0, self.model.seq().0 + count, "the batch's last seq");
-                self.apply(changes);
-                self.unlogged |= options.disable_wal;
-            }
+        match self.committed(self.db().write(batch, &options_of(route)), changes, route) {
+            Ok(()) => assert!(!must, "a batch was written whose preconditions do not hold"),
             Err(Error::Conflict) => {
                 assert!(may, "a batch was refused whose preconditions hold");
-                self.seen.conflicts += 1;
+                self.seen.count("conflicts");
             }
             Err(Error::BatchTooLarge { bytes, limit, .. }) if bytes > limit => {}
             Err(error) => panic!("write: {error}"),
@@ -293,11 +295,11 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
                 _ => self.set(),
             }
             if self.one_in(60) {
-                self.flush();
+                self.flush().expect("flush");
             }
         }
         let bytes = |(_, key, value): &Written| key.len() + value.as_ref().map_or(0, |value| value.len());
-        if self.is_short() && own.iter().map(bytes).sum::<usize>() as u64 > ANY_LIMIT_BYTES {
+        if self.is_compared() && own.iter().map(bytes).sum::<usize>() as u64 > ANY_LIMIT_BYTES {
             return;
         }
         let changed = read.iter().any(|(cf, key)| self.model.touched(*cf, key, self.now_ms()).0 > now.seq);
@@ -305,6 +307,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             Ok(seq) if own.is_empty() => assert_eq!(seq, now.seq),
             Ok(seq) => {
                 assert!(!changed, "a transaction was committed although what it read was changed");
+                self.commits.groups.push(Seq(self.model.seq().0 + 1)..=seq);
                 // A key is committed once, in the place of its last write.
                 for (at, (cf, key, value)) in own.iter().enumerate() {
                     let is_same = |other: &Written| (&other.0, &other.1) == (cf, key);
@@ -319,7 +322,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
                     }
                 }
                 assert_eq!(seq, self.model.seq());
-                self.seen.commits += 1;
+                self.seen.count("commits");
             }
             Err(Error::Conflict) => assert!(changed, "a transaction was refused although nothing changed"),
             Err(Error::BatchTooLarge { bytes, limit, .. }) if bytes > limit => {}
@@ -330,6 +333,14 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
 
 /// Below the largest batch of any option set, with room for what each operation takes.
 const ANY_LIMIT_BYTES: u64 = 30_000;
+
+fn options_of(route: Route) -> WriteOptions {
+    WriteOptions {
+        sync: (route == Route::Synced).then_some(true),
+        disable_wal: route == Route::Unlogged,
+        deadline: None,
+    }
+}
 
 fn batch_of(changes: &[(CfId, Vec<u8>, Change)]) -> WriteBatch {
     let mut batch = WriteBatch::new();
