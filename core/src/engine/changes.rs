@@ -1,4 +1,4 @@
-//! Reads recent writes from the WAL, for followers that are only slightly behind.
+//! Reads recent writes from the WAL, for followers and backups.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -42,6 +42,52 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[doc(hidden)]
     pub fn retain_log(&self, bytes: u64) {
         self.wal.retention.state(bytes);
+    }
+
+    /// For a backup, which must be the only follower: keeps the writes after `seq` readable, in at most `bytes` of the log.
+    /// [`Seq::MAX`] and 0 end that.
+    #[doc(hidden)]
+    pub fn retain_changes(&self, seq: Seq, bytes: u64) {
+        self.retain_log(bytes);
+        self.retired.follow_from(seq);
+        self.wal
+            .retention
+            .release_before(self.wal.log().map_or(0, |log| log.segment_of(Seq(seq.0.saturating_add(1)))));
+        if self.retired.has_removable() {
+            self.signals.work_ready();
+        }
+    }
+
+    /// Returns the consecutive operations after `since`, up to the published seq `until`. Stops after `bytes`, even within a
+    /// commit, and before the first operation that the log lacks.
+    #[doc(hidden)]
+    pub fn read_changes(&self, since: Seq, until: Seq, bytes: usize) -> Result<WriteBatch> {
+        let (mut batch, mut next) = (WriteBatch::new(), since.0 + 1);
+        let found = self.wal.log().filter(|_| since < until).map(|log| log.seek(Seq(next))).transpose()?;
+        let Some((log, from)) = found.flatten() else { return Ok(batch) };
+        log.visit_while(from, &mut |record| {
+            let (mut seq, malformed) =
+                (record.first_seq.0, |m| Error::malformed("log record", record.start.offset, m));
+            for section in record.sections() {
+                let section = section.map_err(malformed)?;
+                for op in Ops::new(if section.kind == SECTION_BATCH { section.bytes } else { &[] }) {
+                    let op = op.map_err(malformed)?;
+                    if seq == next {
+                        match self.push_resolved(&mut batch, &op) {
+                            Err(_) if self.was_collected(&op, Seq(seq)) => return Ok(false),
+                            pushed => pushed?,
+                        }
+                        next += 1;
+                    }
+                    if seq > next || next > until.0 || batch.bytes() >= bytes {
+                        return Ok(false);
+                    }
+                    seq += 1;
+                }
+            }
+            Ok(true)
+        })?;
+        Ok(batch)
     }
 
     /// Returns the published writes after `since` in commit order, each record with the seq of its first operation.

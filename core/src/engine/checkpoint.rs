@@ -9,112 +9,115 @@
 //! | a. files linked or copied, synced, directories synced | a directory without CURRENT: no database |
 //! | b. manifest and CURRENT, durable | the checkpoint |
 
-use alloc::string::ToString;
+use alloc::collections::BTreeSet;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use nokv_formats::Seq;
-use nokv_formats::manifest::Edit;
 
-use crate::engine::compaction::table_name;
-use crate::engine::{Engine, TABLE_DIR};
+use crate::engine::pinned::{PinnedFiles, write_manifest};
+use crate::engine::{Engine, TABLE_DIR, list_or_empty, sync_parents};
 use crate::error::{Error, IoContext, Result};
 use crate::index::MemIndex;
-use crate::manifest::{Manifest, probe};
-use crate::planted::{self, Bug};
-use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
-use crate::vlog::segment_path;
+use crate::vfs::{IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join, split};
 
+/// Two mounts count as one disk if their free space differs by less than this fraction.
+const SAME_DISK_SHARE: u64 = 32;
 /// Bytes copied at a time.
 const COPY_BYTES: usize = 256 << 10;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Creates a checkpoint of all flushed data in `target` and returns the flushed seq. Blocks changes to the
-    /// table set, but not reads or writes.
+    /// Creates a checkpoint of all flushed data in `target` and returns its last seq. Blocks only other checkpoints.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if `target` holds a database or other files.
+    /// [`Error::InvalidArgument`] if `target` holds a database or other files. After any other error, the files that it
+    /// has created are removed.
     pub fn checkpoint(&self, target: &str) -> Result<Seq> {
         self.health.check_open()?;
-        let fs = self.fs();
-        if probe(fs, target)? || !crate::engine::open::list_or_empty(fs, target)?.is_empty() {
+        let _alone = self.checkpointing.lock();
+        if !is_unused(self.fs(), target, &[TABLE_DIR, "vlog"])? {
             return Err(Error::InvalidArgument(alloc::format!("{target} is not empty")));
         }
-        // Held throughout, so that no live file is deleted.
-        let install = self.install.lock();
-        let mut segments = self.value_segments().without_removed(&install, &self.sync_values()?);
-        segments.retain(|s| s.settled || !planted::is(Bug::CheckpointWithoutHeads));
-        let mut state = install.manifest.state().clone();
-        let tables = join(target, TABLE_DIR);
-        fs.create_dir_all(&tables).at("create directory", &tables)?;
-        let (fs, _anchor) = &fs.anchor(target).at("open", target)?;
-        for (_, _, meta) in state.tables() {
-            let name = table_name(meta.id);
-            self.link_or_copy(
-                fs,
-                &self.directory.table_path(meta.id),
-                &join(&tables, &name),
-                meta.file_bytes,
-            )?;
-        }
-        fs.sync_dir(&tables).at("sync", &tables)?;
-        let mut extra = Vec::new();
-        self.value_segments().push_edits(&install, &segments, &mut extra);
-        state.apply(&extra)?;
-        for segment in &segments {
-            let from = segment_path(self.dir(), segment.bucket, segment.segment);
-            let to = segment_path(target, segment.bucket, segment.segment);
-            if let Some((dir, _)) = to.rsplit_once('/') {
-                fs.create_dir_all(dir).at("create directory", dir)?;
-            }
-            if segment.settled {
-                self.link_or_copy(fs, &from, &to, segment.size)?;
-            } else {
-                // The size includes in-flight appends that no table references, so the file may be shorter.
-                let existing = fs.size(&from).at("get size of", &from)?;
-                self.copy(fs, &from, &to, segment.size.min(existing))?;
-            }
-            if let Some((dir, _)) = to.rsplit_once('/') {
-                fs.sync_dir(dir).at("sync", dir)?;
-            }
-        }
-        let vlog_dir = join(target, "vlog");
-        if !crate::engine::open::list_or_empty(fs, &vlog_dir)?.is_empty() {
-            fs.sync_dir(&vlog_dir).at("sync", &vlog_dir)?;
-        }
-        fs.sync_dir(target).at("sync", target)?;
-        crate::engine::open::sync_parents(fs, target)?;
+        let (pinned, tables) = (self.pin_files()?, join(target, TABLE_DIR));
+        self.fs().create_dir_all(&tables).at("create directory", &tables)?;
+        let (fs, _anchor) = &self.fs().anchor(target).at("open", target)?;
+        let mut created = Vec::new();
         // ORDER: every file is durable before CURRENT references it.
-        let edits: Vec<Edit> = state
-            .to_edits()
-            .into_iter()
-            // Without a WAL floor, the first open creates a new WAL. The copy has no Raft records, so it must not
-            // belong to any group: it would have lost its vote.
-            .filter(|edit| !is_source_only(edit))
-            .collect();
-        Manifest::create_in(fs.clone(), target, &edits, install.manifest.format())?;
-        Ok(state.flushed_seq)
+        let made = self.copy_files(fs, &pinned, target, &mut created).and_then(|()| {
+            write_manifest(fs, target, &pinned.manifest).inspect_err(|_| {
+                let names = fs.list(target).into_iter().flatten().map(|entry| entry.name);
+                let own = names.filter(|name| name.starts_with("CURRENT") || name.starts_with("MANIFEST"));
+                created.extend(own.map(|name| join(target, &name)));
+            })
+        });
+        // The first error is the one to report.
+        made.map(|()| pinned.seq).inspect_err(|_| created.iter().rev().for_each(|path| _ = fs.unlink(path)))
     }
 
-    fn link_or_copy(&self, fs: &V, from: &str, to: &str, bytes: u64) -> Result<()> {
-        if fs.capabilities().hard_links {
-            match fs.link(from, to) {
-                Ok(()) => return Ok(()),
-                // Except on a full disk, fall back to copying, e.g. across file systems.
-                Err(error) if error.kind == IoErrorKind::NoSpace => return Err(Error::io("link", to, error)),
-                Err(_) => {}
+    fn copy_files(
+        &self,
+        fs: &V,
+        pinned: &PinnedFiles<V>,
+        target: &str,
+        created: &mut Vec<String>,
+    ) -> Result<()> {
+        let (mut dirs, mut left) =
+            (BTreeSet::from([TABLE_DIR]), pinned.files.iter().map(|file| file.bytes).sum());
+        for file in &pinned.files {
+            let parents =
+                core::iter::successors(split(&file.path), |(dir, _)| split(dir)).map(|(dir, _)| dir);
+            for dir in parents.filter(|dir| !dir.is_empty() && dirs.insert(dir)).map(|dir| join(target, dir))
+            {
+                fs.create_dir_all(&dir).at("create directory", &dir)?;
             }
+            let (from, to) = (self.directory.path(&file.path), join(target, &file.path));
+            let result =
+                match (file.is_immutable && fs.capabilities().hard_links).then(|| fs.link(&from, &to)) {
+                    Some(Ok(())) => Ok(()),
+                    // If one file cannot be linked, as across mounts, none of the rest can.
+                    _ => self
+                        .check_room_for_copy(fs, target, if file.is_immutable { left } else { file.bytes })
+                        .and_then(|()| {
+                            copy_file(fs, &from, &to, file.bytes, &mut |n| self.signals.background_io(n))
+                        }),
+                };
+            if !matches!(&result, Err(Error::Io { source, .. }) if source.kind == IoErrorKind::AlreadyExists)
+            {
+                created.push(to);
+            }
+            result?;
+            left -= file.bytes;
         }
-        self.copy(fs, from, to, bytes)
+        for dir in dirs.iter().rev().map(|dir| join(target, dir)).chain([target.to_string()]) {
+            fs.sync_dir(&dir).at("sync", &dir)?;
+        }
+        sync_parents(fs, target)
     }
 
-    fn copy(&self, fs: &V, from: &str, to: &str, bytes: u64) -> Result<()> {
-        copy_file(fs, from, to, bytes, &mut |n| self.signals.background_io(n))
+    /// On the database's own disk, a copy leaves the reserve, and as much again for writers.
+    fn check_room_for_copy(&self, fs: &V, target: &str, bytes: u64) -> Result<()> {
+        let (own, free) = (self.measure_free_bytes(), fs.free_space(target).unwrap_or(u64::MAX));
+        let kept = if own.abs_diff(free) <= own / SAME_DISK_SHARE {
+            self.reserve_bytes().saturating_mul(2)
+        } else {
+            0
+        };
+        if free < bytes.saturating_add(kept) {
+            return Err(Error::io("copy the database to", target, IoError::new(IoErrorKind::NoSpace)));
+        }
+        Ok(())
     }
 }
 
-/// Whether the edit applies only to the source database: its WAL, Raft groups or regions.
-const fn is_source_only(edit: &Edit) -> bool {
-    matches!(edit, Edit::WalFloor { .. } | Edit::RaftPointer(_) | Edit::RaftRemove { .. } | Edit::Region(_))
+/// Whether `dir` has at most the empty directories that a failed checkpoint leaves. Empty `names` allow any name.
+fn is_unused<V: Vfs>(fs: &V, dir: &str, names: &[&str]) -> Result<bool> {
+    for entry in list_or_empty(fs, dir)? {
+        let is_known = entry.is_dir && (names.is_empty() || names.contains(&&*entry.name));
+        if !is_known || !is_unused(fs, &join(dir, &entry.name), &[])? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Copies the first `bytes` bytes of a file into a new one and syncs it.

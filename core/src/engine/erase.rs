@@ -84,7 +84,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let _appending = self.appending.lock();
         let first_log_segment =
             log.continue_in_new_file().inspect_err(|error| self.health.poison_if_fatal(error))?;
-        self.wal.retention.note_erasure(first_log_segment);
+        self.wal.retention.release_before(first_log_segment);
         Ok(Erasure {
             stage: Stage::Flush,
             up_to: hold.seq,
@@ -213,6 +213,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn delete_for_erasure(&self, erasure: &Erasure, first_table: TableId) -> Result<()> {
+        self.retired.release_followed_segments();
         self.finish_work(self.remove_retired())?;
         let is_old = |id: &SegmentId| erasure.segments.binary_search(id).is_ok();
         if self.retired.has_table_below(first_table) || self.retired.segments().iter().any(is_old) {

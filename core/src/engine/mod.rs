@@ -58,6 +58,7 @@ mod markers;
 mod open;
 mod options;
 mod outputs;
+mod pinned;
 mod populate;
 mod raft;
 mod range_check;
@@ -102,6 +103,8 @@ pub(crate) use markers::Marker;
 pub use open::{Environment, OpenReport};
 pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use options::EngineOptions;
+#[doc(hidden)]
+pub use pinned::{PinnedFile, PinnedFiles, write_manifest};
 pub use raft::REWRITE_BYTES_MAX;
 #[doc(hidden)]
 pub use read_mode::ReadMode;
@@ -150,6 +153,8 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     compaction_counters: stats_compaction::CompactionCounters,
     space: space::Space,
     log_trim: log_trim::LogTrim,
+    /// Taken before all other locks. Keeps two checkpoints out of one directory.
+    checkpointing: crate::sync::Mutex<()>,
     counters: stats::Counters,
     pins: stats::PinList<V, I>,
     scan_buffers: ScanBuffers,

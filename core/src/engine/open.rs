@@ -308,6 +308,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             compaction_counters: CompactionCounters::default(),
             space: Space::default(),
             log_trim: Default::default(),
+            checkpointing: Default::default(),
             counters: stats::Counters::default(),
             pins: stats::PinList::default(),
             scan_buffers: ScanBuffers::default(),

@@ -43,11 +43,19 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         if made.is_ok() {
             restrict_entries(dir);
         } else if is_new {
-            // This succeeds only if it is empty.
-            let _ = fs::remove_dir(dir);
+            remove_empty_tree(dir);
         }
         made
     }
+}
+
+/// Leaves every directory that has a file.
+fn remove_empty_tree(dir: &Path) {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .for_each(|entry| remove_empty_tree(&entry.path()));
+    let _ = fs::remove_dir(dir);
 }
 
 /// Protects a checkpoint even if `dir` is open to others. The files in its subdirectories must keep their modes, because

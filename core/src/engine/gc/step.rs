@@ -192,7 +192,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !edits.is_empty() {
             self.record(&mut install, &edits, true)?;
         }
-        self.retired.add_segments(victims.iter().map(|v| v.id));
+        self.retired.add_segments(victims.iter().map(|v| (v.id, v.bytes)), self.flushed_seq());
         drop(install);
         job.victims.retain(|v| !victims.iter().any(|gone| gone.id == v.id));
         job.report.segments += victims.len() as u64;

@@ -19,7 +19,7 @@ pub(super) use catalog::Catalog;
 pub(super) use directory::Directory;
 pub(super) use health::{Health, is_transient};
 pub(super) use in_flight::InFlight;
-pub(super) use retired::Retired;
+pub(super) use retired::{Retired, TablePin};
 pub(super) use scan_buffers::ScanBuffers;
 pub(super) use schedule::Schedule;
 pub(super) use snapshots::{Hold, Horizon, Snapshots};

@@ -14,8 +14,8 @@ struct Wishes {
     default_bytes: Option<u64>,
     /// No more is retained than is free, so that followers cannot fill the disk.
     free_bytes: u64,
-    /// An erasure needs the segments before this one to go.
-    erased_before: u32,
+    /// An erasure needs the segments before this one to go, or a backup has read them.
+    released_before: u32,
 }
 
 impl Retention {
@@ -34,9 +34,9 @@ impl Retention {
         self.0.lock().free_bytes = bytes;
     }
 
-    pub(crate) fn note_erasure(&self, first_segment: u32) {
+    pub(crate) fn release_before(&self, first_segment: u32) {
         let mut wishes = self.0.lock();
-        wishes.erased_before = wishes.erased_before.max(first_segment);
+        wishes.released_before = wishes.released_before.max(first_segment);
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -51,6 +51,6 @@ impl Retention {
             newer += segment.end;
             newer - segment.end < bytes
         });
-        Some(retained.last()?.number.max(self.0.lock().erased_before))
+        Some(retained.last()?.number.max(self.0.lock().released_before))
     }
 }

@@ -7,7 +7,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use nokv_formats::TableId;
+use nokv_formats::{Seq, TableId};
 
 use crate::engine::gc::SegmentId;
 use crate::engine::state::Directory;
@@ -17,6 +17,7 @@ use crate::heat::Signals;
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
+use crate::read::view::Tables;
 use crate::sync::{Arc, Mutex};
 use crate::table::Table;
 use crate::vfs::Vfs;
@@ -33,7 +34,38 @@ struct Lists<V: Vfs, I> {
     /// Flushed memtables that a pinned view may hold.
     memtables: Vec<Arc<Memtable<I>>>,
     /// Collected value-log segments, deleted once no retired table or memtable references them.
-    segments: Vec<SegmentId>,
+    segments: Vec<Segment>,
+    /// A backup has read the log up to here.
+    followed: Seq,
+    pins: Vec<PinSlot<V>>,
+}
+
+struct Segment {
+    id: SegmentId,
+    bytes: u64,
+    /// No later log record points to it.
+    logged_up_to: Seq,
+}
+
+type PinSlot<V> = Arc<Mutex<Option<Arc<Tables<V>>>>>;
+
+/// Keeps tables and their values on the disk, until [`Retired::limit_holds`] revokes it.
+pub(crate) struct TablePin<V: Vfs>(PinSlot<V>);
+
+impl<V: Vfs> Drop for TablePin<V> {
+    fn drop(&mut self) {
+        self.0.lock().take();
+    }
+}
+
+impl<V: Vfs, I> Lists<V, I> {
+    /// The segments that no backup has yet to read.
+    fn passed_segments(&self) -> impl Iterator<Item = &SegmentId> {
+        self.segments
+            .iter()
+            .filter(|segment| segment.logged_up_to <= self.followed)
+            .map(|segment| &segment.id)
+    }
 }
 
 /// What readers keep from being freed.
@@ -46,7 +78,15 @@ pub(crate) struct RetiredStats {
 
 impl<V: Vfs, I: MemIndex> Retired<V, I> {
     pub(crate) fn new() -> Self {
-        Self { lists: Mutex::new(Lists { tables: Vec::new(), memtables: Vec::new(), segments: Vec::new() }) }
+        Self {
+            lists: Mutex::new(Lists {
+                tables: Vec::new(),
+                memtables: Vec::new(),
+                segments: Vec::new(),
+                followed: Seq::MAX,
+                pins: Vec::new(),
+            }),
+        }
     }
 
     pub(crate) fn add_tables(&self, tables: Vec<Arc<Table<V>>>) {
@@ -57,19 +97,53 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         self.lists.lock().memtables.push(memtable);
     }
 
-    pub(crate) fn add_segments(&self, segments: impl Iterator<Item = SegmentId>) {
-        self.lists.lock().segments.extend(segments);
+    /// Takes ids and sizes.
+    pub(crate) fn add_segments(&self, segments: impl Iterator<Item = (SegmentId, u64)>, logged_up_to: Seq) {
+        self.lists.lock().segments.extend(segments.map(|(id, bytes)| Segment { id, bytes, logged_up_to }));
     }
 
     pub(crate) fn segments(&self) -> Vec<SegmentId> {
-        self.lists.lock().segments.clone()
+        self.lists.lock().segments.iter().map(|segment| segment.id).collect()
+    }
+
+    pub(crate) fn pin(&self, tables: Arc<Tables<V>>) -> TablePin<V> {
+        let slot = Arc::new(Mutex::new(Some(tables)));
+        self.lists.lock().pins.push(slot.clone());
+        TablePin(slot)
+    }
+
+    /// Keeps the segments that log records after `seq` may point to.
+    pub(crate) fn follow_from(&self, seq: Seq) {
+        self.lists.lock().followed = seq;
+    }
+
+    pub(crate) fn release_followed_segments(&self) {
+        self.lists.lock().segments.iter_mut().for_each(|segment| segment.logged_up_to = Seq::ZERO);
+    }
+
+    /// Gives up the files of checkpoints and backups if obsolete files take more than `free_bytes`.
+    pub(crate) fn limit_holds(&self, free_bytes: u64) {
+        let mut retired = self.lists.lock();
+        retired.pins.retain(|slot| Arc::strong_count(slot) > 1);
+        let held = retired.tables.iter().filter(|table| Arc::strong_count(table) > 1);
+        let sizes = held
+            .map(|table| table.meta().file_bytes)
+            .chain(retired.segments.iter().map(|segment| segment.bytes));
+        if sizes.sum::<u64>() > free_bytes {
+            let revoked = core::mem::take(&mut retired.pins);
+            drop(retired);
+            revoked.into_iter().for_each(|slot| drop(TablePin(slot)));
+            self.release_followed_segments();
+        }
     }
 
     pub(crate) fn has_removable(&self) -> bool {
         let retired = self.lists.lock();
         retired.tables.iter().any(|t| Arc::strong_count(t) == 1)
             || retired.memtables.iter().any(|m| Arc::strong_count(m) == 1)
-            || (!retired.segments.is_empty() && retired.tables.is_empty() && retired.memtables.is_empty())
+            || (retired.passed_segments().next().is_some()
+                && retired.tables.is_empty()
+                && retired.memtables.is_empty())
     }
 
     /// Frees the memtables and deletes the tables that no reader holds.
@@ -108,12 +182,12 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
             let by_memtables = |id: &SegmentId| retired.memtables.iter().any(|m| m.names_segment(id.0, id.1));
             let is_read = |id: &&SegmentId| by_tables(id) || by_memtables(id);
             let is_free = |id: &&SegmentId| planted::is(Bug::SegmentRemovedUnderReader) || !is_read(id);
-            retired.segments.iter().filter(is_free).copied().collect()
+            retired.passed_segments().filter(is_free).copied().collect()
         };
         for id in free {
             vlog.remove_segment(id.0, id.1)?;
             signals.value_log(&ValueLogStep::Removed { bucket: id.0, segment: id.1 });
-            self.lists.lock().segments.retain(|s| *s != id);
+            self.lists.lock().segments.retain(|s| s.id != id);
         }
         Ok(())
     }

@@ -550,6 +550,11 @@ impl<V: Vfs> BatchLog<V> {
         LogSnapshot::open(&self.tail.fs, &self.tail.config.dir, self.db_id, infos)
     }
 
+    /// No earlier segment has an operation from `seq` on.
+    pub(crate) fn segment_of(&self, seq: Seq) -> u32 {
+        self.tail.state().seqs.seek(seq).map_or(0, |start| start.segment)
+    }
+
     /// A snapshot with all operations from `seq` on, and where to start in it. `None` if the log starts later.
     pub(crate) fn seek(&self, seq: Seq) -> Result<Option<(LogSnapshot<V>, Position)>> {
         let _no_release = self.releasing.lock();

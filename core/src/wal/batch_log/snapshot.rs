@@ -14,6 +14,9 @@ use crate::error::{Error, IoContext, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 use crate::wal::survey::SegmentInfo;
 
+/// The log is read in windows of this size, or of what one record needs.
+const WINDOW_BYTES: u64 = 1 << 20;
+
 /// A point-in-time view of the WAL.
 pub struct LogSnapshot<V: Vfs> {
     db_id: u64,
@@ -55,6 +58,15 @@ impl<V: Vfs> LogSnapshot<V> {
         from: Position,
         visit: &mut dyn FnMut(&BatchLogRecord<'_>) -> Result<()>,
     ) -> Result<()> {
+        self.visit_while(from, &mut |record| visit(record).map(|()| true))
+    }
+
+    /// As [`LogSnapshot::visit`], until `visit` returns false.
+    pub(crate) fn visit_while(
+        &self,
+        from: Position,
+        visit: &mut dyn FnMut(&BatchLogRecord<'_>) -> Result<bool>,
+    ) -> Result<()> {
         let mut bytes = Vec::new();
         let mut partial: Option<Partial> = None;
         let mut seen_any = false;
@@ -63,14 +75,21 @@ impl<V: Vfs> LogSnapshot<V> {
                 continue;
             }
             let start = if segment.number == from.segment { from.offset } else { 0 };
-            let start = start.clamp(HEADER_BYTES as u64, segment.end);
-            segment.read(start, &mut bytes)?;
+            let mut start = start.clamp(HEADER_BYTES as u64, segment.end);
+            segment.read(start, WINDOW_BYTES, &mut bytes)?;
             let mut scanner = Scanner::starting_at(&bytes, 0);
-            while scanner.offset() < bytes.len() {
+            while start + (scanner.offset() as u64) < segment.end {
                 let at = Position { segment: segment.number, offset: start + scanner.offset() as u64 };
                 let damage = |what: &'static str| Error::corrupt(&segment.path, at.offset, what);
                 let frame = match scanner.step() {
                     Found::Record(frame) => frame,
+                    _ if start + (bytes.len() as u64) < segment.end => {
+                        let window = if at.offset == start { 2 * bytes.len() as u64 } else { WINDOW_BYTES };
+                        start = at.offset;
+                        segment.read(start, window, &mut bytes)?;
+                        scanner = Scanner::starting_at(&bytes, 0);
+                        continue;
+                    }
                     Found::End => return Err(damage("expected records up to the end of the log")),
                     Found::Damage(m) => return Err(Error::malformed(&segment.path, start, m)),
                 };
@@ -90,7 +109,9 @@ impl<V: Vfs> LogSnapshot<V> {
                     return Err(damage("expected the next part of a batch"));
                 }
                 if envelope.part == 0 && envelope.last_part {
-                    visit(&record(&envelope, &envelope, end, chunk))?;
+                    if !visit(&record(&envelope, &envelope, end, chunk))? {
+                        return Ok(());
+                    }
                     continue;
                 }
                 let mut whole = partial.take().unwrap_or_else(|| Partial {
@@ -101,7 +122,9 @@ impl<V: Vfs> LogSnapshot<V> {
                 whole.body.extend_from_slice(chunk);
                 whole.next_part = whole.next_part.saturating_add(1);
                 if envelope.last_part {
-                    visit(&record(&whole.first, &envelope, end, &whole.body))?;
+                    if !visit(&record(&whole.first, &envelope, end, &whole.body))? {
+                        return Ok(());
+                    }
                 } else {
                     partial = Some(whole);
                 }
@@ -116,9 +139,9 @@ fn record<'b>(first: &Envelope, last: &Envelope, end: Position, body: &'b [u8]) 
 }
 
 impl<V: Vfs> Open<V> {
-    /// Reads the segment from `start` up to the snapshot's end offset.
-    fn read(&self, start: u64, buf: &mut Vec<u8>) -> Result<()> {
-        let len = usize::try_from(self.end - start)
+    /// Reads at most `window` bytes from `start` up to the snapshot's end offset.
+    fn read(&self, start: u64, window: u64, buf: &mut Vec<u8>) -> Result<()> {
+        let len = usize::try_from(window.min(self.end - start))
             .map_err(|_| Error::InvalidArgument(alloc::format!("{} does not fit in memory", self.path)))?;
         buf.clear();
         crate::buffer::resize_zeroed(buf, len);

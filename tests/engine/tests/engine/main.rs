@@ -5,6 +5,7 @@ mod cache_loan;
 mod cache_warming;
 mod call_order;
 mod changes;
+mod checkpoints;
 mod chunked_strings;
 mod concurrent;
 mod crash;

@@ -1,0 +1,106 @@
+//! Pins the files of all flushed data, so that a checkpoint or a backup can copy them without a lock.
+//!
+//! A pin keeps obsolete files on the disk. It is revoked once those take more space than is free, and the copy then
+//! fails at a missing file.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use nokv_formats::Seq;
+use nokv_formats::manifest::{Edit, Group};
+use nokv_formats::versions::{CURRENT, CURRENT_COMPRESSED_VALUES};
+
+use crate::engine::compaction::table_name;
+use crate::engine::state::TablePin;
+use crate::engine::{Engine, TABLE_DIR};
+use crate::error::{Error, IoContext, Result};
+use crate::index::MemIndex;
+use crate::manifest::Manifest;
+use crate::planted::{self, Bug};
+use crate::vfs::{Vfs, join};
+use crate::vlog::segment_path;
+
+/// A table or a value-log segment.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct PinnedFile {
+    /// Relative to the database's directory.
+    pub path: String,
+    /// How much of it a copy needs.
+    pub bytes: u64,
+    /// False if it can still grow.
+    pub is_immutable: bool,
+}
+
+/// A complete database, without a WAL.
+pub struct PinnedFiles<V: Vfs> {
+    /// The last write that it has.
+    pub seq: Seq,
+    /// Ordered by path.
+    pub files: Vec<PinnedFile>,
+    /// For [`write_manifest`]: the format number of `CURRENT` as u16, little-endian, and one group of edits.
+    pub manifest: Vec<u8>,
+    _pin: TablePin<V>,
+}
+
+/// Turns durable copies of [`PinnedFiles`] in `dir` into a database.
+///
+/// # Errors
+/// `manifest` is invalid or of a later release; I/O errors.
+pub fn write_manifest<V: Vfs>(fs: &V, dir: &str, manifest: &[u8]) -> Result<()> {
+    let (format, group) = manifest.split_first_chunk().ok_or_else(|| Error::corrupt(dir, 0, "a manifest"))?;
+    let format = u16::from_le_bytes(*format);
+    if ![CURRENT, CURRENT_COMPRESSED_VALUES].contains(&format) {
+        return Err(Error::Unsupported { what: alloc::format!("engine format {format}"), file: dir.into() });
+    }
+    let (group, _) = Group::decode(group).map_err(|m| Error::malformed(dir, 0, m))?;
+    Manifest::create_in(fs.clone(), dir, &group.edits, format).map(drop)
+}
+
+/// Without a WAL floor, the first open creates a new WAL. A copy has no Raft records, so it must not belong to any group:
+/// it would have lost its vote.
+const fn is_source_only(edit: &Edit) -> bool {
+    matches!(edit, Edit::WalFloor { .. } | Edit::RaftPointer(_) | Edit::RaftRemove { .. } | Edit::Region(_))
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// The caller flushes first.
+    #[doc(hidden)]
+    pub fn pin_files(&self) -> Result<PinnedFiles<V>> {
+        self.health.check_open()?;
+        let synced = self.sync_values()?;
+        let (install, mut edits) = (self.install.lock(), Vec::new());
+        let _pin = self.retired.pin(self.view().tables.clone());
+        let (mut state, format) = (install.manifest.state().clone(), install.manifest.format());
+        self.value_segments().push_edits(&install, &synced, &mut edits);
+        drop(install);
+        state.apply(&edits)?;
+        // Only the segments that a pinned table points to outlast a collection.
+        let live = state.tables().flat_map(|(_, _, meta)| &meta.props.live);
+        let live: BTreeSet<_> = live.map(|live| (live.bucket, live.segment)).collect();
+        state.vlog_segments.retain(|id, known| {
+            live.contains(id) && (known.sealed || !planted::is(Bug::CheckpointWithoutHeads))
+        });
+        let mut files = Vec::from_iter(state.tables().map(|(_, _, meta)| PinnedFile {
+            path: join(TABLE_DIR, &table_name(meta.id)),
+            bytes: meta.file_bytes,
+            is_immutable: true,
+        }));
+        for (&(bucket, segment), known) in &state.vlog_segments {
+            let own = segment_path(self.dir(), bucket, segment);
+            let bytes =
+                if known.sealed { known.size } else { self.fs().size(&own).at("get size of", &own)? };
+            files.push(PinnedFile {
+                path: segment_path("", bucket, segment),
+                bytes,
+                is_immutable: known.sealed,
+            });
+        }
+        files.sort_by(|a, b| a.path.cmp(&b.path));
+        let (mut edits, mut manifest) = (state.to_edits(), format.to_le_bytes().to_vec());
+        edits.retain(|edit| !is_source_only(edit));
+        Group { db_id: state.db_id, number: 0, durable: 0, edits }.encode(&mut manifest);
+        Ok(PinnedFiles { seq: state.last_seq.max(state.flushed_seq), files, manifest, _pin })
+    }
+}
