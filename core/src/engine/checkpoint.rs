@@ -94,15 +94,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         sync_parents(fs, target)
     }
 
-    /// On the database's own disk, a copy leaves the reserve, and as much again for writers.
+    /// Whether a copy of `bytes` fits a destination with `free` bytes. On the database's own disk, it must leave the
+    /// reserve, and as much again for writers.
+    #[doc(hidden)]
+    pub fn has_room_for_copy(&self, free: u64, bytes: u64) -> bool {
+        let own = self.measure_free_bytes();
+        let is_same_disk = own.abs_diff(free) <= own / SAME_DISK_SHARE;
+        free >= bytes.saturating_add(if is_same_disk { self.reserve_bytes().saturating_mul(2) } else { 0 })
+    }
+
     fn check_room_for_copy(&self, fs: &V, target: &str, bytes: u64) -> Result<()> {
-        let (own, free) = (self.measure_free_bytes(), fs.free_space(target).unwrap_or(u64::MAX));
-        let kept = if own.abs_diff(free) <= own / SAME_DISK_SHARE {
-            self.reserve_bytes().saturating_mul(2)
-        } else {
-            0
-        };
-        if free < bytes.saturating_add(kept) {
+        if !self.has_room_for_copy(fs.free_space(target).unwrap_or(u64::MAX), bytes) {
             return Err(Error::io("copy the database to", target, IoError::new(IoErrorKind::NoSpace)));
         }
         Ok(())

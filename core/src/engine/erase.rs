@@ -84,7 +84,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let _appending = self.appending.lock();
         let first_log_segment =
             log.continue_in_new_file().inspect_err(|error| self.health.poison_if_fatal(error))?;
-        self.wal.retention.release_before(first_log_segment);
         Ok(Erasure {
             stage: Stage::Flush,
             up_to: hold.seq,
@@ -213,6 +212,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn delete_for_erasure(&self, erasure: &Erasure, first_table: TableId) -> Result<()> {
+        // Only now, so that followers have had time to read on.
+        self.wal.retention.release_before(erasure.first_log_segment);
         self.retired.release_followed_segments();
         self.finish_work(self.remove_retired())?;
         let is_old = |id: &SegmentId| erasure.segments.binary_search(id).is_ok();

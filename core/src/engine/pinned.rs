@@ -1,15 +1,15 @@
 //! Pins the files of all flushed data, so that a checkpoint or a backup can copy them without a lock.
 //!
-//! A pin keeps obsolete files on the disk. It is revoked once those take more space than is free, and the copy then
+//! A pin keeps obsolete files on the disk. It is revoked when the disk needs their space, and the copy then
 //! fails at a missing file.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use nokv_formats::Seq;
 use nokv_formats::manifest::{Edit, Group};
 use nokv_formats::versions::{CURRENT, CURRENT_COMPRESSED_VALUES};
+use nokv_formats::{Seq, TableMeta};
 
 use crate::engine::compaction::table_name;
 use crate::engine::state::TablePin;
@@ -18,12 +18,13 @@ use crate::error::{Error, IoContext, Result};
 use crate::index::MemIndex;
 use crate::manifest::Manifest;
 use crate::planted::{self, Bug};
+use crate::sync::Arc;
+use crate::table::{Table, TableShared};
 use crate::vfs::{Vfs, join};
 use crate::vlog::segment_path;
 
 /// A table or a value-log segment.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct PinnedFile {
     /// Relative to the database's directory.
     pub path: String,
@@ -31,6 +32,7 @@ pub struct PinnedFile {
     pub bytes: u64,
     /// False if it can still grow.
     pub is_immutable: bool,
+    table: Option<Arc<TableMeta>>,
 }
 
 /// A complete database, without a WAL.
@@ -65,6 +67,14 @@ const fn is_source_only(edit: &Edit) -> bool {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Verifies the checksums of a table. A value-log segment may hold invalid bytes that nothing points to, so it passes.
+    #[doc(hidden)]
+    pub fn verify_pinned(&self, file: &PinnedFile) -> Result<()> {
+        let Some(meta) = file.table.as_deref() else { return Ok(()) };
+        let (path, uncached) = (self.directory.path(&file.path), Arc::new(TableShared::new(0, 1)));
+        Arc::new(Table::new(self.fs().clone(), &path, meta.clone(), uncached)).verify()
+    }
+
     /// The caller flushes first.
     #[doc(hidden)]
     pub fn pin_files(&self) -> Result<PinnedFiles<V>> {
@@ -86,6 +96,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             path: join(TABLE_DIR, &table_name(meta.id)),
             bytes: meta.file_bytes,
             is_immutable: true,
+            table: Some(meta.clone()),
         }));
         for (&(bucket, segment), known) in &state.vlog_segments {
             let own = segment_path(self.dir(), bucket, segment);
@@ -95,6 +106,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 path: segment_path("", bucket, segment),
                 bytes,
                 is_immutable: known.sealed,
+                table: None,
             });
         }
         files.sort_by(|a, b| a.path.cmp(&b.path));

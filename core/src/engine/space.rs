@@ -100,7 +100,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let free_bytes = self.directory.free_bytes();
         self.space.not_free_bytes.store(!free_bytes, Ordering::Relaxed);
         self.wal.retention.note_free_bytes(free_bytes);
-        self.retired.limit_holds(free_bytes);
+        self.retired.limit_holds(free_bytes, self.reserve_bytes());
         if let Some(log) = self.wal.log().filter(|_| free_bytes != u64::MAX) {
             log.set_size_limit(free_bytes / SEGMENT_SHARE);
             self.space.stored_bytes.store(self.measure_stored_bytes(), Ordering::Relaxed);

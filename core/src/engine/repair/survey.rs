@@ -76,9 +76,12 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         families: SeenFamilies::default(),
         rebuilt,
     };
-    // Missing tables mean that the torn tail lost more than the last, unfinished edit.
+    // Missing files mean that the torn tail lost more than the last, unfinished edit.
     let (confirmed, recorded) = (survey.confirmed_seq()?, survey.plan.work.state.flushed_seq);
-    let cut = found.cut || confirmed > recorded || (found.torn && survey.misses_tables()?);
+    let floor = survey.plan.work.state.wal_floor;
+    let has_released_log = floor != 0 && survey.whole_log()?.is_some_and(|log| log.floor > floor);
+    let cut =
+        found.cut || confirmed > recorded || (found.torn && (has_released_log || survey.misses_tables()?));
     if cut {
         survey.adopt_tables(confirmed)?;
         survey.raise_floor()?;

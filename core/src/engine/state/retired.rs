@@ -121,15 +121,17 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         self.lists.lock().segments.iter_mut().for_each(|segment| segment.logged_up_to = Seq::ZERO);
     }
 
-    /// Gives up the files of checkpoints and backups if obsolete files take more than `free_bytes`.
-    pub(crate) fn limit_holds(&self, free_bytes: u64) {
+    /// Gives up the files of checkpoints and backups if obsolete files take more than `free_bytes`, and that
+    /// nears the reserve.
+    pub(crate) fn limit_holds(&self, free_bytes: u64, reserve_bytes: u64) {
         let mut retired = self.lists.lock();
         retired.pins.retain(|slot| Arc::strong_count(slot) > 1);
         let held = retired.tables.iter().filter(|table| Arc::strong_count(table) > 1);
         let sizes = held
             .map(|table| table.meta().file_bytes)
             .chain(retired.segments.iter().map(|segment| segment.bytes));
-        if sizes.sum::<u64>() > free_bytes {
+        let held: u64 = sizes.sum();
+        if free_bytes < held.min((held / 8).saturating_add(reserve_bytes.saturating_mul(4))) {
             let revoked = core::mem::take(&mut retired.pins);
             drop(retired);
             revoked.into_iter().for_each(|slot| drop(TablePin(slot)));
@@ -148,7 +150,7 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
 
     /// Frees the memtables and deletes the tables that no reader holds.
     pub(crate) fn remove_tables(&self, directory: &Directory<V>) -> Result<()> {
-        let gone = {
+        let mut gone = {
             let mut retired = self.lists.lock();
             retired.memtables.retain(|m| Arc::strong_count(m) > 1);
             let (gone, kept) = core::mem::take(&mut retired.tables)
@@ -157,14 +159,19 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
             retired.tables = kept;
             gone
         };
-        for table in gone {
+        while let Some(table) = gone.last() {
             let path = directory.table_path(table.meta().id);
             table.forget();
             match directory.fs().unlink(&path) {
                 Ok(()) => {}
                 Err(e) if e.kind == crate::vfs::IoErrorKind::NotFound => {}
-                Err(e) => return Err(Error::io("unlink", path, e)),
+                Err(e) => {
+                    // Their retry also ends the report of a full disk.
+                    self.add_tables(gone);
+                    return Err(Error::io("unlink", path, e));
+                }
             }
+            gone.pop();
         }
         Ok(())
     }

@@ -182,3 +182,22 @@ fn repair_ignores_an_interrupted_flush_whose_writes_the_next_open_has_undone() {
     }
     assert!(void_tables > 0);
 }
+
+#[test]
+fn repair_keeps_the_log_if_a_torn_edit_had_released_its_first_segment() {
+    let fs = MemFs::new();
+    let db = open_db(
+        fs.clone(),
+        Options { background_threads: false, wal_segment_bytes: 256 << 10, ..Options::new("db") },
+    )
+    .unwrap();
+    write(&db, &[1; 3000]);
+    (0..100).for_each(|n| db.set(&[n], b"new").unwrap());
+    let fs = fs.kill_clone();
+    assert!(fs.size("db/wal/000000001.wal").is_err());
+    for path in files(&fs, "db").iter().filter(|path| path.contains("MANIFEST")) {
+        let file = fs.open(path, nokv_core::vfs::OpenMode::ReadWrite).unwrap();
+        file.set_len(file.size().unwrap() - 10).unwrap();
+    }
+    assert_repairs_to(&fs, Some(b"new"));
+}

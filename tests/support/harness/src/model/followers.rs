@@ -3,13 +3,12 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, mpsc};
 
-use nokv_db::{Db, IterOptions, MemIndex, Options, Vfs};
+use nokv_db::{Db, Error, MemIndex, Options, Vfs};
 use nokv_testkit::AnyFs;
 use nokv_vfs_mem::FaultFs;
 
 use super::history::Read;
 use super::run::Run;
-use crate::small_db::files;
 
 impl<V: Vfs, I: MemIndex> Run<V, I> {
     /// A follower that retains the log gets each of some writes, although they are flushed.
@@ -37,7 +36,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         self.flush().expect("flush");
         self.set();
         let (fs, left) = (FaultFs::new(self.setup.fs.clone()), AtomicU64::new(self.course.below(40)));
-        let (oldest, before) = (self.model.seq(), files(fs.inner(), &self.dir));
+        let oldest = self.model.seq();
         self.note(|_| format!("a read-only open waits in call {left:?}"));
         let options = Options { read_only: true, ..self.db().options().clone() };
         let index = (self.setup.index)(&options);
@@ -65,20 +64,17 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         });
         assert!((oldest..=self.model.seq()).contains(&reader.published_seq()), "{}", reader.published_seq());
         self.commits.assert_between_commits(reader.published_seq());
-        if reader.check_all().is_ok_and(|report| report.is_clean())
-            && self.model.families().into_iter().all(|cf| {
-                reader
-                    .iter(IterOptions { cf, ..Default::default() })
-                    .is_ok_and(|mut rows| rows.all(|row| row.is_ok()))
-            })
-        {
+        let problems = reader.check_all().map_or_else(|error| vec![error], |report| report.problems);
+        problems.iter().for_each(|error| assert_is_deleted(&self.setup.fs, error));
+        if problems.is_empty() {
             self.seen.count("read-only opens");
             self.compare_copy(&reader);
-        } else {
-            assert!(
-                before.iter().any(|path| self.setup.fs.size(path).is_err()),
-                "the writer has deleted no file"
-            );
         }
     }
+}
+
+/// A read-only database may fail only at a file that the writer has deleted.
+pub(super) fn assert_is_deleted(fs: &impl Vfs, error: &Error) {
+    let (Error::Io { file, .. } | Error::Corrupt { file, .. }) = error else { panic!("{error}") };
+    assert!((file.ends_with(".sst") || file.ends_with(".vlog")) && fs.size(file).is_err(), "{error}");
 }

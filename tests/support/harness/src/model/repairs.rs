@@ -15,6 +15,11 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         if self.one_in(2) {
             self.large_transaction().expect("a large transaction");
         }
+        if self.one_in(2) {
+            // The last edit then releases a part of the log.
+            (0..self.course.below(600)).for_each(|_| self.set());
+            self.flush().expect("flush");
+        }
         (0..self.course.below(8)).for_each(|_| self.set());
         let (kill, fs) = (self.setup.kill.expect("crash images"), self.setup.fs.clone());
         let intact = match self.one_in(2) {

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use nokv_db::{CfId, Compression, Db, Error, IterOptions, MemIndex, Options, Result, TableWriter, Vfs};
+use nokv_db::{CfId, Compression, Db, IterOptions, MemIndex, Options, Result, TableWriter, Vfs};
 use nokv_testkit::AnyFs;
 
 use super::run::{Mode, Run};
@@ -107,9 +107,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
                 assert_invariants(db, cf, synced).expect("a snapshot");
                 assert_invariants(&open(power_cut(fs, seed ^ round), &self.dir), cf, synced)
                     .expect("a power cut");
-                // The writer may delete the reader's files.
                 let read = assert_invariants(&open(fs.clone(), &self.dir), cf, synced);
-                assert!(matches!(read, Ok(()) | Err(Error::Corrupt { .. } | Error::Io { .. })), "{read:?}");
+                read.unwrap_or_else(|error| super::followers::assert_is_deleted(fs, &error));
             }
         });
         assert_invariants(&open(fs.clone(), &copy), cf, 0).expect("a checkpoint");
