@@ -1,7 +1,8 @@
 //! Stores a cluster's change feed beside its backups, for restores to a point in time.
 //!
-//! Each segment records the feed position at which it ends, and is written by an atomic rename. The newest one is
-//! replaced by longer versions of itself while it is small, so an idle cluster adds no files.
+//! Each segment records the feed position at which it ends, and is written by an atomic rename. In a directory, the
+//! newest one is replaced by longer versions of itself while it is small and grows, or has no changes. On an object
+//! store, which may keep every version, each segment is written once.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
@@ -15,6 +16,7 @@
 
 use std::collections::VecDeque;
 
+use nokv_archive::files::idle_interval_ms;
 use nokv_client::{BlockingNet, Change, Client, ClusterError, Feed, Position, SnapshotPin, Span, unix_ms};
 use nokv_core::vfs::{Anchor, Vfs, join};
 use nokv_db::Error;
@@ -41,6 +43,11 @@ pub struct Follower<'a, V: Vfs, N: BlockingNet> {
     /// Changes that the feed has returned, and that are in no segment yet.
     pending: VecDeque<Change>,
     segment: Segment,
+    /// The size of the changes in the stored version of `segment`.
+    stored_bytes: usize,
+    /// The timestamps of the last write, and of the last one that had new changes.
+    stored_at: u64,
+    changed_at: u64,
     /// Keeps the changes after the stored position in the cluster.
     pin: SnapshotPin<N>,
     _lock: V::Lock,
@@ -124,6 +131,9 @@ impl<V: Vfs> Backups<V> {
             feed,
             pending,
             segment,
+            stored_bytes: 0,
+            stored_at: 0,
+            changed_at: now,
             pin,
             _lock,
             _anchor,
@@ -161,6 +171,21 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
     /// After [`ClusterError::HistoryGone`], drop the follower and call [`Backups::follow`] again. After any other error
     /// of the cluster or the file system, the call can be repeated.
     pub fn catch_up(&mut self) -> Result<u64> {
+        self.advance(false)
+    }
+
+    /// As [`Follower::catch_up`], but on an object store, it records ever more rarely that nothing has changed.
+    #[doc(hidden)]
+    pub fn catch_up_lazily(&mut self) -> Result<u64> {
+        self.advance(self.is_object_store())
+    }
+
+    fn is_object_store(&self) -> bool {
+        let capabilities = self.backups.fs.capabilities();
+        !capabilities.directory_sync && !capabilities.hard_links
+    }
+
+    fn advance(&mut self, is_lazy: bool) -> Result<u64> {
         let now = self.client.wait(self.client.cluster().timestamps(1))?;
         loop {
             if self.segment.bytes() >= SEGMENT_BYTES {
@@ -170,8 +195,17 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
             } else if self.feed.position().timestamp() < now {
                 self.pending = self.client.wait(self.feed.next())?.into();
             } else {
+                if self.stored_bytes > 0 && self.stored_bytes == self.segment.bytes() {
+                    self.begin_segment();
+                }
                 self.segment.to = self.feed.position().clone();
-                self.store()?;
+                let since = |at| unix_ms(now).saturating_sub(unix_ms(at));
+                if !is_lazy
+                    || self.segment.bytes() > 0
+                    || since(self.stored_at) >= idle_interval_ms(since(self.changed_at))
+                {
+                    self.store()?;
+                }
                 return Ok(self.segment.to.timestamp());
             }
         }
@@ -185,10 +219,23 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
         write_file(&backups.fs, &backups.changes_dir(), &segment.name.file(), &segment.encode())?;
         // ORDER: the cluster may collect changes only once they are durable here.
         self.pin = cluster.pin_snapshot(segment.to.timestamp());
-        let offset = cluster.clock_offset();
-        if segment.bytes() >= EXTENDED_BYTES_MAX || offset != segment.name.offset() {
-            *segment = Segment::empty(segment.name.number + 1, segment.cluster, segment.to.clone(), offset);
+        (self.stored_bytes, self.stored_at) = (segment.bytes(), segment.to.timestamp());
+        if segment.bytes() > 0 {
+            self.changed_at = self.stored_at;
+        }
+        if segment.bytes() >= EXTENDED_BYTES_MAX
+            || cluster.clock_offset() != segment.name.offset()
+            || self.is_object_store()
+        {
+            self.begin_segment();
         }
         Ok(())
+    }
+
+    fn begin_segment(&mut self) {
+        let Segment { name, cluster, to, .. } = &self.segment;
+        self.segment =
+            Segment::empty(name.number + 1, *cluster, to.clone(), self.client.cluster().clock_offset());
+        self.stored_bytes = 0;
     }
 }

@@ -5,6 +5,7 @@
 //! take, restore      from a cluster to a directory, and back
 //! segment            a file of the stored change feed
 //! follow, archive    write and read the stored change feed
+//! catalog, prune     what can be restored, and what can be removed
 //! export, promote    from a cluster to an embedded database, and back
 //! recover            from the directories of stopped nodes to a backup
 //! families           maps column families to the cluster's key spaces
@@ -13,16 +14,19 @@
 //! ```
 #![forbid(unsafe_code)]
 
+use nokv_archive::files::{self, create_dir, lock, read_file, sync_dir, write_file};
 use nokv_client::{BlockingNet, Client, ClusterError, Pair, SnapshotPin, Span};
-use nokv_core::vfs::{Anchor, Vfs, VfsFile, join};
+use nokv_core::vfs::{Anchor, Vfs};
 use nokv_db::{Error, StdFs};
 
 mod archive;
+mod catalog;
 mod export;
 mod families;
 mod follow;
 mod manifest;
 mod promote;
+mod prune;
 mod recover;
 mod restore;
 mod segment;
@@ -41,11 +45,15 @@ pub use recover::{
     KeyRange, Losses, PartialTransaction, Recovery, Survivors, UncheckedTransaction, UndecidedLock,
 };
 pub use restore::is_being_restored;
+use take::is_damage;
 
 /// For the other packages of NoKV. Not part of the API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::archive::{Point, last_timestamp_of, with_bases};
+    pub use crate::archive::{Point, last_timestamp_of};
+    pub use crate::catalog::Catalog;
+    pub use crate::restore::{Wanted, abandon_restore};
+    pub use crate::take::is_damage;
 }
 
 /// A write batch is closed once it reaches this size.
@@ -168,57 +176,9 @@ fn scan(
     Ok(())
 }
 
-fn sync_dir(fs: &impl Vfs, dir: &str) -> nokv_db::Result<()> {
-    fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))
-}
-
-/// Creates a directory and its parents, durably.
-fn create_dir(fs: &impl Vfs, dir: &str) -> nokv_db::Result<()> {
-    if !fs.capabilities().directory_sync {
-        return fs.create_dir_all(dir).map_err(|e| Error::io("create", dir, e));
-    }
-    let parent = std::path::Path::new(dir).parent().and_then(|parent| parent.to_str());
-    let may_be_missing =
-        |dir: &str| fs.list(dir).is_err_and(|e| e.kind != nokv_core::vfs::IoErrorKind::PermissionDenied);
-    if let Some(parent) = parent.filter(|parent| !parent.is_empty() && may_be_missing(parent)) {
-        create_dir(fs, parent)?;
-    }
-    fs.create_dir_all(dir).map_err(|e| Error::io("create", dir, e))?;
-    nokv_core::vfs::sync_parent(fs, dir).map(drop)
-}
-
-/// Locks a directory against other processes.
-fn lock<V: Vfs>(fs: &V, dir: &str) -> nokv_db::Result<V::Lock> {
-    let path = join(dir, "LOCK");
-    fs.lock(&path).map_err(|e| Error::io("lock", &path, e))
-}
-
-/// Reads the first `most` bytes of a file, or the whole file if it is shorter.
-fn read_file(fs: &impl Vfs, path: &str, most: u64) -> nokv_db::Result<Vec<u8>> {
-    let read = fs.open(path, nokv_core::vfs::OpenMode::Read).and_then(|file| {
-        let mut bytes = vec![0; file.size()?.min(most) as usize];
-        file.read_exact_at(&mut bytes, 0).map(|()| bytes)
-    });
-    read.map_err(|e| Error::io("read", path, e))
-}
-
 /// Like [`read_file`], for a manifest or a segment. An encrypted one must not pass for corrupt, or it would be superseded
 /// by files in clear.
 fn read_clear_file(fs: &impl Vfs, path: &str, most: u64) -> Result<Vec<u8>> {
     let bytes = read_file(fs, path, most)?;
-    if bytes.starts_with(b"age-encryption.org/") {
-        Err(BackupError::Encrypted(path.to_owned()))
-    } else {
-        Ok(bytes)
-    }
-}
-
-/// Creates or replaces a file atomically and durably.
-fn write_file(fs: &impl Vfs, dir: &str, name: &str, bytes: &[u8]) -> nokv_db::Result<()> {
-    let (path, new) = (join(dir, name), join(dir, &format!("{name}.tmp")));
-    // Remove a temporary file left by a crash. If the removal fails, the creation below reports the error.
-    let _ = fs.unlink(&new);
-    let written = fs.create(&new).and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync()));
-    written.and_then(|()| fs.rename(&new, &path)).map_err(|e| Error::io("write", &new, e))?;
-    sync_dir(fs, dir)
+    if files::is_encrypted(&bytes) { Err(BackupError::Encrypted(path.to_owned())) } else { Ok(bytes) }
 }

@@ -126,6 +126,14 @@ pub(super) fn file_name(number: u64, ending: &str) -> String {
     format!("backup-{number:06}.{ending}")
 }
 
+/// The number of the backup that a file belongs to.
+pub(super) fn number_of(name: &str) -> Option<u64> {
+    let (number, ending) = name.strip_prefix("backup-")?.split_once('.')?;
+    let is_known =
+        ["manifest", PARTIAL].contains(&ending.trim_end_matches(".tmp")) || ending.ends_with(".sst");
+    number.parse().ok().filter(|_| is_known)
+}
+
 pub(super) fn table_name(number: u64, table: usize) -> String {
     file_name(number, &format!("{table:06}.sst"))
 }
@@ -165,7 +173,7 @@ impl<V: Vfs> Backups<V> {
         join(&self.dir, &file_name(number, "manifest"))
     }
 
-    fn read(&self, number: u64) -> Result<Backup> {
+    pub(super) fn read(&self, number: u64) -> Result<Backup> {
         let path = self.manifest_path(number);
         let backup = Backup::decode(&read_clear_file(&self.fs, &path, BYTES_MAX)?, &path)?;
         if backup.number != number || number == 0 {

@@ -3,8 +3,8 @@
 //! | step | state after an interruption following this step |
 //! |---|---|
 //! | a. verify all files of the backup, and that the cluster version allows its data | the cluster is unchanged |
-//! | b. if the cluster is empty, write a marker that names the backup, and the [users](super::users) | the cluster refuses backups and any other restore |
-//! | c. announce the users to running gateways; write the keys in batches | as after b; the next run writes all keys again |
+//! | b. if the cluster is empty, write a marker that names the backup, and the [users](super::users) | the cluster refuses backups and any other restore, and gateways answer `LOADING` |
+//! | c. announce both to running gateways; write the keys in batches | as after b; the next run writes all keys again |
 //! | d. for a point in time, write the stored changes in commit order | as after b; the next run repeats c and d |
 //! | e. delete the marker, and announce the other shared state | the restore is complete |
 //!
@@ -15,21 +15,22 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
-use nokv_client::space::{RESTORE_MARK, describe};
+use nokv_client::space::{RESTORE_MARK, describe, front::SYSTEM};
 use nokv_client::{
     BlockingNet, Bytes, Change, Client, ClockOffset, ClusterError, Mutation, NextStep, Span, Value, delete,
     put,
 };
 use nokv_core::vfs::Vfs;
-use nokv_redis_cluster::internal::required_version;
+use nokv_redis_cluster::internal::{SharedRow, required_version};
 
 use super::archive::Point;
+use super::catalog::is_missing;
 use super::families::is_server_metadata;
 use super::manifest::FORMAT_COLOCATED;
 use super::shift_expiry::shift_expiry;
 use super::tables::Content;
 use super::users::{Users, guard, is_restored_first};
-use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
+use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, is_damage, scan};
 
 /// The per-row overhead that is added to key and value when a batch is sized.
 const ROW_BYTES: usize = 64;
@@ -45,7 +46,43 @@ const SHIFT: &str = ", expiry shift in ms ";
 /// # Errors
 /// Returns the client's error if the restore marker cannot be read.
 pub fn is_being_restored(client: &Client<impl BlockingNet>) -> nokv_client::Result<bool> {
-    Ok(client.wait(client.cluster().get(RESTORE_MARK))?.is_some())
+    // Release 0.4.0 writes and deletes only the first.
+    let has = |key| client.wait(client.cluster().get(key)).map(|row| row.is_some());
+    Ok(has(RESTORE_MARK)? || has(SYSTEM.key(SharedRow::RESTORING)?)?)
+}
+
+/// Ends an unfinished restore, and keeps what it has written. Returns whether there was one.
+pub fn abandon_restore(client: &Client<impl BlockingNet>) -> Result<bool> {
+    let (mut txn, mut was_restoring) = (client.wait(client.cluster().begin())?, false);
+    for key in [RESTORE_MARK, SYSTEM.key(SharedRow::RESTORING)?] {
+        if client.wait(txn.get(key.clone()))?.is_some() {
+            txn.delete(key);
+            was_restoring = true;
+        }
+    }
+    if was_restoring {
+        txn.write(guard()?);
+        announce(client, client.wait(txn.commit())?)?;
+    }
+    Ok(was_restoring)
+}
+
+/// The state to restore.
+#[derive(Debug, Clone, Copy)]
+pub enum Wanted {
+    /// That of the backup with this number, or of the newest.
+    Backup(Option<u64>),
+    /// That at a timestamp.
+    At(u64),
+}
+
+/// What the files of a point hold.
+struct Verified {
+    users: Users,
+    /// The cluster version that the rows need.
+    version: u32,
+    is_colocated: bool,
+    changes: u64,
 }
 
 fn unfinished(mark: &[u8]) -> BackupError {
@@ -62,18 +99,14 @@ pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) ->
 /// run id and the offset to apply to expiries. The marker stores that offset, because a later run must write the same
 /// keys even if the cluster's clock offset has changed.
 fn claim(client: &Client<impl BlockingNet>, point: &Point, mut users: Users) -> Result<(u64, ClockOffset)> {
-    let Backup { number, timestamp, .. } = point.backup;
-    let name = match point.at {
-        at if at == timestamp => format!("backup {number} (timestamp {timestamp})"),
-        at => format!("timestamp {at} (backup {number} and later changes)"),
-    };
+    let name = name_of(&point.backup, point.at);
     let mut txn = client.wait(client.cluster().begin())?;
     let mut shift_ms = point.offset.0.saturating_sub(client.cluster().clock_offset().0);
     match client.wait(txn.get(RESTORE_MARK))? {
         Some(mark) => shift_ms = shift_in(&mark.value, &name).ok_or_else(|| unfinished(&mark.value))?,
         None => {
             scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
-                if is_server_metadata(&pair.key) {
+                if is_server_metadata(&pair.key) || users.replaces(&pair.key) {
                     txn.delete(pair.key);
                 } else if !users.keep(&pair.key) {
                     return Err(BackupError::HasData(describe(&pair.key)));
@@ -85,7 +118,16 @@ fn claim(client: &Client<impl BlockingNet>, point: &Point, mut users: Users) -> 
     }
     let mark = if shift_ms == 0 { name } else { format!("{name}{SHIFT}{shift_ms}") };
     txn.put(RESTORE_MARK, Bytes::from(mark));
+    txn.put(SYSTEM.key(SharedRow::RESTORING)?, Bytes::new());
     Ok((client.wait(txn.commit())?, ClockOffset(shift_ms)))
+}
+
+/// The name of a point in the restore marker.
+fn name_of(&Backup { number, timestamp, .. }: &Backup, at: u64) -> String {
+    match at == timestamp {
+        true => format!("backup {number} (timestamp {timestamp})"),
+        false => format!("timestamp {at} (backup {number} and later changes)"),
+    }
 }
 
 /// Parses the expiry offset from a restore marker. Returns `None` if the marker is not that of the backup `name`.
@@ -190,12 +232,10 @@ impl<V: Vfs> Backups<V> {
         number: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<Backup> {
-        let point = Point::of(self.get(number)?);
-        self.restore_point(client, &point, &mut |_| {}, progress)?;
-        Ok(point.backup)
+        Ok(self.restore_wanted(client, Wanted::Backup(number), &mut |_| {}, progress)?.0.backup)
     }
 
-    /// Restores the state at timestamp `at` into an empty cluster: the newest backup at or before `at`, which is
+    /// Restores the state at timestamp `at` into an empty cluster: the newest undamaged backup at or before `at`, which is
     /// returned, and the stored changes since then. `at` must be the timestamp of a backup, or lie in one of the
     /// [periods](Backups::periods).
     ///
@@ -207,21 +247,38 @@ impl<V: Vfs> Backups<V> {
         at: u64,
         progress: Progress<'_>,
     ) -> Result<Backup> {
-        let point = self.point(at)?;
-        self.restore_point(client, &point, &mut |_| {}, progress)?;
-        Ok(point.backup)
+        Ok(self.restore_wanted(client, Wanted::At(at), &mut |_| {}, progress)?.0.backup)
     }
 
-    /// Reports the rows that were verified to `verified`, and then those that were written to `written`. Returns the
-    /// number of changes that were applied to the backup.
-    #[doc(hidden)]
-    pub fn restore_point(
-        &self,
-        client: &Client<impl BlockingNet>,
-        point: &Point,
-        verified: Progress<'_>,
-        written: Progress<'_>,
-    ) -> Result<u64> {
+    /// Step a. An older backup and the changes since then can stand in for a damaged one.
+    fn find_point(&self, wanted: Wanted, mark: &[u8], progress: Progress<'_>) -> Result<(Point, Verified)> {
+        let (at, damage) = match wanted {
+            Wanted::At(at) => (at, None),
+            Wanted::Backup(number) => {
+                let point = Point::of(self.get(number)?);
+                match self.verify_point(&point, progress) {
+                    Err(error) if is_damage(&error) && self.has_changes()? => (point.at, Some(error)),
+                    verified => return Ok((point, verified?)),
+                }
+            }
+        };
+        let mut catalog = self.catalog()?;
+        // An interrupted run must be continued from its own backup, even if a newer one has appeared.
+        let is_begun = |backup: &Option<Backup>| {
+            backup.as_ref().is_some_and(|backup| shift_in(mark, &name_of(backup, at)).is_some())
+        };
+        if let Some(begun) = catalog.backups.iter().position(is_begun) {
+            catalog.plan.bases[begun + 1..].iter_mut().for_each(|later| later.is_damaged = true);
+        }
+        catalog.find(at, |point| self.verify_point(point, progress)).map_err(|error| match error {
+            BackupError::NotCovered(_) => {
+                damage.or(catalog.damage.into_iter().find(|error| !is_missing(error))).unwrap_or(error)
+            }
+            error => error,
+        })
+    }
+
+    fn verify_point(&self, point: &Point, verified: Progress<'_>) -> Result<Verified> {
         let (backup, mut changes) = (&point.backup, 0);
         let mut users = Users::default();
         let mut version = self.verify_rows(backup, verified, |key, value| users.note(key, value))?;
@@ -233,18 +290,38 @@ impl<V: Vfs> Backups<V> {
             verified(backup.keys + changes);
             Ok(())
         })?;
+        Ok(Verified {
+            users,
+            version,
+            is_colocated: backup.format >= FORMAT_COLOCATED || has_colocated_changes,
+            changes,
+        })
+    }
+
+    /// Reports the rows that were verified to `verified`, and then those that were written to `written`. Also returns the
+    /// number of changes that were applied to the backup.
+    #[doc(hidden)]
+    pub fn restore_wanted(
+        &self,
+        client: &Client<impl BlockingNet>,
+        wanted: Wanted,
+        verified: Progress<'_>,
+        written: Progress<'_>,
+    ) -> Result<(Point, u64)> {
+        let mark = client.wait(client.cluster().get(RESTORE_MARK))?.unwrap_or_default().value;
+        let (point, Verified { users, version, is_colocated, changes }) =
+            self.find_point(wanted, &mark, verified)?;
+        let (backup, restoring) = (&point.backup, SYSTEM.key(SharedRow::RESTORING)?);
         if version > 0 {
             client.wait(client.cluster().await_version(version)).map_err(with_version_cap)?;
         }
-        if backup.format >= FORMAT_COLOCATED || has_colocated_changes {
+        if is_colocated {
             client.wait(client.cluster().allow_attached()).map_err(with_version_cap)?;
         }
         let guard = users.is_shared.then(guard).transpose()?;
-        let (run, shift) = claim(client, point, users)?;
-        // ORDER: no data before the gateways know the users.
-        if guard.is_some() {
-            announce(client, run)?;
-        }
+        let (run, shift) = claim(client, &point, users)?;
+        // ORDER: no data before the gateways know the users, and refuse clients.
+        announce(client, run)?;
         let (mut content, mut rows) = (self.content(backup)?, 0);
         while rows < backup.keys {
             let mut batches =
@@ -256,10 +333,10 @@ impl<V: Vfs> Backups<V> {
         }
         // Concurrent batches must not share a key, so only the last change of each key is kept.
         let (mut newest, mut bytes) = (BTreeMap::new(), 0);
-        self.replay(point, |Change { key, deleted, value, meta, expires_at, .. }| {
+        self.replay(&point, |Change { key, deleted, value, meta, expires_at, .. }| {
             rows += 1;
             // The feed has the marker if the source was restored while it was followed.
-            if key != RESTORE_MARK && !is_restored_first(&key) {
+            if key != RESTORE_MARK && key != restoring && !is_restored_first(&key) {
                 let mutation =
                     mutation_of(key, Value { deleted, value, meta, expires_at, version: 0 }, shift);
                 bytes += bytes_of(&mutation);
@@ -274,11 +351,16 @@ impl<V: Vfs> Backups<V> {
         })?;
         write(client, run, batches_of(newest))?;
         // ORDER: delete the marker only after every batch has been acknowledged.
-        write(client, run, vec![[delete(RESTORE_MARK)].into_iter().chain(guard.clone()).collect()])?;
-        if guard.is_some() {
-            announce(client, client.wait(client.cluster().timestamps(1))?)?;
+        write(
+            client,
+            run,
+            vec![[delete(RESTORE_MARK), delete(restoring)].into_iter().chain(guard).collect()],
+        )?;
+        let now = client.wait(client.cluster().timestamps(1)).map_err(BackupError::from);
+        if let Err(error) = now.and_then(|now| announce(client, now)) {
+            tracing::warn!(%error, "the restore is complete, but gateways may notice that only in a few seconds");
         }
-        Ok(changes)
+        Ok((point, changes))
     }
 }
 

@@ -14,8 +14,7 @@
 //! difference as a further layer. So an interrupted backup can be resumed after any time.
 
 use nokv_client::{BlockingNet, Client, Pair, SnapshotPin, Span};
-use nokv_core::vfs::{IoErrorKind, Vfs};
-use nokv_db::Error;
+use nokv_core::vfs::Vfs;
 
 use super::manifest::{FORMAT_COLOCATED, FORMAT_PACKED, LAYERS_MAX};
 use super::restore::check_not_restoring;
@@ -26,15 +25,9 @@ use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, pi
 /// The maximum number of layers in a chain of backups, all of which a restore reads at once. The next backup is then a full one.
 const CHAIN_MAX: usize = 64;
 
-/// Returns whether a file is corrupt or missing. A file that does not decrypt gives `UnexpectedEof`.
-pub(super) fn is_damage(error: &BackupError) -> bool {
-    match error {
-        BackupError::Files(Error::Io { source, .. }) => {
-            matches!(source.kind, IoErrorKind::NotFound | IoErrorKind::UnexpectedEof)
-        }
-        BackupError::Files(error) => error.is_corrupt(),
-        _ => false,
-    }
+/// Returns whether a file is corrupt or missing.
+pub fn is_damage(error: &BackupError) -> bool {
+    matches!(error, BackupError::Files(error) if nokv_archive::files::is_damage(error))
 }
 
 impl<V: Vfs> Backups<V> {

@@ -20,6 +20,10 @@ pub(super) fn is_restored_first(key: &[u8]) -> bool {
     matches!(shared_row(key), Some(SharedRow::User(_) | SharedRow::Adopted | SharedRow::Guard))
 }
 
+fn is_function(key: &[u8]) -> bool {
+    SYSTEM.strip(key).is_some_and(|name| name.starts_with(nokv_core::formats::redis::SYSTEM_FUNCTION))
+}
+
 /// The write that makes gateways load the shared state again, once its commit timestamp is announced.
 pub(super) fn guard() -> nokv_client::Result<Mutation> {
     Ok(put(SYSTEM.key(SharedRow::GUARD)?, ""))
@@ -33,12 +37,14 @@ pub(super) struct Users {
     kept: BTreeSet<Vec<u8>>,
     /// The backup has shared state. Otherwise a restore must add no row of its own.
     pub(super) is_shared: bool,
+    has_functions: bool,
 }
 
 impl Users {
     /// Takes note of a row of the backup, or of a later change.
     pub(super) fn note(&mut self, key: &Bytes, value: &Value) {
         self.is_shared |= shared_row(key).is_some();
+        self.has_functions |= is_function(key);
         if !is_restored_first(key) {
             return;
         }
@@ -49,13 +55,18 @@ impl Users {
         }
     }
 
-    /// Takes note of a row of the target. Returns whether it is shared state, which does not count as data.
+    /// The backup's libraries replace those of the target, whose functions could have the same names.
+    pub(super) fn replaces(&self, key: &[u8]) -> bool {
+        self.has_functions && is_function(key)
+    }
+
+    /// Takes note of a row of the target. Returns whether it is shared state or a script, which do not count as data.
     pub(super) fn keep(&mut self, key: &[u8]) -> bool {
         let row = shared_row(key);
         if let Some(SharedRow::User(name)) = row {
             self.kept.insert(name.to_vec());
         }
-        row.is_some()
+        row.is_some() || SYSTEM.strip(key).is_some_and(SharedRow::is_script)
     }
 
     /// Adds the rows to the transaction that starts the restore.

@@ -147,6 +147,14 @@ impl<'a, B: Backend> Session<'a, B> {
         Ok(())
     }
 
+    /// Prints the result of a command as text or JSON.
+    pub(crate) fn done(&mut self, text: String, json: serde_json::Value) -> Result<()> {
+        if self.json {
+            return self.answer(&json);
+        }
+        writeln!(self.out, "{text}").map_err(|error| Failure::output(&error))
+    }
+
     pub(crate) fn answer(&mut self, value: &serde_json::Value) -> Result<()> {
         output::answer(self.out, value, self.json).map_err(|e| Failure::output(&e))
     }

@@ -130,6 +130,14 @@ groups:
           summary: "A backup --follow has stopped storing changes"
           description: Start it again. Changes older than the GC lifetime cannot be stored afterwards.
 
+      - alert: NokvBackupBehind
+        expr: nokv_backup_age_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} lacks the writes of the last {{ $value | humanizeDuration }}"
+          description: A standalone server names the cause in /health. For a cluster, see the output of backup --follow.
+
       - alert: NokvWritesThrottled
         expr: nokv_write_throttle_active == 1
         for: 10m

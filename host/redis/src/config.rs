@@ -382,6 +382,22 @@ impl Config {
         if !names.is_empty() {
             tracing::info!(settings = names.join(" "), "these settings change nothing here");
         }
+        if let Some(warning) = self.save_warning() {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    /// A warning for an operator who may rely on the periodic dumps of Redis.
+    #[doc(hidden)]
+    pub fn save_warning(&self) -> Option<String> {
+        let dump = self.dir.join(&self.dump_file);
+        (!self.save.is_empty() && (self.has_save || dump.exists())).then(|| {
+            format!(
+                "the setting save has no effect, so copies of {} are no backup: set nokv-backup (on a cluster, run nokv \
+                 cluster backup), or send BGSAVE before each copy; save \"\" ends this warning",
+                dump.display()
+            )
+        })
     }
 
     /// `nokv-rdb-target`.

@@ -1,6 +1,8 @@
 //! The `nokv` program as scripts call it, its HTTP endpoint, and the shell examples of the manual.
 #![allow(missing_docs)]
 
+#[cfg(feature = "redis")]
+mod backup;
 mod commands;
 mod flash;
 #[cfg(feature = "redis")]

@@ -87,11 +87,20 @@ fn a_node_records_its_administration_and_the_commands_of_its_gateway() {
     let flags = "--workdir n --store-id 1 --addr 127.0.75.2:0 --log-file log --log-format json";
     let mut node = Server::start(dir.path(), &format!("serve {flags} --redis-addr {gateway}"));
     let native = node.address();
-    for line in ["cluster init", "cluster split m", "cluster backup copies"] {
+    for line in [
+        "cluster init",
+        "cluster split m",
+        "cluster backup copies",
+        "cluster changes",
+        "export --format jsonl",
+        "cluster restore copies",
+    ] {
         run(dir.path(), &native, line).expect(line);
     }
     let said = summary(dir.path(), "native");
-    for (action, result) in [("init ", "ok"), ("split ", "ok"), ("scan from the start", "started")] {
+    let copies =
+        ["scan from the start", "backup", "feed", "export", "restore"].map(|action| (action, "started"));
+    for (action, result) in [("init ", "ok"), ("split ", "ok")].into_iter().chain(copies) {
         let is_it = |line: &String| line.contains(&format!(": {action}")) && line.ends_with(result);
         assert!(said.iter().any(is_it), "{action}: {said:?}");
     }

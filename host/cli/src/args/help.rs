@@ -15,7 +15,10 @@ pub(crate) const GROUPS: &[(&str, &[&str])] = &[
     ("Records", &["get", "set", "del", "scan", "import", "export"]),
     ("Servers", &["redis", "cluster", "serve", "pd", "config", "token"]),
     ("Monitoring", &["stats", "top", "hot", "pins", "manifest", "vlog", "regions", "options"]),
-    ("Maintenance", &["check", "repair", "compact", "checkpoint", "restore", "wal", "flash"]),
+    (
+        "Maintenance",
+        &["check", "repair", "compact", "checkpoint", "backup", "backups", "restore", "wal", "flash"],
+    ),
     ("Tools", &["workload", "completions", "man", "help"]),
 ];
 
@@ -66,7 +69,6 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("status", "stats"),
     ("monitor", "top"),
     ("verify", "check"),
-    ("backup", "checkpoint"),
     ("copy", "checkpoint"),
     ("bench", "workload"),
     ("completion", "completions"),

@@ -12,7 +12,7 @@ use self::moment::Moment;
 use crate::commands::cluster::topology::ConfigCommand;
 use crate::commands::cluster::{ClusterArgs, PdArgs, ServeArgs};
 use crate::commands::data::args::{Del, Export, Get, Import, Scan, Set};
-use crate::commands::maintain::args::{Checkpoint, Compact, Repair, Restore, Wal};
+use crate::commands::maintain::args::{Backup, Backups, Checkpoint, Compact, Repair, Restore, Wal};
 use crate::commands::maintain::flash::Flash;
 use crate::commands::monitor::inspect::{RemoteArgs, StatsArgs};
 use crate::commands::monitor::options::OptionsArgs;
@@ -364,12 +364,29 @@ Examples:
   nokv man --dir ~/.local/share/man/man1")]
     Man(ManArgs),
 
-    /// Download a checkpoint from S3 into a new database
+    /// Back up a closed database to a directory or to S3
     ///
-    /// --workdir must be empty or not exist. Every byte is verified. If the command is interrupted, run it again: it
-    /// keeps what it has downloaded. For a cluster, use `nokv cluster restore`.
+    /// Reads back the files that the address has, and uploads those that are missing or damaged. If the command is
+    /// interrupted, run it again. A Redis server keeps such a backup by itself with the setting nokv-backup.
+    /// `nokv cluster backup --help` lists the variables for S3.
     #[command(after_help = "\
 Example:
+  nokv backup /backups/db --workdir db --retention 7d")]
+    Backup(Backup),
+
+    /// List or verify the backups of a database
+    ///
+    /// With --json, prints backups, periods and verified. The exit code is 2 if there is no backup, or if a file is found
+    /// to be missing or corrupt.
+    Backups(Backups),
+
+    /// Restore a backup, or a checkpoint on S3, into a new database
+    ///
+    /// --workdir must be empty or not exist. Every byte is verified. If the command is interrupted, the directory does
+    /// not open as a database: run it again. For a cluster, use `nokv cluster restore`.
+    #[command(after_help = "\
+Examples:
+  nokv restore /backups/db --workdir db --at 2026-03-01T14:04:59Z
   nokv restore s3://bucket/db/monday --workdir db")]
     Restore(Restore),
 

@@ -6,9 +6,8 @@
 //! zone   := "Z" | "UTC" | "GMT" | ("+" | "-") HH[[":"]MM]
 //! number := Unix seconds | Unix milliseconds | cluster timestamp        told apart by their size
 //! ```
-#![cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only a cluster keeps history"))]
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::store::Failure;
 
@@ -103,6 +102,25 @@ fn east(zone: &str) -> Option<i64> {
 pub(crate) fn date(unix_ms: u64) -> String {
     let seconds = Duration::from_secs((unix_ms / 1000).min(UNIX_SECONDS_MAX));
     humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
+}
+
+/// As [`date`], with milliseconds.
+pub(crate) fn exact_date(unix_ms: u64) -> String {
+    format!("{}.{:03}Z", date(unix_ms).trim_end_matches('Z'), unix_ms % 1000)
+}
+
+pub(crate) fn now_unix_ms() -> u64 {
+    millis_of(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+pub(crate) fn millis_of(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Parses a retention period, or the interval of base backups.
+pub(crate) fn period(text: &str) -> Result<Duration, String> {
+    let time = humantime::parse_duration(text).ok().filter(|time| time.as_secs() > 0);
+    time.ok_or_else(|| "write a time of at least 1s with its unit, such as 12h or 7d".to_owned())
 }
 
 #[cfg(test)]

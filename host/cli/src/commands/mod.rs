@@ -28,7 +28,8 @@ impl<B: Backend> Session<'_, B> {
         match &cli.command {
             Command::Config(command) => return self.topology(cli, command),
             Command::Pd(args) => return self.serve_pd(cli, args),
-            Command::Restore(args) => return self.restore_checkpoint(cli, args),
+            Command::Restore(args) => return self.restore_database(cli, args),
+            Command::Backups(args) => return self.list_backups(args),
             Command::Flash(command) => return self.flash(cli, command),
             _ => {}
         }
@@ -86,6 +87,7 @@ impl<B: Backend> Session<'_, B> {
             Command::Compact(args) => self.compact(dir, args),
             Command::Checkpoint(args) if location::is_url(&args.to) => self.upload_checkpoint(dir, &args.to),
             Command::Checkpoint(args) => self.checkpoint(dir, args),
+            Command::Backup(args) => self.back_up(dir, args),
             Command::Check => self.check(dir),
             Command::Repair(args) => self.repair(dir, args),
             // These commands need no directory and are dispatched in `run`.
@@ -102,6 +104,7 @@ impl<B: Backend> Session<'_, B> {
             | Command::Config(_)
             | Command::Man(_)
             | Command::Restore(_)
+            | Command::Backups(_)
             | Command::Flash(_)
             | Command::Options(_) => Ok(()),
         }

@@ -45,7 +45,7 @@ impl Meter {
     }
 }
 
-fn note(line: &str) {
+pub(crate) fn note(line: &str) {
     // Failing to print a note is not an error.
     let _ = writeln!(io::stderr(), "nokv: note: {line}");
 }

@@ -1,6 +1,7 @@
 //! Metrics and logging flags shared by long-running commands.
 
 use clap::Args;
+use nokv_metrics::internal::{Listener, Source};
 use nokv_metrics::{MetricsOptions, MetricsServer, ServeError};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
@@ -120,12 +121,33 @@ pub(crate) fn not_served(error: &ServeError) -> Failure {
     Failure::new(error.to_string(), "--metrics-addr", next)
 }
 
+/// Serves the metrics of an embedded database, and of this process's certificates.
+pub(crate) fn serve_source(
+    source: impl Source + 'static,
+    addr: &str,
+    options: MetricsOptions,
+) -> Result<MetricsServer> {
+    #[cfg(any(feature = "tls", feature = "cluster"))]
+    let source = super::certificates::WithCertificates(source);
+    Listener::bind(addr, options)
+        .and_then(|listener| MetricsServer::start(listener, Box::new(source)))
+        .map_err(|error| not_served(&error))
+}
+
 impl<B: Backend> Session<'_, B> {
     /// Starts the metrics server if `--metrics-addr` is set. Dropping the returned guard stops it.
     pub(crate) fn serve(&mut self, store: &B::Store, args: &ServiceArgs) -> Result<Option<MetricsServer>> {
+        self.serve_with(args, |addr, options| store.serve(addr, options))
+    }
+
+    pub(crate) fn serve_with(
+        &mut self,
+        args: &ServiceArgs,
+        start: impl FnOnce(&str, MetricsOptions) -> Result<MetricsServer>,
+    ) -> Result<Option<MetricsServer>> {
         let Some(addr) = &args.metrics_addr else { return Ok(None) };
         let options = MetricsOptions { allow_remote: args.metrics_allow_remote };
-        let server = store.serve(addr, options)?;
+        let server = start(addr, options)?;
         self.announce_metrics(&server)?;
         Ok(Some(server))
     }

@@ -416,6 +416,12 @@ pub trait Store {
         self.redis().map(|backend| (backend.clone(), nokv_redis::internal::connector(&backend)))
     }
 
+    /// The embedded database, if this is one.
+    #[doc(hidden)]
+    fn database(&self) -> Option<nokv_db::Db> {
+        None
+    }
+
     /// The caches of an engine in this process.
     #[doc(hidden)]
     fn caches(&self) -> Option<std::sync::Arc<nokv_db::core::table::TableShared>> {

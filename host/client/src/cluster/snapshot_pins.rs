@@ -71,8 +71,15 @@ impl<N: Net> Cluster<N> {
     /// Fails if the token may not read all keys, or the control region is unavailable until the deadline.
     #[doc(hidden)]
     pub async fn report_follower(&self, follower: u64, at: u64, lag_ms_max: u64) -> Result<()> {
-        let report = Command::Hold(v1::Hold { at, follower, lag_ms_max });
+        let report = Command::Hold(v1::Hold { at, follower, lag_ms_max, ..v1::Hold::default() });
         self.send(&CONTROL, &report, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
+    }
+
+    /// Tells the audit log what this client is about to do. Nodes of earlier releases ignore it.
+    #[doc(hidden)]
+    pub async fn declare(&self, purpose: v1::Purpose) -> Result<()> {
+        let hold = Command::Hold(v1::Hold { purpose: purpose.into(), ..v1::Hold::default() });
+        self.send(&CONTROL, &hold, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
     }
 
     async fn report_pins(&self) {

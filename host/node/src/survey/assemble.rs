@@ -57,6 +57,7 @@ impl Survey {
             regions,
             replicas: facts.overview.as_ref().map_or(stored, |overview| overview.replicas),
             has_overview: facts.overview.is_some(),
+            backup_age_ms: facts.overview.as_ref().and_then(|overview| overview.backup_age_ms),
             stopped_followers_ms: facts
                 .overview
                 .as_ref()

@@ -44,6 +44,9 @@ pub struct Survey {
     pub has_overview: bool,
     /// For each `backup --follow` that has stopped: the age of its last stored change, in milliseconds.
     pub stopped_followers_ms: Vec<u64>,
+    /// The age of the newest change that a `backup --follow` has stored.
+    #[doc(hidden)]
+    pub backup_age_ms: Option<u64>,
     /// If no node has answered: the most telling error.
     pub error: Option<ClusterError>,
 }

@@ -1930,6 +1930,9 @@ pub struct Hold {
     /// With `follower`: it counts as stopped once `at` is older than this.
     #[prost(uint64, tag = "151")]
     pub lag_ms_max: u64,
+    /// What the client is about to do, for the audit log.
+    #[prost(enumeration = "Purpose", tag = "152")]
+    pub purpose: i32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Held {
@@ -1988,6 +1991,9 @@ pub struct OverviewAnswer {
     /// For each `backup --follow` that has stopped: the age of its last stored change.
     #[prost(uint64, repeated, tag = "150")]
     pub stopped_followers_ms: ::prost::alloc::vec::Vec<u64>,
+    /// The age of the newest change that any `backup --follow` of the last week has reported as stored.
+    #[prost(uint64, optional, tag = "159")]
+    pub backup_age_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoreOverview {
@@ -2263,6 +2269,47 @@ impl MutationKind {
             "PUT" => Some(Self::Put),
             "DELETE" => Some(Self::Delete),
             "CHECK" => Some(Self::Check),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Purpose {
+    Unnamed = 0,
+    Backup = 1,
+    Restore = 2,
+    AbandonRestore = 3,
+    Export = 4,
+    Import = 5,
+    Feed = 6,
+}
+impl Purpose {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unnamed => "PURPOSE_UNNAMED",
+            Self::Backup => "PURPOSE_BACKUP",
+            Self::Restore => "PURPOSE_RESTORE",
+            Self::AbandonRestore => "PURPOSE_ABANDON_RESTORE",
+            Self::Export => "PURPOSE_EXPORT",
+            Self::Import => "PURPOSE_IMPORT",
+            Self::Feed => "PURPOSE_FEED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PURPOSE_UNNAMED" => Some(Self::Unnamed),
+            "PURPOSE_BACKUP" => Some(Self::Backup),
+            "PURPOSE_RESTORE" => Some(Self::Restore),
+            "PURPOSE_ABANDON_RESTORE" => Some(Self::AbandonRestore),
+            "PURPOSE_EXPORT" => Some(Self::Export),
+            "PURPOSE_IMPORT" => Some(Self::Import),
+            "PURPOSE_FEED" => Some(Self::Feed),
             _ => None,
         }
     }

@@ -1,17 +1,20 @@
 //! The audit records of native commands.
 
+use std::time::{Duration, Instant};
+
 use nokv_net::Caller;
 use nokv_net::internal::audit::{Actor, Outcome, word};
+use nokv_proto::RESTORE_MARK;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Refusal, Scan};
+use nokv_proto::v1::{Prewrite, Purpose, Refusal, Scan, Write};
 
 use crate::group::Reply;
 
 /// Returns the name of a command.
 #[deny(clippy::wildcard_enum_match_arm, reason = "every new command needs a name")]
-const fn name(command: &Command) -> &'static str {
+fn name(command: &Command) -> &'static str {
     match command {
         Command::Get(_) => "get",
         Command::Scan(_) => "scan",
@@ -32,7 +35,15 @@ const fn name(command: &Command) -> &'static str {
         Command::Ids(_) => "ids",
         Command::Post(_) => "post",
         Command::Listen(_) => "listen",
-        Command::Hold(_) => "hold",
+        Command::Hold(hold) => match hold.purpose() {
+            Purpose::Unnamed => "hold",
+            Purpose::Backup => "backup",
+            Purpose::Restore => "restore",
+            Purpose::AbandonRestore => "abandon-restore",
+            Purpose::Export => "export",
+            Purpose::Import => "import",
+            Purpose::Feed => "feed",
+        },
         Command::Announce(_) => "announce",
         Command::Crossing(_) => "crossing",
         Command::Locate(_) => "locate",
@@ -52,13 +63,41 @@ const fn name(command: &Command) -> &'static str {
     }
 }
 
-/// Returns whether a scan begins an unlimited read at the start of a key space, as backups and exports do.
+/// Returns whether a scan reads values from the start of a key space, as backups and exports do.
 fn is_bulk_read(scan: &Scan) -> bool {
     // Up to 200 are the column families, then the Redis keys. Gateways scan the later spaces all the time.
     matches!(scan.start[..], [] | [0..=201])
-        && scan.limit == 0
         && !(scan.keys_only || scan.reverse)
         && (scan.locks_of, scan.sample_seed) == (0, 0)
+}
+
+/// Reads that a copy repeats all the time. One stream records each kind at most once in [`Recorded::INTERVAL`].
+#[derive(Default)]
+pub(super) struct Recorded {
+    paged_scan: Option<Instant>,
+    feed: Option<Instant>,
+}
+
+impl Recorded {
+    const INTERVAL: Duration = Duration::from_secs(600);
+
+    fn is_due(last: &mut Option<Instant>) -> bool {
+        last.is_none_or(|at| at.elapsed() >= Self::INTERVAL).then(|| *last = Some(Instant::now())).is_some()
+    }
+
+    /// Records such a read when it arrives, because it gets no second record if it must be repeated.
+    pub(super) fn note(&mut self, actor: &Actor, command: &Command) {
+        let action = match command {
+            Command::Scan(scan)
+                if scan.limit > 1 && is_bulk_read(scan) && Self::is_due(&mut self.paged_scan) =>
+            {
+                "scan in pages from the start of a key space"
+            }
+            Command::Changes(_) if Self::is_due(&mut self.feed) => "read the change feed",
+            _ => return,
+        };
+        actor.ran(action, Outcome::Started);
+    }
 }
 
 /// Returns the arguments to record; `None` if the command is only recorded when it is denied.
@@ -66,8 +105,14 @@ fn arguments(caller: &Caller, command: &Command) -> Option<String> {
     // The gateway in a node records its flushes itself, with the Redis user.
     let is_client = !matches!(caller, Caller::Store);
     Some(match command {
-        Command::Scan(scan) if is_bulk_read(scan) => {
+        Command::Scan(scan) if is_bulk_read(scan) && scan.limit == 0 => {
             format!("from the start of key space {}", scan.start.first().unwrap_or(&0))
+        }
+        Command::Hold(hold) if hold.purpose() != Purpose::Unnamed => String::new(),
+        Command::Write(Write { mutations, .. }) | Command::Prewrite(Prewrite { mutations, .. })
+            if mutations.iter().any(|mutation| mutation.key == RESTORE_MARK) =>
+        {
+            "the marker of a restore".to_owned()
         }
         Command::PrepareFlush(flush) if is_client => format!("spaces {:#x}", flush.spaces),
         Command::ClearSpaces(clear) if is_client => format!("spaces {:#x}", clear.spaces),
@@ -126,8 +171,10 @@ impl Audited {
             {
                 return;
             }
+            Reply::Read(_) | Reply::Answer(Answer::Held(_)) => {
+                return self.actor.ran(&self.action, Outcome::Started);
+            }
             Reply::Answer(_) => return self.actor.ran(&self.action, Outcome::Ok),
-            Reply::Read(_) => return self.actor.ran(&self.action, Outcome::Started),
         };
         let outcome = match why {
             Why::NotLeader(_)

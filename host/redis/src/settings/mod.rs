@@ -8,6 +8,7 @@ use self::noted::{NOTED, Takes};
 pub use self::values::{memory, sync_name};
 use crate::config::Config;
 
+mod backup;
 mod clients;
 mod data;
 pub mod noted;
@@ -156,8 +157,14 @@ const fn shared(
 /// All settings, by name.
 pub const SETTINGS: &[Setting] = &sorted::<{ total(TOPICS) }>(TOPICS);
 
-const TOPICS: &[&[Setting]] =
-    &[clients::SETTINGS, data::SETTINGS, process::SETTINGS, replication::SETTINGS, security::SETTINGS];
+const TOPICS: &[&[Setting]] = &[
+    backup::SETTINGS,
+    clients::SETTINGS,
+    data::SETTINGS,
+    process::SETTINGS,
+    replication::SETTINGS,
+    security::SETTINGS,
+];
 
 const fn total(topics: &[&[Setting]]) -> usize {
     match topics {

@@ -128,9 +128,12 @@ fn a_changed_truncated_swapped_or_clear_file_fails_a_restore_before_it_writes() 
             let other = others.iter().find(|(other, _)| *other != path && other.ends_with(ending));
             cases.extend(other.map(|(_, bytes)| bytes.clone()));
         }
+        // With `--at`, the first backup and the changes stand in for the second backup.
+        let restore: &[&str] =
+            if path.contains("backup-000002") { &["restore", &dir, FLAG, &right] } else { &restore };
         for bytes in cases {
             fs::write(path, bytes).unwrap();
-            target.refuses(&restore, "is corrupt");
+            target.refuses(restore, "is corrupt");
             assert!(target.content(0).is_empty() && !is_being_restored(&target.client).unwrap(), "{path}");
         }
         fs::write(path, good).unwrap();

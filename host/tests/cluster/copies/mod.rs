@@ -15,6 +15,7 @@ mod embedded;
 mod encrypted;
 mod feed;
 mod modes;
+mod planned;
 mod points;
 mod recovered;
 mod restored;

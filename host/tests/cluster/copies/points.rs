@@ -238,8 +238,11 @@ fn a_follower_continues_without_a_backup_and_after_a_corrupt_file() {
     world.write(mutations(9));
     let (_, _, first_end) = follow(false);
     // Another backup would fail on this table.
-    std::fs::write(format!("{dir}/backup-000001.000000.sst"), "corrupt").unwrap();
+    let table = format!("{dir}/backup-000001.000000.sst");
+    let intact = std::fs::read(&table).unwrap();
+    std::fs::write(&table, "corrupt").unwrap();
     assert!(matches!(follow(false), (1, false, _)));
+    std::fs::write(&table, intact).unwrap();
 
     let files = std::fs::read_dir(format!("{dir}/changes")).unwrap().map(|entry| entry.unwrap().path());
     let newest = files.filter(|path| path.extension().is_some_and(|end| end == "feed")).max().unwrap();

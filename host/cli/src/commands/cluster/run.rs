@@ -56,6 +56,10 @@ pub(crate) fn run(
     let clusters = match &cli.command {
         #[cfg(feature = "redis")]
         Command::Redis(args) => Clusters::new(true).with_tries(args.max_retries()?),
+        Command::Export(_) => {
+            Clusters::new(false).at(cli.command.read_time()).purpose(nokv_proto::v1::Purpose::Export)
+        }
+        Command::Import(_) => Clusters::new(false).purpose(nokv_proto::v1::Purpose::Import),
         _ => Clusters::new(false).at(cli.command.read_time()),
     };
     let mut session = Session {

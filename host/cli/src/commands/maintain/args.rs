@@ -2,9 +2,11 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueHint};
 
+use crate::args::moment::{self, Moment};
 use crate::args::quantity::size;
 use crate::process::service::ServiceArgs;
 
@@ -46,14 +48,76 @@ pub struct Checkpoint {
     #[cfg(feature = "redis")]
     #[arg(long, value_name = "PASSWORD", requires = "redis_addr")]
     pub pass: Option<String>,
+
+    /// TLS for --redis-addr.
+    #[cfg(feature = "redis")]
+    #[command(flatten)]
+    pub tls: crate::commands::redis::client::TlsArgs,
+}
+
+/// The key of encrypted backups.
+#[derive(Debug, Args)]
+pub struct KeyArgs {
+    /// Encrypt and decrypt the backups with the age keys in this file
+    ///
+    /// Create the file with `age-keygen -o FILE`. A directory holds either encrypted backups or others, and every
+    /// command on encrypted ones needs the key. If the file has several keys, each of them can decrypt the new files.
+    #[arg(long, value_name = "FILE", hide = !cfg!(feature = "encryption"))]
+    pub encryption_key: Option<PathBuf>,
+}
+
+/// `nokv backup`.
+#[derive(Debug, Args)]
+pub struct Backup {
+    /// Backup directory of this database, or s3://BUCKET/PREFIX
+    #[arg(value_name = "ADDRESS")]
+    pub to: String,
+
+    /// Then remove the files that no moment of this period needs, such as 7d
+    #[arg(long, value_name = "TIME", value_parser = moment::period)]
+    pub retention: Option<Duration>,
+
+    /// The encryption key.
+    #[command(flatten)]
+    pub key: KeyArgs,
+}
+
+/// `nokv backups`.
+#[derive(Debug, Args)]
+pub struct Backups {
+    /// Backup directory, or s3://BUCKET/PREFIX
+    #[arg(value_name = "ADDRESS")]
+    pub from: String,
+
+    /// Also read every file that a restore can need
+    #[arg(long)]
+    pub verify: bool,
+
+    /// Dry run: show what this retention period would remove
+    #[arg(long, value_name = "TIME", value_parser = moment::period)]
+    pub retention: Option<Duration>,
+
+    /// The encryption key.
+    #[command(flatten)]
+    pub key: KeyArgs,
 }
 
 /// `nokv restore`.
 #[derive(Debug, Args)]
 pub struct Restore {
-    /// The s3:// address that `nokv checkpoint` wrote to, or a directory with a copy of its files
+    /// The directory or s3:// address of a backup, or of an uploaded checkpoint
     #[arg(value_name = "ADDRESS")]
     pub from: String,
+
+    /// Restore the state at this time [default: latest]
+    ///
+    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), or a relative time such as "5m ago".
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
+    pub at: Option<Moment>,
+
+    /// The encryption key.
+    #[command(flatten)]
+    pub key: KeyArgs,
 }
 
 /// `nokv wal`.

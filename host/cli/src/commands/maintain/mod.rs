@@ -8,6 +8,7 @@ use crate::session::Session;
 use crate::store::{Access, Backend, Exit, Failure, Result, Store};
 
 pub(crate) mod args;
+pub(crate) mod backup;
 pub(crate) mod flash;
 pub(crate) mod offsite;
 #[cfg(feature = "redis")]

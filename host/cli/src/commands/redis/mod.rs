@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+pub(crate) mod backup;
+pub(crate) mod client;
 pub(crate) mod host;
 mod process;
 pub(crate) mod settings;
@@ -17,7 +19,7 @@ use nokv_redis::{Bound, Config, SyncPolicy, TlsClients, conf_file};
 use super::cluster::MemoryArgs;
 use super::cluster::topology::{Scope, Topology};
 use crate::process::memory::{self, Budget, Parts};
-use crate::process::service::ServiceArgs;
+use crate::process::service::{ServiceArgs, serve_source};
 use crate::process::signals;
 use crate::session::Session;
 use crate::store::{Access, Backend, Failure, Result, Store};
@@ -288,8 +290,8 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
 
 impl<B: Backend> Session<'_, B> {
     /// Divides the memory budget, and sizes the database by its share.
-    fn divide_memory(&mut self, config: &Config, budget: Budget) -> Result<memory::Shares> {
-        let parts = Parts::default().redis(config);
+    fn divide_memory(&mut self, config: &Config, budget: Budget, has_backup: bool) -> Result<memory::Shares> {
+        let parts = if has_backup { Parts::default().backup() } else { Parts::default() }.redis(config);
         if self.is_gateway {
             return parts.divide(budget);
         }
@@ -317,7 +319,8 @@ impl<B: Backend> Session<'_, B> {
         }
         let wanted = config.port;
         args.service.start_log_of(&mut config)?;
-        let shares = self.divide_memory(&config, Budget::new(args.budget.memory))?;
+        let backup = backup::Settings::of(&config, self.is_gateway)?;
+        let shares = self.divide_memory(&config, Budget::new(args.budget.memory), backup.is_some())?;
         let request_bytes = shares.size_redis(&mut config);
         let pid_file = config.pid_file.clone();
         let has_log_file = config.log_file.is_some();
@@ -334,8 +337,17 @@ impl<B: Backend> Session<'_, B> {
             let warning = nokv_net::internal::SHARED_CA_WARNING;
             tracing::warn!(target: LOG_TARGET, "unless the nodes require tokens, {warning}");
         }
+        backup.iter().try_for_each(|backup| backup.check(dir))?;
         let store = self.open_records(dir, Access::Serve)?;
-        let metrics = self.serve(&store, &args.service)?;
+        let backup = backup.zip(store.database()).map(|(backup, db)| backup.start(db)).transpose()?;
+        let metrics = self.serve_with(&args.service, |addr, options| {
+            let Some(source) = store.database().map(nokv_metrics::internal::Handle::new) else {
+                return store.serve(addr, options);
+            };
+            let (backup, save_warning) =
+                (backup.as_ref().map(|backup| backup.status.clone()), config.save_warning());
+            serve_source(backup::status::WithBackup { source, backup, save_warning }, addr, options)
+        })?;
         if let Some(caches) = store.caches().filter(|_| shares.lends) {
             bound.lend_to(caches);
         }
@@ -383,6 +395,9 @@ impl<B: Backend> Session<'_, B> {
         // The last flush must not drop expired keys that the stored counters include.
         backend.keep_expired_from(0);
         drop(backend);
+        if backup.is_some_and(|backup| !backup.finish()) {
+            tracing::warn!(target: LOG_TARGET, "the backup may lack the last writes: nokv backup or the next start stores them");
+        }
         drop(metrics);
         store.close()?;
         drop(pid_file);

@@ -89,6 +89,8 @@ enum Part {
     BloomCache,
     #[cfg(feature = "redis")]
     RedisClients,
+    #[cfg(feature = "redis")]
+    Backup,
     #[cfg(feature = "cluster")]
     NodeClients,
     #[cfg(feature = "cluster")]
@@ -192,6 +194,12 @@ impl Parts {
         let is_set = config.clients_bytes_max != UNSET || config.clients_percent.is_some();
         let default = nokv_redis::Config::default().clients_bytes_max as u64;
         self.with(Part::RedisClients, 16 * MIB, default, is_set.then(|| config.clients_limit() as u64))
+    }
+
+    /// Adds the buffers of a continuous backup: one file as it is read, compressed and sent.
+    #[cfg(feature = "redis")]
+    pub(crate) fn backup(self) -> Self {
+        self.with(Part::Backup, 24 * MIB, 24 * MIB, None)
     }
 
     fn min(&self) -> u64 {

@@ -74,6 +74,14 @@ pub(super) fn not_a_database(dir: &str) -> Option<Failure> {
     if entries.iter().any(|entry| entry.name == "cluster.json") {
         return Some(Failure::new("this is the directory of a cluster", dir, ask_cluster(Path::new(dir))));
     }
+    let has = |start: &str| entries.iter().any(|entry| entry.name.starts_with(start));
+    if has("RESTORING-") && entries.iter().all(|entry| entry.name != "CURRENT") {
+        return Some(Failure::new(
+            "a restore into this directory is not finished",
+            dir,
+            "run nokv restore again",
+        ));
+    }
     let next = "use a dedicated directory for the database";
     (!entries.iter().any(|e| ours(&e.name)))
         .then(|| Failure::new("the directory holds other files and no database", dir, next))
@@ -151,6 +159,9 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
             let next = match source.kind {
                 IoErrorKind::PermissionDenied => "check the permissions of the file and its directory",
                 IoErrorKind::TooManyFiles => "raise the limit of open files (ulimit -n)",
+                IoErrorKind::NotFound if file.contains("MANIFEST-") => {
+                    "restore a backup, or see what nokv repair would do"
+                }
                 IoErrorKind::NotFound => "check the name",
                 _ => "check the disk and the system log, then run the command again",
             };

@@ -12,14 +12,14 @@ use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, chunked};
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
 use nokv_db::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
-use nokv_metrics::internal::{Handle, Listener};
+use nokv_metrics::internal::Handle;
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
 use super::failures::{NODE_FAMILY, announce, failure, notes_of, text_of};
 use crate::output::progress::Progress;
-use crate::process::service::not_served;
+use crate::process::service::serve_source;
 use crate::store::{Failure, Result, Store, Visit, Walk};
 
 /// Interval between progress bar updates.
@@ -253,12 +253,11 @@ impl Store for FileStore {
     }
 
     fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer> {
-        let source = Handle::new(self.db.clone());
-        #[cfg(any(feature = "tls", feature = "cluster"))]
-        let source = crate::process::certificates::WithCertificates(source);
-        Listener::bind(addr, options)
-            .and_then(|listener| MetricsServer::start(listener, Box::new(source)))
-            .map_err(|error| not_served(&error))
+        serve_source(Handle::new(self.db.clone()), addr, options)
+    }
+
+    fn database(&self) -> Option<Db> {
+        Some(self.db.clone())
     }
 
     #[cfg(feature = "redis")]

@@ -15,9 +15,8 @@ mod s3;
 const S3: &str = "s3://";
 
 /// What to do about an encrypted backup that was opened without a key.
-#[cfg(feature = "cluster")]
 pub(crate) const KEY_HINT: &str = if cfg!(feature = "encryption") {
-    "pass its key with --encryption-key FILE"
+    "pass its key with --encryption-key FILE, or to a server as nokv-backup-encryption-key"
 } else {
     "build nokv with the feature encryption: cargo build --release --features encryption"
 };
@@ -79,13 +78,17 @@ impl Location {
         ))
     }
 
+    pub(crate) fn with_key(address: &str, key_file: Option<&Path>) -> Result<Self> {
+        key_file.map_or_else(|| Self::of(address), |file| Self::encrypted(address, file))
+    }
+
     /// Like [`Location::of`], for backups that are encrypted with the keys in `key_file`.
     #[cfg(feature = "encryption")]
     pub(crate) fn encrypted(address: &str, key_file: &Path) -> Result<Self> {
         encrypted::Encrypted::new(Self::of(address)?, address, key_file).map(Self::Encrypted)
     }
 
-    #[cfg(all(feature = "cluster", not(feature = "encryption")))]
+    #[cfg(not(feature = "encryption"))]
     pub(crate) fn encrypted(_: &str, _: &Path) -> Result<Self> {
         Err(Failure::new(
             "this build of nokv does not support encrypted backups",

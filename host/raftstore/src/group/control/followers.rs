@@ -53,6 +53,15 @@ impl Followers {
         put(ops, FOLLOWERS, &self.encode());
     }
 
+    /// The smallest lag at the timestamp `now`, in milliseconds.
+    pub(super) fn least_lag(&self, now: u64) -> Option<u64> {
+        self.0
+            .values()
+            .map(|(stored_ms, _)| unix_ms(now).saturating_sub(*stored_ms))
+            .min()
+            .filter(|ms| *ms < FORGET_MS)
+    }
+
     /// The lag of each follower that counts as stopped at the timestamp `now`, in milliseconds.
     pub(super) fn stopped(&self, now: u64) -> Vec<u64> {
         let lag = |&(stored_ms, lag_ms_max): &(u64, u64)| {
@@ -72,7 +81,11 @@ mod tests {
     fn a_silent_follower_is_reported_by_the_next_leader_until_it_is_forgotten() {
         let (mut followers, at) = (Followers::default(), |ms: u64| ms << COUNTER_BITS);
         for (follower, ms) in [(7, 1000), (8, 1000), (8, 1400)] {
-            followers.report(&Hold { at: at(ms), follower, lag_ms_max: 500 }, at(ms), &mut Vec::new());
+            followers.report(
+                &Hold { at: at(ms), follower, lag_ms_max: 500, purpose: 0 },
+                at(ms),
+                &mut Vec::new(),
+            );
         }
         let followers = Followers::decode(&followers.encode());
         assert!(followers.stopped(at(1499)).is_empty());

@@ -300,6 +300,7 @@ impl Control {
                 let overview = self.scheduler.overview(stores, &states, now_ms);
                 let overview = v1::OverviewAnswer {
                     settings: Some(settings::load(ctx.data)?),
+                    backup_age_ms: self.followers.least_lag(self.oracle.time(ctx.now)),
                     stopped_followers_ms: self.followers.stopped(self.oracle.time(ctx.now)),
                     ..overview
                 };

@@ -68,6 +68,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
     stream: mpsc::UnboundedSender<(Reply, Share)>,
 ) -> Result<(), Status> {
     let (own, backlog) = (Pool::new(limits::STREAM_BYTES_WAITING), Arc::<Backlog>::default());
+    let mut recorded = audit::Recorded::default();
     let compare_only = !authorize::covers_all(caller, Level::Write);
     let mut batch = Batch { inputs: &calls.inputs, admitted: Vec::new(), count: 0, came: None };
     while let Some((arrived, weight)) = batch.before(requests.next()).await?
@@ -102,6 +103,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
             audit::denied(actor, command, &lack);
             to.send(Reply::Answer(refused(Why::Denied(lack))));
         } else {
+            command.into_iter().for_each(|command| recorded.note(actor, command));
             to.audited = command.and_then(|command| Audited::of(actor, caller, command));
             let slot = if is_large { Some(batch.before(calls.slots.take(1)).await) } else { None };
             batch.admitted.push(Input::Call { request, to, quotas: (of_store, slot), deadline });

@@ -147,10 +147,10 @@ impl State {
             })
     }
 
-    /// Returns whether the request may be rejected because this server is a replica. That role may be stale: another
-    /// gateway may have just promoted the cluster.
+    /// Returns whether the request may be rejected because this server is a replica or is loading. That may be stale:
+    /// the cluster may have just been promoted or restored.
     fn may_refuse_by_role(&self, args: &[&[u8]]) -> bool {
-        self.is_replica()
+        (self.is_replica() || self.loading.is_some())
             && self.table.resolve(args).is_ok_and(|entry| {
                 let flags = self.flags_of(entry.command, args);
                 flags.has(Flags::WRITE)

@@ -121,7 +121,7 @@ fn a_checkpoint_resumes_in_both_directions(server: &Server) {
 
     server.set_rule(outage_from(2, ".piece"));
     fails(server.nokv().env("AWS_MAX_ATTEMPTS", "2"), &download, "SlowDown");
-    fails(&mut server.nokv(), &["set", "--workdir", &copy, "key", "value"], "CURRENT");
+    fails(&mut server.nokv(), &["set", "--workdir", &copy, "key", "value"], "is not finished");
     server.set_rule(unreliable());
     let downloaded = json(server.nokv(), &download);
     assert!(bytes(&downloaded, "transferred_bytes") < bytes(&uploaded, "bytes"), "{downloaded}");

@@ -12,6 +12,7 @@ use nokv_db::{CfId, Expiry, IterOptions};
 use nokv_metrics::internal::Listener;
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_proto::attached::FENCE;
+use nokv_proto::v1::Purpose;
 use serde_json::Value as Json;
 
 use super::overwrite;
@@ -47,6 +48,8 @@ pub struct Clusters {
     is_server: bool,
     /// The time at which records are read, if not the present.
     at: Option<Moment>,
+    /// The command's name in the audit log.
+    purpose: Option<Purpose>,
 }
 
 /// A client connection to one cluster.
@@ -108,7 +111,11 @@ pub(crate) fn next_step(error: &ClusterError) -> &'static str {
 impl Clusters {
     /// A one-off command fails soon if there is no cluster. A server (`is_server`) waits, because it may start first.
     pub(crate) const fn new(is_server: bool) -> Self {
-        Self { refused_for: REFUSED_TIMEOUT, deadline_ms: DEADLINE_MS, is_server, at: None }
+        Self { refused_for: REFUSED_TIMEOUT, deadline_ms: DEADLINE_MS, is_server, at: None, purpose: None }
+    }
+
+    pub(crate) const fn purpose(self, purpose: Purpose) -> Self {
+        Self { purpose: Some(purpose), ..self }
     }
 
     /// Applies `--at`.
@@ -146,6 +153,19 @@ impl Backend for Clusters {
             wait_for_listener(&list, self.refused_for, &waiting)?;
         }
         let slow = waiting.begin();
+        if let Some(purpose) = self.purpose {
+            client
+                .wait(client.cluster().declare(purpose))
+                .map_err(|error| Failure::new(error.to_string(), &addresses, next_step(&error)))?;
+        }
+        // A token for a part of the keys cannot read the marker.
+        if self.purpose.is_some() && nokv_backup::is_being_restored(&client) == Ok(true) {
+            return Err(Failure::new(
+                "a restore into this cluster is not finished",
+                addresses,
+                "run nokv cluster restore again",
+            ));
+        }
         let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
         drop(slow);
         let store =

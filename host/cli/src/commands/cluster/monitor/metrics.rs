@@ -117,6 +117,10 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
     if !is_up {
         return;
     }
+    if let Some(ms) = survey.backup_age_ms {
+        let help = "Age of the last moment that a backup --follow has reported as stored.";
+        gauge(text, "nokv_backup_age_seconds", help, "", &[(0, ms as f64 / 1000.0)]);
+    }
     for (name, help, number) in CLUSTER_METRICS {
         gauge(text, name, help, "", &[(0, number(survey) as f64)]);
     }

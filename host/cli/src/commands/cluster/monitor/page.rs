@@ -152,12 +152,14 @@ impl Source for NodeSource {
         // Established connections outlast the node certificate, so a gateway keeps working. All nodes usually expire at
         // once, and must not take their gateways out of service.
         let expired = expired("node").filter(|_| !self.progress.has_gateway.load(Ordering::Relaxed));
-        expired.or_else(|| self.why_dead()).or_else(|| self.why_unready_in(&self.view.report().0)).or_else(
-            || {
+        expired
+            .or_else(|| self.why_dead())
+            .or_else(|| self.view.unfinished_restore())
+            .or_else(|| self.why_unready_in(&self.view.report().0))
+            .or_else(|| {
                 let lacks_gateway = self.progress.lacks_gateway.load(Ordering::Relaxed);
                 lacks_gateway.then(|| "the Redis gateway of this node is not serving".to_owned())
-            },
-        )
+            })
     }
 
     fn stats(&self) -> Option<Json> {
@@ -235,7 +237,10 @@ impl Source for ClusterSource {
     /// One lost region or an election must not take all gateways out of service at once.
     fn why_unready(&self) -> Option<String> {
         let report = self.view.report();
-        report.why_unavailable().filter(|_| !report.0.has_majority())
+        report
+            .why_unavailable()
+            .filter(|_| !report.0.has_majority())
+            .or_else(|| self.view.unfinished_restore())
     }
 
     fn add_metrics(&self, text: &mut String) {

@@ -79,6 +79,7 @@ pub(crate) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
             "add --redis-password-file, or set requirepass below [redis]",
         ));
     }
+    crate::commands::redis::backup::Settings::of(&config, true)?;
     for (name, is_set) in [
         ("daemonize", config.daemonize),
         ("logfile", config.log_file.is_some()),

@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use nokv_backup::internal::{Point, with_bases};
+use nokv_backup::internal::{Wanted, abandon_restore};
 use nokv_backup::{Backup, BackupError, Backups, Follower, Period};
 use nokv_client::{ClusterError, NextStep, Wire};
 use nokv_core::vfs::IoErrorKind;
@@ -17,9 +17,11 @@ use signal_hook::flag::{register, register_conditional_shutdown};
 use super::data::{counted, failure, failure_at};
 use super::follower_reports::Reports;
 use super::{Admin, POLL_INTERVAL};
-use crate::args::moment::{Moment, date};
+use crate::args::moment::{Moment, date, millis_of, now_unix_ms};
 use crate::commands::cluster::client::past::Past;
-use crate::commands::cluster::subcommands::data::{BackupArgs, KeyArgs};
+use crate::commands::cluster::subcommands::data::BackupArgs;
+use crate::commands::maintain::args::KeyArgs;
+use crate::commands::maintain::backup::add_pruned;
 use crate::output;
 use crate::output::meter::Meter;
 use crate::output::progress::Unit;
@@ -29,19 +31,17 @@ use crate::store::location::Location;
 use crate::store::{Backend, Exit, Failure, Result};
 
 /// The backups at one address.
-pub(super) struct Place<'a> {
-    address: &'a str,
+#[derive(Clone)]
+pub(super) struct Place {
+    address: String,
     location: Location,
     pub(super) backups: Backups<Location>,
 }
 
-impl<'a> Place<'a> {
-    pub(super) fn open(address: &'a str, key: &KeyArgs) -> Result<Self> {
-        let location = match &key.encryption_key {
-            Some(file) => Location::encrypted(address, file)?,
-            None => Location::of(address)?,
-        };
-        Ok(Self { address, backups: Backups::on(location.clone(), address), location })
+impl Place {
+    pub(super) fn open(address: &str, key: &KeyArgs) -> Result<Self> {
+        let location = Location::with_key(address, key.encryption_key.as_deref())?;
+        Ok(Self { address: address.to_owned(), backups: Backups::on(location.clone(), address), location })
     }
 
     pub(super) fn fail(&self, error: &BackupError) -> Failure {
@@ -50,42 +50,39 @@ impl<'a> Place<'a> {
         explained.unwrap_or_else(|| failure(error, self.address.as_ref()))
     }
 
-    /// Finds the state that `restore --at` names.
-    fn point(&self, moment: Moment) -> Result<Point> {
-        let (backups, fail) = (&self.backups, |error| self.fail(&error));
-        let newest = backups.get(None).map_err(fail)?;
+    /// The timestamp that `restore --at` names, and its description.
+    fn timestamp(&self, moment: Moment) -> nokv_backup::Result<(u64, String)> {
+        let exact = |at| (at, format!("timestamp {at}"));
         let wall_ms = match moment {
-            Moment::Ago(ms) => Some(now_unix_ms().saturating_sub(ms)),
-            Moment::UnixMs(ms) => Some(ms),
-            Moment::Latest | Moment::Timestamp(_) => None,
-        };
-        let at = match (moment, wall_ms) {
-            (Moment::Timestamp(at), _) => at,
-            (_, Some(ms)) => backups.timestamp_of(ms).map_err(fail)?,
-            (_, None) => backups.end_of_changes().map_err(fail)?.max(newest.timestamp),
-        };
-        match backups.point(at) {
-            Err(BackupError::NotCovered(_)) => {
-                let asked = wall_ms.map_or_else(|| format!("timestamp {at}"), date);
-                let (periods, _) = backups.sound_periods().map_err(fail)?;
-                let covered: Vec<String> = periods.iter().map(text_of_period).collect();
-                let next = match covered.is_empty() {
-                    true => "only nokv cluster backup --follow stores them; choose a backup with --number"
-                        .to_owned(),
-                    false => format!("choose a backup with --number, or a time {}", covered.join(", or ")),
-                };
-                Err(Failure::new(format!("the stored changes do not cover {asked}"), self.address, next))
+            Moment::Ago(ms) => now_unix_ms().saturating_sub(ms),
+            Moment::UnixMs(ms) => ms,
+            Moment::Timestamp(at) => return Ok(exact(at)),
+            Moment::Latest => {
+                // Without the newest manifest, the latest moment is unknown.
+                let newest = self.backups.get(None)?.timestamp;
+                return Ok(exact(self.backups.catalog()?.plan.latest().unwrap_or(newest)));
             }
-            point => point.map_err(fail),
-        }
+        };
+        Ok((self.backups.timestamp_of(wall_ms)?, date(wall_ms)))
+    }
+
+    fn not_covered(&self, asked: &str) -> Failure {
+        let catalog = match self.backups.catalog() {
+            Ok(catalog) if catalog.backups.is_empty() => return self.fail(&BackupError::NoBackup(None)),
+            Ok(catalog) => catalog,
+            Err(error) => return self.fail(&error),
+        };
+        let covered: Vec<String> = catalog.periods().iter().map(text_of_period).collect();
+        let next = match covered.is_empty() {
+            true => "only nokv cluster backup --follow stores them; choose a backup with --number".to_owned(),
+            false => format!("choose a backup with --number, or a time {}", covered.join(", or ")),
+        };
+        let cause = catalog.damage.first().map(|error| format!(" ({error})")).unwrap_or_default();
+        Failure::new(format!("the stored changes do not cover {asked}{cause}"), &self.address, next)
     }
 }
 
-fn now_unix_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
-}
-
-fn text_of(backup: &Backup) -> String {
+pub(super) fn text_of(backup: &Backup) -> String {
     let kind = match backup.since {
         Some(_) => format!("incremental, {}", output::plural(backup.changes, "change")),
         None => "full".to_owned(),
@@ -156,7 +153,7 @@ fn stop_flag() -> Result<Arc<AtomicBool>> {
     Ok(stop)
 }
 
-fn pause(time: Duration, stop: &AtomicBool) {
+pub(super) fn pause(time: Duration, stop: &AtomicBool) {
     let end = Instant::now() + time;
     while !stop.load(Ordering::Relaxed) && Instant::now() < end {
         std::thread::sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())));
@@ -170,15 +167,26 @@ impl<B: Backend> Session<'_, B> {
             return self.follow(admin, &place, args);
         }
         let past = args.at.map(|at| Past::pin(client, at, &admin.addresses.join(","))).transpose()?;
+        let is_full =
+            args.full || place.needs_full(client, args.policy()).map_err(|error| place.fail(&error))?;
         let taken = counted("rows", |progress| match &past {
-            Some(past) => place.backups.take_at(client, past.at, args.full, progress),
-            None if args.full => place.backups.take_full(client, progress),
+            Some(past) => place.backups.take_at(client, past.at, is_full, progress),
+            None if is_full => place.backups.take_full(client, progress),
             None => place.backups.take(client, progress),
         });
+        if matches!(&taken, Err(BackupError::Files(error)) if error.is_no_space()) {
+            place.prune(client, args.policy()).map_err(|error| place.fail(&error))?;
+        }
         let backup = taken.map_err(|error| {
             past.as_ref().and_then(|past| failure_at(past, &error)).unwrap_or_else(|| place.fail(&error))
         })?;
-        self.done(text_of(&backup), json_of(&backup))
+        let (mut text, mut json, pruned) =
+            (text_of(&backup), json_of(&backup), place.prune(client, args.policy()));
+        if let Ok(Some(pruned)) = pruned {
+            add_pruned((&mut text, &mut json), pruned, false);
+        }
+        self.done(text, json)?;
+        pruned.map(drop).map_err(|error| place.fail(&error))
     }
 
     /// Reports the start of a follower, once it has stored its first changes.
@@ -194,18 +202,30 @@ impl<B: Backend> Session<'_, B> {
         self.note("storing all changes until Ctrl-C or SIGTERM")
     }
 
-    fn follow(&mut self, admin: &Admin, place: &Place<'_>, args: &BackupArgs) -> Result<()> {
-        let start =
-            |is_full| counted("rows", |progress| place.backups.follow(&admin.client, is_full, progress));
+    fn follow(&mut self, admin: &Admin, place: &Place, args: &BackupArgs) -> Result<()> {
+        // Held by whichever thread takes a backup.
+        let turn = Arc::new(parking_lot::Mutex::new(()));
+        let start = |is_full| {
+            let _turn = turn.lock();
+            counted("rows", |progress| place.backups.follow(&admin.client, is_full, progress))
+        };
         // An error at the first start is not retried: it is most likely a mistake in the command.
         let mut follower = Some(start(args.full).map_err(|error| place.fail(&error))?);
         let stop = stop_flag()?;
-        let mut reports = Reports::new(place.address, args.interval);
+        // Only on request, because it would collide with the backups that a cron job takes.
+        if args.base_interval.or(args.retention).is_some() {
+            let (place, client, policy, turn, stop) =
+                (place.clone(), admin.client.clone(), args.policy(), turn.clone(), stop.clone());
+            // The exit of the process may interrupt it: the next backup resumes.
+            std::thread::spawn(move || place.keep_taking(&client, policy, &turn, &stop));
+        }
+        let mut reports = Reports::new(&place.address, args.interval);
         let (mut is_announced, mut is_failing) = (false, false);
         loop {
             let is_last = stop.load(Ordering::Relaxed);
             let started = follower.take().map_or_else(|| start(false), Ok);
-            match started.and_then(|started| follower.insert(started).catch_up()) {
+            let catch_up = if is_last { Follower::catch_up } else { Follower::catch_up_lazily };
+            match started.and_then(|started| catch_up(follower.insert(started))) {
                 Ok(at) => {
                     reports.stored(&admin.client, at, is_last);
                     if let Some(follower) = follower.as_ref().filter(|_| !is_announced) {
@@ -236,22 +256,30 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    pub(super) fn backups(&mut self, dir: &str, key: &KeyArgs, verify: bool) -> Result<()> {
+    pub(super) fn backups(
+        &mut self,
+        dir: &str,
+        key: &KeyArgs,
+        verify: bool,
+        retention: Option<Duration>,
+    ) -> Result<()> {
         let place = Place::open(dir, key)?;
         let (backups, fail) = (&place.backups, |error| place.fail(&error));
-        let list = backups.list().map_err(fail)?;
-        let (periods, mut damage) = backups.sound_periods().map_err(fail)?;
-        let usable = with_bases(&list);
-        for lost in list.iter().filter(|listed| usable.iter().all(|kept| kept.number != listed.number)) {
-            self.note(&format!(
-                "backup {} cannot be restored: an earlier backup that it needs is missing",
-                lost.number
-            ))?;
+        let catalog =
+            if verify { counted("rows", |progress| backups.verify_all(progress)) } else { backups.catalog() }
+                .map_err(fail)?;
+        let (list, periods) = (Vec::from_iter(catalog.backups.iter().flatten().cloned()), catalog.periods());
+        if list.is_empty() && nokv_archive::Archive::new(place.location.clone(), dir).has_base() == Ok(true) {
+            return Err(Failure::new("these are the backups of a single server", dir, "use nokv backups"));
         }
         let mut verified = None;
-        if verify {
-            verified = Some(counted("rows", |progress| backups.verify(None, progress)).map_err(fail)?.number);
-            damage = counted("changes", |progress| backups.verify_changes(progress)).err().or(damage);
+        for (index, backup) in catalog.backups.iter().enumerate() {
+            let (number, is_usable) =
+                (backup.as_ref().map(|backup| backup.number), catalog.plan.is_usable(index));
+            verified = number.filter(|_| verify && is_usable);
+            if let Some(number) = number.filter(|_| !is_usable) {
+                self.note(&format!("backup {number} cannot be restored: a file or an earlier backup that it needs is missing or corrupt"))?;
+            }
         }
         let age = |backup: &Backup| whole_seconds(now_unix_ms().saturating_sub(backup.unix_ms()) / 1000);
         let mut lines: Vec<String> = list.iter().map(|b| format!("{}; {} ago", text_of(b), age(b))).collect();
@@ -261,9 +289,28 @@ impl<B: Backend> Session<'_, B> {
         lines.extend(list.is_empty().then(|| "no backups".to_owned()));
         let list: Vec<Json> = list.iter().map(json_of).collect();
         let periods: Vec<Json> = periods.iter().map(json_of_period).collect();
-        self.done(lines.join("\n"), json!({"backups": list, "periods": periods, "verified": verified}))?;
-        // Backups do not depend on the stored changes, so they are listed first.
-        damage.map_or(Ok(()), |error| Err(fail(error)))
+        let (mut text, mut json) =
+            (lines.join("\n"), json!({"backups": list, "periods": periods, "verified": verified}));
+        if let Some(retention) = retention {
+            let pruned = counted("verified", |progress| {
+                backups.prune(now_unix_ms().saturating_sub(millis_of(retention)), true, progress)
+            });
+            add_pruned((&mut text, &mut json), pruned.map_err(fail)?, true);
+        }
+        self.done(text, json)?;
+        self.report_damage(catalog.damage.into_iter().map(fail).collect())
+    }
+
+    pub(super) fn abandon_restore(&mut self, admin: &Admin) -> Result<()> {
+        let was_restoring =
+            abandon_restore(&admin.client).map_err(|error| failure(&error, "--abandon".as_ref()))?;
+        admin.client.close();
+        let text = if was_restoring {
+            "abandoned the restore: the cluster serves a part of the backup"
+        } else {
+            "no restore is unfinished"
+        };
+        self.done(text.to_owned(), json!({"abandoned": was_restoring}))
     }
 
     pub(super) fn restore(
@@ -276,18 +323,15 @@ impl<B: Backend> Session<'_, B> {
     ) -> Result<()> {
         let place = Place::open(dir, key)?;
         let (backups, fail) = (&place.backups, |error| place.fail(&error));
-        let point = match at {
-            Some(moment) => place.point(moment)?,
-            None => Point::of(backups.get(number).map_err(fail)?),
-        };
+        let (timestamp, asked) = at.map(|moment| place.timestamp(moment)).transpose().map_err(fail)?.unzip();
         if at.is_none() && number.is_none() && backups.has_changes().map_err(fail)? {
             self.note("restoring the newest backup; --at latest would add the changes stored since then")?;
         }
         // The second bar replaces the first, and its total is the first one's count.
         let bar = RefCell::new((Meter::new("verified", Unit::Records), None));
-        let changes = backups.restore_point(
+        let restored = backups.restore_wanted(
             &admin.client,
-            &point,
+            timestamp.map_or(Wanted::Backup(number), Wanted::At),
             &mut |rows| bar.borrow_mut().0.at(rows, None),
             &mut |rows| {
                 let (meter, total) = &mut *bar.borrow_mut();
@@ -298,11 +342,15 @@ impl<B: Backend> Session<'_, B> {
             },
         );
         drop(bar);
-        let (changes, backup) = (changes.map_err(fail)?, &point.backup);
+        let (point, changes) = restored.map_err(|error| match (error, asked) {
+            (BackupError::NotCovered(_), Some(asked)) => place.not_covered(&asked),
+            (error, _) => fail(error),
+        })?;
+        let backup = &point.backup;
         admin.client.close();
         let mut text = format!("restored backup {}: {}", backup.number, output::plural(backup.keys, "row"));
         let mut json = json_of(backup);
-        if at.is_some() {
+        if at.is_some() || point.at != backup.timestamp {
             let (timestamp, unix_ms) = (point.at.to_string(), point.unix_ms());
             let (count, date) = (output::plural(changes, "later change"), date(unix_ms));
             text += &format!(", and {count} up to {date} (timestamp {timestamp})");

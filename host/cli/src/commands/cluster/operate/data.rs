@@ -7,6 +7,7 @@ use std::time::Duration;
 use nokv_backup::{BackupError, EMBEDDED_DIR, PROMOTED_STORE};
 use nokv_client::{Span, space};
 use nokv_db::{CfId, Options};
+use nokv_proto::v1::Purpose;
 use serde_json::json;
 
 use super::{Admin, ttl_keys};
@@ -82,7 +83,9 @@ impl<B: Backend> Session<'_, B> {
     /// Runs `command` if it needs no running cluster; otherwise returns `None`.
     pub(crate) fn on_files(&mut self, workdir: &Path, command: &DataCommand) -> Option<Result<()>> {
         match command {
-            DataCommand::Backups { dir, verify, key } => Some(self.backups(dir, key, *verify)),
+            DataCommand::Backups { dir, verify, retention, key } => {
+                Some(self.backups(dir, key, *verify, *retention))
+            }
             DataCommand::Recover { dirs, backup, key } => Some(self.recover(dirs, backup, key)),
             DataCommand::Promote => Some(self.promote(workdir)),
             _ => None,
@@ -91,14 +94,24 @@ impl<B: Backend> Session<'_, B> {
 
     pub(super) fn copy_data(&mut self, addresses: &[String], command: &DataCommand) -> Result<()> {
         let open = || Admin::of_cluster(addresses, REQUEST_DEADLINE);
+        let declare = |purpose| {
+            open().and_then(|admin| admin.wait(admin.client.cluster().declare(purpose)).map(|()| admin))
+        };
         match command {
-            DataCommand::Backup(args) => self.backup(&open()?, args),
-            DataCommand::Backups { dir, verify, key } => self.backups(dir, key, *verify),
-            DataCommand::Restore { dir, number, at, key } => self.restore(&open()?, dir, key, *number, *at),
+            DataCommand::Backup(args) => self.backup(&declare(Purpose::Backup)?, args),
+            DataCommand::Backups { dir, verify, retention, key } => {
+                self.backups(dir, key, *verify, *retention)
+            }
+            DataCommand::Restore { dir: None, .. } => {
+                self.abandon_restore(&declare(Purpose::AbandonRestore)?)
+            }
+            DataCommand::Restore { dir: Some(dir), number, at, key, .. } => {
+                self.restore(&declare(Purpose::Restore)?, dir, key, *number, *at)
+            }
             DataCommand::Recover { dirs, backup, key } => self.recover(dirs, backup, key),
-            DataCommand::Changes(args) => self.changes(&open()?, args),
+            DataCommand::Changes(args) => self.changes(&declare(Purpose::Feed)?, args),
             DataCommand::Export { dir, region, at, range } => {
-                self.export_range(&open()?, dir, *region, *at, range)
+                self.export_range(&declare(Purpose::Export)?, dir, *region, *at, range)
             }
             DataCommand::ConvertTtl => self.convert_ttl(&open()?),
             DataCommand::Promote => {

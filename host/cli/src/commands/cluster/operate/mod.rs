@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use nokv_client::{Client, ClusterError, ClusterOptions, StatusAnswer, StoreState, space};
 use nokv_db::CfId;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use super::client::store::{REFUSED_TIMEOUT, next_step, wait_for_listener};
 use super::client::waiting::Waiting;
@@ -27,6 +27,7 @@ mod erase;
 mod follower_reports;
 pub(crate) mod overview;
 mod recover;
+mod retention;
 mod settings;
 mod status;
 pub(crate) mod ttl_keys;
@@ -217,14 +218,6 @@ impl<B: Backend> Session<'_, B> {
                 self.done(text, json!({"store": args.store, "state": "good"}))
             }
         }
-    }
-
-    /// Prints the result of a command as text or JSON.
-    fn done(&mut self, text: String, json: Json) -> Result<()> {
-        if self.json {
-            return self.answer(&json);
-        }
-        writeln!(self.out, "{text}").map_err(|error| Failure::output(&error))
     }
 
     fn init(&mut self, admin: &Admin, replicas: Option<u32>) -> Result<()> {

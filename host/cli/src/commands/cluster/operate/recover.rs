@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use super::backups::{Place, json_of};
 use super::data::counted;
 use crate::args::moment::date;
-use crate::commands::cluster::subcommands::data::KeyArgs;
+use crate::commands::maintain::args::KeyArgs;
 use crate::output::plural;
 use crate::records::push_hex;
 use crate::session::Session;

@@ -23,7 +23,8 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a command waits for that majority to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-const RESTORING: &str = "a restore is not finished: if it has stopped, run nokv cluster restore again";
+const RESTORING: &str =
+    "a restore is not finished: if it has stopped, run nokv cluster restore again, or with --abandon";
 
 impl Admin {
     fn surveyor(&self) -> Surveyor<Wire> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use crate::args::moment::{self, Moment};
+use crate::commands::maintain::args::KeyArgs;
 use crate::commands::monitor::top::interval;
 
 /// Subcommands that copy data into or out of a cluster.
@@ -25,10 +26,12 @@ pub enum DataCommand {
     /// AWS_EC2_METADATA_DISABLED=false. AWS_REGION defaults to us-east-1. AWS_ENDPOINT_URL selects another server.
     /// AWS_CA_BUNDLE replaces the system's CA certificates; the server's own must not have CA:TRUE.
     /// AWS_CONDITIONAL_PUT=disabled suits a server that refuses conditional writes; never run two commands on one
-    /// prefix then. Transient errors are retried for three minutes, up to AWS_MAX_ATTEMPTS (16) times.
+    /// prefix then. Uploads carry a SHA-256 checksum, unless AWS_REQUEST_CHECKSUM_CALCULATION=when_required.
+    /// Transient errors are retried for three minutes, up to AWS_MAX_ATTEMPTS (16) times.
     ///
     /// On S3, an incremental backup downloads the backups that it depends on, and a restore downloads everything twice.
-    /// --follow writes one uncompressed file per --interval. During a storage outage it holds back garbage collection,
+    /// --follow writes one uncompressed file per --interval, and down to one a minute while nothing changes.
+    /// During a storage outage it holds back garbage collection,
     /// and stopping it can take minutes; a second signal ends it at once.
     #[command(after_help = "\
 Examples:
@@ -40,14 +43,16 @@ Examples:
     ///
     /// Does not need a running cluster.
     ///
-    /// With --json, prints backups, periods and verified. The exit code is 2 while the newest file of changes is
-    /// corrupt.
+    /// With --json, prints backups, periods and verified. The exit code is 2 if a file is found to be missing or corrupt.
     Backups {
         /// Backup directory, or s3://BUCKET/PREFIX
         dir: String,
-        /// Also verify every file needed to restore the newest backup, and all stored changes
+        /// Also read every backup and all stored changes
         #[arg(long)]
         verify: bool,
+        /// Dry run: show what `backup --retention TIME` would remove
+        #[arg(long, value_name = "TIME", value_parser = moment::period)]
+        retention: Option<Duration>,
         /// The encryption key.
         #[command(flatten)]
         key: KeyArgs,
@@ -57,11 +62,15 @@ Examples:
     ///
     /// The cluster may have any number of nodes. If the command is interrupted, run it again.
     ///
-    /// Until the restore completes, `nokv cluster status` fails and backups are refused. Afterwards, only nodes with a
-    /// replica of the last region reject reads at earlier timestamps.
+    /// Until the restore completes, Redis clients get LOADING, /ready and `nokv cluster status` fail, and backups are
+    /// refused. Afterwards, only nodes with a replica of the last region reject reads at earlier timestamps.
     Restore {
         /// Backup directory, or s3://BUCKET/PREFIX
-        dir: String,
+        #[arg(required_unless_present = "abandon")]
+        dir: Option<String>,
+        /// End an unfinished restore, and serve the part of the data that it has written
+        #[arg(long, conflicts_with_all = ["dir", "number", "at"])]
+        abandon: bool,
         /// Backup number, as listed by `nokv cluster backups` [default: the newest]
         #[arg(long, value_name = "N")]
         number: Option<u64>,
@@ -192,20 +201,19 @@ pub struct BackupArgs {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval, requires = "follow")]
     pub interval: Duration,
 
+    /// How often --follow takes a backup, which shortens restores [default: 1d with --retention, else never]
+    #[arg(long, value_name = "TIME", value_parser = moment::period, requires = "follow")]
+    pub base_interval: Option<Duration>,
+
+    /// After each backup, remove the files that no moment of this period needs, such as 7d
+    ///
+    /// One backup in each such period is full, so the files reach back up to twice as far.
+    #[arg(long, value_name = "TIME", value_parser = moment::period)]
+    pub retention: Option<Duration>,
+
     /// The encryption key.
     #[command(flatten)]
     pub key: KeyArgs,
-}
-
-/// The key of encrypted backups.
-#[derive(Debug, Args)]
-pub struct KeyArgs {
-    /// Encrypt and decrypt the backups with the age keys in this file
-    ///
-    /// Create the file with `age-keygen -o FILE`. A directory holds either encrypted backups or others, and every
-    /// command on encrypted ones needs the key. If the file has several keys, each of them can decrypt the new files.
-    #[arg(long, value_name = "FILE", hide = !cfg!(feature = "encryption"))]
-    pub encryption_key: Option<PathBuf>,
 }
 
 /// `nokv cluster changes`.

@@ -33,7 +33,7 @@ fn find_manifest(fs: &impl Vfs, dir: &str) -> Result<Manifest> {
         () if has(PIECE) => "the upload of this checkpoint is not finished",
         () if has(CURRENT) => "this is a database already; to restore it, copy the directory",
         () if has(".manifest") => "these are backups of a cluster; use nokv cluster restore",
-        () => "there is no checkpoint at this address",
+        () => "there is no checkpoint or backup at this address",
     })))
 }
 

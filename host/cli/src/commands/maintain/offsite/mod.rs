@@ -6,12 +6,10 @@ use std::path::{Path, PathBuf};
 use nokv_db::Error;
 use serde_json::json;
 
-use super::args::Restore;
-use crate::args::Cli;
 use crate::output::meter::Meter;
 use crate::output::progress::{Progress, Unit};
 use crate::session::Session;
-use crate::store::location::{Location, is_url};
+use crate::store::location::Location;
 use crate::store::{Access, Backend, Failure, Result, Store};
 
 mod download;
@@ -71,23 +69,11 @@ impl<B: Backend> Session<'_, B> {
         self.answer(&summary)
     }
 
-    pub(crate) fn restore_checkpoint(&mut self, cli: &Cli, args: &Restore) -> Result<()> {
-        if cli.pd_addr.is_some() {
-            let what = "this command restores an embedded database";
-            return Err(Failure::new(what, "--cluster", "for a cluster, use nokv cluster restore"));
-        }
-        let config = cli.config.as_deref().map(crate::commands::monitor::options::load).transpose()?;
-        let dir = cli.workdir.clone().or(config.and_then(|config| config.work_dir));
-        let dir = dir.ok_or_else(crate::session::unnamed)?;
-        if is_url(&dir) {
-            return Err(Failure::new("a database needs a local directory", "--workdir", "name a directory"));
-        }
-        let (dir, address) = (crate::store::db::text_of(&dir)?, args.from.as_str());
-        let location = Location::of(address)?;
+    pub(super) fn restore_checkpoint(&mut self, location: &Location, address: &str, dir: &str) -> Result<()> {
         let mut meter = Meter::new("downloaded", Unit::Bytes);
         let progress = &mut |done, total| meter.at(done, Some(total));
-        let received = download::download((&location, address), (&nokv_db::StdFs::private(), dir), progress)
-            .map_err(|error| failure(&location, address, &error))?;
+        let received = download::download((location, address), (&nokv_db::StdFs::private(), dir), progress)
+            .map_err(|error| failure(location, address, &error))?;
         self.answer(
             &json!({"from": address, "to": dir, "bytes": meter.finish(), "transferred_bytes": received}),
         )

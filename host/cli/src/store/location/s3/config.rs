@@ -6,7 +6,7 @@
 
 use std::env;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::{Certificate, ClientConfigKey, ClientOptions, RetryConfig};
 use reqwest::header::{HeaderMap, HeaderValue, IF_NONE_MATCH};
 
@@ -77,6 +77,12 @@ fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
     let mut builder = AmazonS3Builder::new()
         .with_client_options(options)
         .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
+    // A bucket with Object Lock refuses an upload without a checksum. The signature needs this hash anyway.
+    if variable("AWS_REQUEST_CHECKSUM_CALCULATION")
+        .is_none_or(|value| !value.eq_ignore_ascii_case("when_required"))
+    {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     // Unlike `from_env`, this treats an empty variable as unset.
     for name in
         env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(|n| n.starts_with("AWS_"))

@@ -4,7 +4,7 @@
 //! 2. A file named `*.tmp` stays in this process's memory until it is renamed, so an atomic replacement is one request.
 //!    No other file can be renamed.
 //! 3. A lock held by a dead process could never be told from a live one, so the latest caller gets the lock. Before each
-//!    attempt at a change in the lock's directory, the holder checks that it still is the holder.
+//!    attempt at a change in or below the lock's directory, the holder checks that it still is the holder.
 //! 4. A request can still arrive long after that check. So each write is conditional on the version that it replaces, and
 //!    fails if the next holder has written that object. A multipart upload replaces nothing.
 
@@ -126,9 +126,12 @@ impl Bucket {
         self.0.runtime.block_on(self.0.clients.retry.run(request)).map_err(|cause| self.fail(cause))
     }
 
-    /// Fails if another process has taken this one's lock on the directory of `path`.
+    /// Fails if another process has taken this one's lock on the nearest locked directory above `path`.
     fn check_lock(&self, path: &str) -> IoResult<()> {
-        let Some((key, own)) = self.0.locks.lock().get(dir_of(path)).cloned() else { return Ok(()) };
+        let mut dirs = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
+        let Some((key, own)) = dirs.find_map(|dir| self.0.locks.lock().get(dir).cloned()) else {
+            return Ok(());
+        };
         let found = self.request(|| self.0.clients.store.get_range(&key, 0..own.len() as u64))?;
         if found == own.as_bytes() { Ok(()) } else { Err(IoError::new(IoErrorKind::WouldBlock)) }
     }

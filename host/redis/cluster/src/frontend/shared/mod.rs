@@ -66,6 +66,8 @@ const LOAD_WAIT_MS: u64 = 1000;
 pub(crate) struct SharedState {
     /// The commit timestamp of the guard as it was last read; `None` before the first load.
     guard: Option<u64>,
+    /// A restore is unfinished, so clients get `LOADING`.
+    is_restoring: bool,
     /// When the last load began.
     polled_ms: u64,
     /// When to load even without requests, because a change may have been missed.
@@ -101,24 +103,27 @@ impl SharedState {
 /// The state at one snapshot.
 struct Snapshot {
     guard: u64,
+    is_restoring: bool,
     spaces: [u8; SPACES],
     /// The libraries and the other rows; `None` if the guard has not changed.
     changed: Option<(Vec<Arc<[u8]>>, Rows)>,
 }
 
-fn read_snapshot(transaction: &dyn Transaction, known_guard: Option<u64>) -> Answer<Snapshot> {
-    transaction.prefetch(Table::System, &[GUARD, SYSTEM_SPACES]);
+/// `known_guard` also says whether a restore was unfinished.
+fn read_snapshot(transaction: &dyn Transaction, known_guard: Option<(u64, bool)>) -> Answer<Snapshot> {
+    transaction.prefetch(Table::System, &[GUARD, SYSTEM_SPACES, SharedRow::RESTORING]);
+    let is_restoring = transaction.get(Table::System, SharedRow::RESTORING)?.is_some();
     let guard = transaction.version_of(GUARD)?;
     let spaces = match transaction.get(Table::System, SYSTEM_SPACES)? {
         Some(row) => redis::decode_spaces(&row.value)?,
         None => std::array::from_fn(|space| space as u8),
     };
-    if known_guard == Some(guard) {
-        return Ok(Snapshot { guard, spaces, changed: None });
+    if known_guard == Some((guard, is_restoring)) {
+        return Ok(Snapshot { guard, is_restoring, spaces, changed: None });
     }
     // Both scans are tried before one fails, so that they share their rounds.
     let rows = rows::collect(transaction.scan(Table::System, rows::PREFIX, Some(rows::END), false)?);
-    Ok(Snapshot { guard, spaces, changed: Some((stored_texts(transaction)?, rows?)) })
+    Ok(Snapshot { guard, is_restoring, spaces, changed: Some((stored_texts(transaction)?, rows?)) })
 }
 
 /// Repeats `read` until the transaction has fetched all rows that it needs.
@@ -219,7 +224,7 @@ impl Task {
         let (known_guard, was_due) = self.with_shared_state(|shared| {
             shared.polled_ms = now_ms;
             shared.notes.tick(now_ms);
-            (shared.guard, shared.due_ms.take().is_some())
+            (shared.guard.map(|guard| (guard, shared.is_restoring)), shared.due_ms.take().is_some())
         });
         let loaded = self.read_shared_state(known_guard).await;
         let (snapshot, version) = loaded.inspect_err(|_| {
@@ -260,7 +265,7 @@ impl Task {
         Ok(())
     }
 
-    async fn read_shared_state(&self, known_guard: Option<u64>) -> Answer<(Snapshot, u64)> {
+    async fn read_shared_state(&self, known_guard: Option<(u64, bool)>) -> Answer<(Snapshot, u64)> {
         // The snapshot is taken later, so it has every change up to this version.
         let (version, deadline_ms) = (self.router.shared_version(), self.deadline());
         let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
@@ -316,16 +321,26 @@ impl Frontend {
     }
 
     fn apply_shared_state(&self, server: &mut Server, snapshot: Snapshot, version: u64) {
-        let Snapshot { guard, spaces, changed } = snapshot;
+        let Snapshot { guard, is_restoring, spaces, changed } = snapshot;
         (server.state.remote_status.version, self.shared.borrow_mut().guard) = (version, Some(guard));
         if let Some((libraries, rows)) = changed {
             server.state.scripts.libraries.replace_all(&libraries);
             let was_loading = server.state.loading.is_some();
-            apply_role(server, &rows);
+            self.shared.borrow_mut().is_restoring = is_restoring;
+            if is_restoring {
+                // The role in a half-restored backup may be outdated, and a full sync would replace the data.
+                server.state.loading.get_or_insert_default();
+            } else {
+                apply_role(server, &rows);
+            }
             if was_loading != server.state.loading.is_some() {
                 self.census.borrow_mut().invalidate();
             }
             self.apply_rows(&mut server.state, rows);
+        }
+        if is_restoring {
+            // Refused requests do not poll.
+            self.shared.borrow_mut().due_ms.get_or_insert(self.router.now_ms() + POLL_MS);
         }
         self.note_contact();
         self.maintain_evictor(server);

@@ -63,6 +63,16 @@ impl<'a> SharedRow<'a> {
     /// A new value under this key disconnects the clients of the default user.
     pub const DEFAULT_CREATED: &'static [u8] = b"shared/created/default";
 
+    /// This row exists during a restore. It is read beside the guard, so it needs no change of that.
+    pub const RESTORING: &'static [u8] = b"restoring";
+
+    /// Returns whether a row holds scripts or functions, which clients load when they connect.
+    pub fn is_script(key: &[u8]) -> bool {
+        key == SCRIPT_EPOCH
+            || key.starts_with(super::scripts::PREFIX)
+            || key.starts_with(super::SYSTEM_FUNCTION)
+    }
+
     /// The key of the default user's definition.
     pub const DEFAULT_USER: &'static [u8] = b"shared/user/default";
 

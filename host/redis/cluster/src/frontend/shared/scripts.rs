@@ -28,7 +28,7 @@ use crate::frontend::refresh::Refresh;
 use crate::frontend::{Frontend, Task};
 use crate::services::Transaction;
 
-const PREFIX: &[u8] = b"script/";
+pub(super) const PREFIX: &[u8] = b"script/";
 /// The first key after all that start with [`PREFIX`].
 const END: &[u8] = b"script0";
 /// A gateway writes the note of a script that is in use once in each period.

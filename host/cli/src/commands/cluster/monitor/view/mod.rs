@@ -28,6 +28,7 @@ use shared::Shared;
 
 /// A node that does not respond within this time counts as down.
 const NODE_TIMEOUT_MS: u64 = 1_000;
+const RESTORE_CHECK_MS: u64 = 300;
 /// The time that a node's `/health` spends on other nodes at most: half of the default timeout of a Kubernetes probe.
 const GLANCE: Duration = Duration::from_millis(500);
 
@@ -39,7 +40,10 @@ type Members = Box<dyn Fn() -> Vec<Json> + Send + Sync>;
 pub(crate) struct View {
     surveyor: Surveyor<Wire>,
     /// Owns the thread that drives the surveyor's connections.
-    _client: Client,
+    client: Client,
+    /// As of the last answer.
+    is_restoring: Mutex<bool>,
+    restore_checks: Shared<()>,
     members: Members,
     /// The surveys of each [`Need`].
     surveys: [Shared<Arc<Report>>; 4],
@@ -99,7 +103,9 @@ impl View {
         let client = Client::new(addresses, ClusterOptions { cluster, ..ClusterOptions::default() })?;
         Ok(Self {
             surveyor: Surveyor::new(client.cluster().clone(), NODE_TIMEOUT_MS),
-            _client: client,
+            client,
+            is_restoring: Mutex::default(),
+            restore_checks: Shared::default(),
             members,
             surveys: Default::default(),
             glances: Shared::default(),
@@ -120,8 +126,31 @@ impl View {
 
     /// Takes a new survey, or awaits the one that is running for the same `need`. It ends early once `is_enough` holds.
     pub(crate) async fn refresh_until(&self, need: Need, is_enough: impl Fn(&Survey) -> bool + Send) {
-        let report = self.surveys[need as usize].get(async { Arc::new(self.survey(is_enough).await) }).await;
+        let report = self.surveys[need as usize].get(async { Arc::new(self.survey(is_enough).await) });
+        let (report, ()) = futures_util::future::join(report, self.look_for_restore(need)).await;
         *self.report.lock() = report;
+    }
+
+    /// A region without a leader changes nothing here, and delays the answer only briefly.
+    async fn look_for_restore(&self, need: Need) {
+        let look = async {
+            let cluster = self.client.cluster();
+            if let Ok(mark) = cluster
+                .until(nokv_client::Net::now_ms(cluster.net()) + RESTORE_CHECK_MS)
+                .get(space::RESTORE_MARK)
+                .await
+            {
+                *self.is_restoring.lock() = mark.is_some();
+            }
+        };
+        if need == Need::Ready {
+            self.restore_checks.get(look).await;
+        }
+    }
+
+    /// Says so if the cluster holds only a part of a backup.
+    pub(crate) fn unfinished_restore(&self) -> Option<String> {
+        self.is_restoring.lock().then(|| "a restore is not finished".to_owned())
     }
 
     /// The same, and also fetches the statistics of the nodes whose metrics address is known.

@@ -1,0 +1,241 @@
+//! The files of an embedded database's backup. Each is written once, and appears whole.
+//!
+//! ```text
+//! HISTORY-FIRST-MS.base                              header `Base`; its body is the engine's manifest
+//! pieces/HASH                                        up to 4 MiB of a table or a value-log segment
+//! changes/SHARD/HISTORY-NUMBER-FROM-TO-HAS_BASE.log  header `Changes`; its body is operations as in the WAL
+//!
+//! file := {"format": 1, "name": its name, "header": ...} LF  length u32  LZ4 block  crc u32
+//! ```
+//! Numbers in names are decimal, and times are Unix milliseconds. `crc` is the CRC-32C of all bytes before it. `HASH` is
+//! XXH3-128, seeded with the database id. Shards keep each listing small.
+
+use nokv_core::formats::crc::crc32c;
+use nokv_core::vfs::{Vfs, join};
+use nokv_db::{Error, Result};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::files::{is_encrypted, list, read_file};
+
+const FORMAT: u64 = 1;
+/// The end of the name of a base.
+pub const BASE_SUFFIX: &str = ".base";
+/// [`Error::Unsupported`] names this for an encrypted file that is read without a key.
+pub const ENCRYPTED: &str = "encrypted backup";
+/// Above the largest value, and the description of a base of 50 TiB.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const SHARDS: u64 = 64;
+/// So many consecutive change files share a shard.
+pub(crate) const SHARD_RUN: u64 = 1024;
+
+/// The backups of one database.
+#[derive(Debug, Clone)]
+pub struct Archive<D> {
+    pub(crate) fs: D,
+    pub(crate) dir: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct BaseName {
+    /// Its upper half counts the histories, and its lower half is random.
+    pub(crate) history: u64,
+    pub(crate) first_changes: u64,
+    pub(crate) unix_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ChangesName {
+    pub(crate) history: u64,
+    pub(crate) number: u64,
+    pub(crate) from_ms: u64,
+    pub(crate) to_ms: u64,
+    /// A base of the history was complete. This tells a lost base from an unfinished one.
+    pub(crate) has_base: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Base {
+    pub(crate) database: u64,
+    pub(crate) files: Vec<File>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct File {
+    /// Relative to the database's directory.
+    pub(crate) path: String,
+    pub(crate) bytes: u64,
+    pub(crate) pieces: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    /// The seq before the first operation. A file may begin and end within a commit.
+    pub(crate) since: u64,
+    /// The last state of the files before it, and those that it completes.
+    pub(crate) marks: Vec<Mark>,
+    pub(crate) families: Vec<Families>,
+}
+
+/// The state of the database from a time on.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) ms: u64,
+    pub(crate) seq: u64,
+    /// An index into [`Changes::families`].
+    pub(crate) families: usize,
+}
+
+/// The column families by id, with `None` for a dropped one.
+pub(crate) type Families = Vec<Option<String>>;
+
+#[derive(Serialize, Deserialize)]
+struct Envelope<H> {
+    format: u64,
+    name: String,
+    header: H,
+}
+
+fn numbers<const N: usize>(name: &str, suffix: &str) -> Option<[u64; N]> {
+    let numbers = name.strip_suffix(suffix)?.split('-').map(|field| field.parse().ok());
+    numbers.collect::<Option<Vec<_>>>()?.try_into().ok()
+}
+
+impl BaseName {
+    pub(crate) fn parse(file: &str) -> Option<Self> {
+        let [history, first_changes, unix_ms] = numbers(file, BASE_SUFFIX)?;
+        Some(Self { history, first_changes, unix_ms }).filter(|name| name.file() == file && history < 1 << 63)
+    }
+
+    pub(crate) fn file(&self) -> String {
+        format!("{:016}-{:010}-{}{BASE_SUFFIX}", self.history, self.first_changes, self.unix_ms)
+    }
+}
+
+impl ChangesName {
+    pub(crate) fn parse(file: &str) -> Option<Self> {
+        let [history, number, from_ms, to_ms, has_base] = numbers(file, ".log")?;
+        Some(Self { history, number, from_ms, to_ms, has_base: has_base == 1 })
+            .filter(|name| name.file() == file)
+    }
+
+    pub(crate) fn file(&self) -> String {
+        let Self { history, number, from_ms, to_ms, has_base } = *self;
+        format!("{history:016}-{number:010}-{from_ms}-{to_ms}-{}.log", u8::from(has_base))
+    }
+
+    pub(crate) const fn shard(&self) -> u64 {
+        self.number / SHARD_RUN % SHARDS
+    }
+}
+
+impl Base {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
+    }
+
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = &String> {
+        self.files.iter().flat_map(|file| &file.pieces)
+    }
+}
+
+pub(crate) fn piece_name(database: u64, bytes: &[u8]) -> String {
+    format!("{:032x}", xxhash_rust::xxh3::xxh3_128_with_seed(bytes, database))
+}
+
+pub(crate) fn is_piece_name(name: &str) -> bool {
+    name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+pub(crate) fn encode(name: String, header: &impl Serialize, body: &[u8]) -> Vec<u8> {
+    let json =
+        serde_json::to_vec(&Envelope { format: FORMAT, name, header }).expect("numbers and strings are JSON");
+    let head = [&json[..], b"\n", &(body.len() as u32).to_le_bytes()].concat();
+    let mut bytes = vec![0; head.len() + lz4_flex::block::get_maximum_output_size(body.len()) + 4];
+    bytes[..head.len()].copy_from_slice(&head);
+    let packed = lz4_flex::compress_into(body, &mut bytes[head.len()..]).expect("it has the maximum size");
+    bytes.truncate(head.len() + packed);
+    bytes.extend(crc32c(&bytes).to_le_bytes());
+    bytes
+}
+
+impl<D: Vfs> Archive<D> {
+    /// Touches no file.
+    pub fn new(fs: D, dir: &str) -> Self {
+        Self { fs, dir: dir.to_owned() }
+    }
+
+    pub(crate) fn pieces_dir(&self) -> String {
+        join(&self.dir, "pieces")
+    }
+
+    pub(crate) fn shard_dir(&self, shard: u64) -> String {
+        join(&self.dir, &format!("changes/{shard:02}"))
+    }
+
+    /// Oldest first.
+    pub(crate) fn base_names(&self) -> Result<Vec<BaseName>> {
+        let mut names = Vec::from_iter(
+            list(&self.fs, &self.dir)?.iter().filter_map(|entry| BaseName::parse(&entry.name)),
+        );
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    fn read<H: DeserializeOwned>(&self, dir: &str, name: &str) -> Result<(H, Vec<u8>)> {
+        let path = join(dir, name);
+        let (bytes, damaged) =
+            (read_file(&self.fs, &path, FILE_BYTES_MAX)?, |what| Error::corrupt(&path, 0, what));
+        if is_encrypted(&bytes) {
+            return Err(Error::Unsupported { what: ENCRYPTED.to_owned(), file: path });
+        }
+        let checked =
+            bytes.split_last_chunk().filter(|(checked, crc)| crc32c(checked).to_le_bytes() == **crc);
+        let mut lines =
+            checked.ok_or_else(|| damaged("the checksum does not match"))?.0.splitn(2, |byte| *byte == b'\n');
+        let (json, packed) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+        let envelope: Envelope<serde::de::IgnoredAny> =
+            serde_json::from_slice(json).map_err(|_| damaged("the header is invalid"))?;
+        if envelope.format != FORMAT {
+            return Err(Error::Unsupported {
+                what: format!("backup format {}", envelope.format),
+                file: path,
+            });
+        }
+        let envelope =
+            serde_json::from_slice::<Envelope<H>>(json).ok().filter(|envelope| envelope.name == name);
+        let header = envelope.ok_or_else(|| damaged("the header does not match the file's name"))?.header;
+        // LZ4 expands by less than 256 times.
+        let is_bounded =
+            packed.first_chunk().is_some_and(|len| u32::from_le_bytes(*len) as usize / 256 <= packed.len());
+        let body = is_bounded.then(|| lz4_flex::decompress_size_prepended(packed).ok()).flatten();
+        Ok((header, body.ok_or_else(|| damaged("the body does not decompress"))?))
+    }
+
+    /// Also returns the engine's manifest.
+    pub(crate) fn read_base(&self, name: BaseName) -> Result<(Base, Vec<u8>)> {
+        let (base, manifest) = self.read::<Base>(&self.dir, &name.file())?;
+        let is_plain = |part: &str| part.starts_with(char::is_alphanumeric) && !part.contains(['\\', ':']);
+        if base.files.iter().all(|file| file.path.split('/').all(is_plain))
+            && base.pieces().all(|name| is_piece_name(name))
+        {
+            return Ok((base, manifest));
+        }
+        Err(Error::corrupt(join(&self.dir, &name.file()), 0, "it names a file outside the database"))
+    }
+
+    /// Also returns the operations.
+    pub(crate) fn read_changes(&self, name: ChangesName) -> Result<(Changes, Vec<u8>)> {
+        self.read(&self.shard_dir(name.shard()), &name.file())
+    }
+
+    pub(crate) fn read_piece(&self, database: u64, name: &str) -> Result<Vec<u8>> {
+        let path = join(&self.pieces_dir(), name);
+        let bytes = read_file(&self.fs, &path, FILE_BYTES_MAX)?;
+        if piece_name(database, &bytes) == name {
+            Ok(bytes)
+        } else {
+            Err(Error::corrupt(path, 0, "the checksum does not match"))
+        }
+    }
+}

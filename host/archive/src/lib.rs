@@ -1,0 +1,38 @@
+//! Continuous backups of an embedded database, and what they share with the backups of a cluster. Not part of the API.
+//!
+//! ```text
+//! plan      decides what can be restored and what can be pruned, for both kinds
+//! files     writes and reads whole files, for both kinds
+//! format    the names and contents of an embedded database's backup
+//! catalog   lists and verifies it
+//! restore   turns it into a database
+//! prune     removes what is older than the retention period
+//! writer    follows an open database
+//! ```
+//! A *base* is a copy of the database's files. A *history* is a chain of change files from one process, with the bases
+//! that it took. Each start begins a new history, and so does any commit that the log lacks. No restore uses changes and a
+//! base of different histories, so it does not matter what happened to the database between two of them.
+#![forbid(unsafe_code)]
+
+mod catalog;
+#[doc(hidden)]
+pub mod files;
+mod format;
+#[doc(hidden)]
+pub mod plan;
+mod prune;
+mod restore;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+#[doc(hidden)]
+pub use self::{
+    catalog::Catalog,
+    format::{Archive, BASE_SUFFIX, ENCRYPTED},
+    restore::{Restored, STAGING_DIR},
+    writer::{Policy, Timeline, Writer},
+};
+
+/// Receives the bytes that are done, and their total.
+type Progress<'a> = &'a mut dyn FnMut(u64, u64);

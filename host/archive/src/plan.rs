@@ -1,0 +1,212 @@
+//! The planner. Listing, verifying, restoring and pruning all ask it, so they agree.
+//!
+//! It reads no file. A caller describes what is stored, and reports each part that turns out to be damaged. Times are in
+//! any one unit.
+
+use std::ops::{Range, RangeInclusive};
+
+/// A backup of all data at one time.
+#[derive(Debug, Clone, Copy)]
+pub struct Base {
+    pub history: u64,
+    pub at: u64,
+    /// The number of the first change file that it may lack.
+    pub first_changes: Option<u64>,
+    /// It needs the base before it.
+    pub is_incremental: bool,
+    pub is_damaged: bool,
+}
+
+/// A change file. It continues the one with the previous number in its history.
+#[derive(Debug, Clone, Copy)]
+pub struct Changes {
+    pub history: u64,
+    pub number: u64,
+    /// The changes are complete up to `from` without it, and up to `to` with it.
+    pub from: u64,
+    pub to: u64,
+    /// It never had a predecessor.
+    pub is_first: bool,
+    pub is_damaged: bool,
+}
+
+/// An index into a [`Plan`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Base(usize),
+    Changes(usize),
+}
+
+/// The parts that make up one moment, as indexes into a [`Plan`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    pub base: usize,
+    pub changes: Range<usize>,
+}
+
+/// Why a route has failed.
+pub struct RouteError<E> {
+    /// `None` if no other route would do better.
+    pub damaged: Option<Part>,
+    pub error: E,
+}
+
+impl<E> From<E> for RouteError<E> {
+    fn from(error: E) -> Self {
+        Self { damaged: None, error }
+    }
+}
+
+/// What a prune has removed, or would remove.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Pruned {
+    pub bases: u64,
+    pub files: u64,
+    pub bytes: u64,
+}
+
+/// Everything at one address, in the order of writing.
+#[derive(Debug, Clone, Default)]
+pub struct Plan {
+    pub bases: Vec<Base>,
+    pub changes: Vec<Changes>,
+}
+
+impl Changes {
+    fn follows(&self, previous: &Self) -> bool {
+        self.history == previous.history && self.number.checked_sub(1) == Some(previous.number)
+    }
+}
+
+impl Plan {
+    pub fn mark_damaged(&mut self, part: Part) {
+        match part {
+            Part::Base(index) => self.bases[index].is_damaged = true,
+            Part::Changes(index) => self.changes[index].is_damaged = true,
+        }
+    }
+
+    /// Whether a base and all that it needs are undamaged.
+    pub fn is_usable(&self, base: usize) -> bool {
+        self.bases[..=base]
+            .iter()
+            .rfind(|base| base.is_damaged || !base.is_incremental)
+            .is_some_and(|base| !base.is_damaged)
+    }
+
+    /// The undamaged change files that follow a base without a gap.
+    fn chain(&self, base: &Base) -> Range<usize> {
+        let first = self.changes.binary_search_by_key(&(base.history, base.first_changes), |file| {
+            (file.history, Some(file.number))
+        });
+        let Ok(first) = first else { return 0..0 };
+        let is_linked = |at: &usize| {
+            !self.changes[*at].is_damaged
+                && (*at == first || self.changes[*at].follows(&self.changes[at - 1]))
+        };
+        first..first + (first..self.changes.len()).take_while(is_linked).count()
+    }
+
+    fn usable_bases(&self) -> impl DoubleEndedIterator<Item = (usize, &Base)> {
+        self.bases.iter().enumerate().filter(|(index, _)| self.is_usable(*index))
+    }
+
+    /// The last moment that was stored in the history of `base`, from that base on.
+    fn end_from(&self, base: &Base) -> u64 {
+        let last = self.changes[..self.changes.partition_point(|file| file.history <= base.history)].last();
+        last.filter(|file| file.history == base.history).map_or(base.at, |file| file.to.max(base.at))
+    }
+
+    /// The route to `at` from the newest base that has one. If a clock has stepped back, only the later history counts.
+    pub fn route(&self, at: u64) -> Option<Route> {
+        let history = self.bases.iter().rfind(|base| (base.at..=self.end_from(base)).contains(&at))?.history;
+        self.usable_bases().rev().filter(|(_, base)| base.history == history && base.at <= at).find_map(
+            |(index, base)| {
+                let chain = self.chain(base);
+                let changes =
+                    chain.clone().find(|file| self.changes[*file].to >= at).map(|last| chain.start..last + 1);
+                Some(Route { base: index, changes: changes.or((base.at == at).then_some(0..0))? })
+            },
+        )
+    }
+
+    /// Tries the routes to `at` until one has no damage. Returns `None` if there is no route at all.
+    ///
+    /// # Errors
+    /// That of the last route.
+    pub fn try_routes<T, E: std::fmt::Display>(
+        &mut self,
+        at: u64,
+        mut follow: impl FnMut(Route) -> Result<T, RouteError<E>>,
+    ) -> Result<Option<T>, E> {
+        let mut damage = None;
+        while let Some(route) = self.route(at) {
+            if let Some(error) = &damage {
+                tracing::warn!(%error, "a file of the backup is damaged; trying without it");
+            }
+            match follow(route) {
+                Ok(done) => return Ok(Some(done)),
+                Err(RouteError { damaged: None, error }) => return Err(error),
+                Err(RouteError { damaged: Some(part), error }) => {
+                    self.mark_damaged(part);
+                    damage = Some(error);
+                }
+            }
+        }
+        damage.map_or(Ok(None), Err)
+    }
+
+    /// The times that change files lead to. Besides those, the time of each usable base has a route.
+    pub fn periods(&self) -> Vec<RangeInclusive<u64>> {
+        let mut periods: Vec<RangeInclusive<u64>> = Vec::new();
+        let mut history = None;
+        for (_, base) in self.usable_bases() {
+            // Its chain is the rest of the previous one.
+            if history.replace(base.history) == Some(base.history)
+                && periods.last().is_some_and(|last| (*last.start()..*last.end()).contains(&base.at))
+            {
+                continue;
+            }
+            let Some(end) =
+                self.changes[self.chain(base)].last().map(|file| file.to).filter(|end| *end >= base.at)
+            else {
+                continue;
+            };
+            match periods.last_mut() {
+                Some(last) if last.contains(&base.at) => *last = *last.start()..=end.max(*last.end()),
+                _ => periods.push(base.at..=end),
+            }
+        }
+        periods
+    }
+
+    /// The last moment that was stored. After damage it may have no route.
+    pub fn latest(&self) -> Option<u64> {
+        self.bases.last().map(|base| self.end_from(base))
+    }
+
+    /// The change files whose predecessor is lost, although a base needs it.
+    pub fn after_losses(&self) -> impl Iterator<Item = usize> {
+        (0..self.changes.len()).filter(|&index| {
+            let file = &self.changes[index];
+            let previous = self.changes[..index].last().filter(|previous| previous.history == file.history);
+            if file.is_first || previous.is_some_and(|previous| file.follows(previous)) {
+                return false;
+            }
+            let bases = || self.bases.iter().filter(|base| base.history == file.history);
+            // A base without changes of its own may have outlived those that an operator deleted.
+            let starts_at_base =
+                previous.is_none() && bases().any(|base| base.first_changes == Some(file.number));
+            bases().any(|base| {
+                base.first_changes.map_or(!starts_at_base && base.at < file.from, |first| first < file.number)
+            })
+        })
+    }
+
+    /// The oldest base that the moments from `cutoff` on need, if it is known. The caller verifies it before it prunes the
+    /// bases before it, and the changes before its first.
+    pub fn first_kept(&self, cutoff: u64) -> Option<usize> {
+        let old = self.bases.iter().take_while(|base| base.at <= cutoff).count();
+        self.bases[..old].iter().rposition(|base| !base.is_incremental && !base.is_damaged)
+    }
+}

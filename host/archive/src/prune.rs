@@ -1,0 +1,177 @@
+//! Removes what no moment of the retention period needs. It works in small steps, between which changes are stored. No
+//! base may be uploaded meanwhile.
+//!
+//! | step | state after a crash following this step |
+//! |---|---|
+//! | a. read all pieces of the oldest base that stays; if one is damaged, choose an older base | unchanged |
+//! | b. remove the bases before it; sync the directory | files that no base needs, which the next prune removes |
+//! | c. remove the changes before it, and the pieces that no base has | fewer of those |
+
+use std::collections::HashSet;
+
+use nokv_core::vfs::{Vfs, join};
+use nokv_db::{Error, Result};
+
+use crate::catalog::plan_of;
+use crate::files::{is_damage, list, remove, sync_dir};
+use crate::format::{Archive, BaseName, ChangesName, SHARDS, is_piece_name};
+use crate::plan::{Part, Plan, Pruned};
+
+pub(crate) struct Prune {
+    cutoff_ms: u64,
+    bases: Vec<BaseName>,
+    plan: Plan,
+    /// The index of the oldest base that stays.
+    kept: usize,
+    stage: Stage,
+    is_dry_run: bool,
+    /// Paths to remove before the next stage.
+    doomed: Vec<String>,
+    pub(crate) pruned: Pruned,
+    /// Why a base could not be the oldest.
+    pub(crate) damage: Option<Error>,
+}
+
+enum Stage {
+    Choose,
+    Verify { database: u64, unread: Vec<String> },
+    Bases,
+    Changes { shard: u64 },
+    Pieces { next_base: usize, needed: HashSet<String> },
+    Done,
+}
+
+impl Prune {
+    pub(crate) fn new(
+        archive: &Archive<impl Vfs>,
+        now_ms: u64,
+        retention_ms: u64,
+        is_dry_run: bool,
+    ) -> Result<Self> {
+        let bases = archive.base_names()?;
+        let (mut plan, stage) =
+            (plan_of(&bases, &[]), if bases.is_empty() { Stage::Done } else { Stage::Choose });
+        // A base from a clock that was ahead is as old as the next one.
+        for index in (1..bases.len()).rev().filter(|index| bases[index - 1].unix_ms > now_ms) {
+            plan.bases[index - 1].at = plan.bases[index].at;
+        }
+        let cutoff_ms = now_ms.saturating_sub(retention_ms);
+        Ok(Self {
+            cutoff_ms,
+            bases,
+            plan,
+            kept: 0,
+            stage,
+            is_dry_run,
+            doomed: Vec::new(),
+            pruned: Pruned::default(),
+            damage: None,
+        })
+    }
+
+    /// Returns whether more steps follow. After an error, start a new prune.
+    pub(crate) fn step(&mut self, archive: &Archive<impl Vfs>) -> Result<bool> {
+        if let Some(path) = self.doomed.pop() {
+            return remove(&archive.fs, &path).map(|()| true);
+        }
+        self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
+            Stage::Choose => {
+                self.kept = self.plan.first_kept(self.cutoff_ms).unwrap_or(0);
+                let verify = |(base, _): (crate::format::Base, _)| Stage::Verify {
+                    database: base.database,
+                    unread: base.pieces().cloned().collect(),
+                };
+                if self.kept == 0 {
+                    Stage::Bases
+                } else {
+                    self.unless_damaged(archive.read_base(self.bases[self.kept]).map(verify))?
+                }
+            }
+            Stage::Verify { database, mut unread } => match unread.pop() {
+                Some(name) => self.unless_damaged(
+                    archive.read_piece(database, &name).map(|_| Stage::Verify { database, unread }),
+                )?,
+                None => Stage::Bases,
+            },
+            Stage::Bases => {
+                let kept = self.bases[self.kept];
+                self.pruned.bases = self.kept as u64;
+                self.doom(archive, &archive.dir, |name| Some(BaseName::parse(name)? < kept))?;
+                Stage::Changes { shard: 0 }
+            }
+            Stage::Changes { shard } => {
+                if shard == 0 && !self.is_dry_run {
+                    // ORDER: no base outlasts the files that it needs.
+                    sync_dir(&archive.fs, &archive.dir)?;
+                }
+                let BaseName { history, first_changes, .. } = self.bases[self.kept];
+                let is_old = |name: ChangesName| (name.history, name.number) < (history, first_changes);
+                self.doom(archive, &archive.shard_dir(shard), |name| ChangesName::parse(name).map(is_old))?;
+                if shard + 1 < SHARDS {
+                    Stage::Changes { shard: shard + 1 }
+                } else {
+                    Stage::Pieces { next_base: self.kept, needed: HashSet::new() }
+                }
+            }
+            Stage::Pieces { next_base, mut needed } if next_base < self.bases.len() => {
+                // A damaged base fails the prune: a good copy of it would need its pieces.
+                needed.extend(
+                    archive
+                        .read_base(self.bases[next_base])?
+                        .0
+                        .files
+                        .into_iter()
+                        .flat_map(|file| file.pieces),
+                );
+                Stage::Pieces { next_base: next_base + 1, needed }
+            }
+            Stage::Pieces { needed, .. } => {
+                self.doom(archive, &archive.pieces_dir(), |name| {
+                    is_piece_name(name).then(|| !needed.contains(name))
+                })?;
+                Stage::Done
+            }
+            Stage::Done => return Ok(false),
+        };
+        Ok(true)
+    }
+
+    fn unless_damaged(&mut self, next: Result<Stage>) -> Result<Stage> {
+        match next {
+            Err(error) if is_damage(&error) => {
+                self.damage = Some(error);
+                self.plan.mark_damaged(Part::Base(self.kept));
+                Ok(Stage::Choose)
+            }
+            next => next,
+        }
+    }
+
+    /// `is_obsolete` returns `None` for a name that is not of the backup. Temporary files of interrupted writes go too.
+    fn doom(
+        &mut self,
+        archive: &Archive<impl Vfs>,
+        dir: &str,
+        is_obsolete: impl Fn(&str) -> Option<bool>,
+    ) -> Result<()> {
+        for entry in list(&archive.fs, dir)? {
+            if is_obsolete(&entry.name) == Some(true)
+                || entry.name.strip_suffix(".tmp").and_then(&is_obsolete).is_some()
+            {
+                self.pruned.files += 1;
+                self.pruned.bytes += entry.size;
+                self.doomed.extend((!self.is_dry_run).then(|| join(dir, &entry.name)));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<D: Vfs> Archive<D> {
+    /// What a prune would remove at the time `now_ms`.
+    pub fn prunable(&self, now_ms: u64, retention_ms: u64) -> Result<Pruned> {
+        let mut prune = Prune::new(self, now_ms, retention_ms, true)?;
+        while prune.step(self)? {}
+        Ok(prune.pruned)
+    }
+}

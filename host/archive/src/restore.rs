@@ -1,0 +1,257 @@
+//! Restores one moment into a directory. It works in place, so the directory may be a mount point.
+//!
+//! | step | state after a crash following this step |
+//! |---|---|
+//! | a. create a marker; sync the directory | no command opens it or creates a database in it; the next run starts over |
+//! | b. in a subdirectory, download the base, open it, apply the changes, and close it | as after a |
+//! | c. move all files but `CURRENT` up | as after a |
+//! | d. move `CURRENT` up | the database is complete |
+//! | e. remove the marker | as after d |
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use nokv_core::engine::write_manifest;
+use nokv_core::formats::batch::Ops;
+use nokv_core::vfs::{Vfs, VfsFile, join};
+use nokv_db::{CfId, Db, Error, Kind, Options, Result, WriteBatch};
+
+use crate::Progress;
+use crate::catalog::Catalog;
+use crate::files::{create_dir, is_damage, list, lock, read_ahead, remove, sync_dir};
+use crate::format::{Archive, Base, ChangesName, Families};
+use crate::plan::{Part, Route, RouteError};
+
+/// The subdirectory of step b. A restore leaves it without files.
+pub const STAGING_DIR: &str = ".restoring";
+const MARKER: &str = "RESTORING-backup";
+const BATCH_BYTES: usize = 16 << 10;
+
+/// The result of a restore.
+#[derive(Debug, Clone, Copy)]
+pub struct Restored {
+    /// The time of the base that it began with.
+    pub base_unix_ms: u64,
+    /// The last write of the database.
+    pub seq: u64,
+    /// The operations that were applied to the base.
+    pub changes: u64,
+}
+
+type Attempt<T> = std::result::Result<T, RouteError<Error>>;
+
+fn of_part(part: Part) -> impl Fn(Error) -> RouteError<Error> {
+    move |error| RouteError { damaged: is_damage(&error).then_some(part), error }
+}
+
+/// The relative paths of the files in and below `root/dir`.
+fn files_below(fs: &impl Vfs, root: &str, dir: &str) -> Result<Vec<String>> {
+    let mut files = Vec::new();
+    for entry in list(fs, &join(root, dir))?.into_iter().filter(|entry| entry.name != "lost+found") {
+        let path = join(dir, &entry.name);
+        files.extend(if entry.is_dir { files_below(fs, root, &path)? } else { vec![path] });
+    }
+    Ok(files)
+}
+
+/// Creates the directories of `paths` below `root`, and returns them.
+fn create_parents<'p>(
+    fs: &impl Vfs,
+    root: &str,
+    paths: impl Iterator<Item = &'p String>,
+) -> Result<BTreeSet<String>> {
+    let dirs = BTreeSet::from_iter(paths.filter_map(|path| Some(join(root, path.rsplit_once('/')?.0))));
+    dirs.iter().try_for_each(|dir| create_dir(fs, dir)).map(|()| dirs)
+}
+
+/// Fails unless `dir` is empty or holds an unfinished restore.
+fn check_target(fs: &impl Vfs, dir: &str) -> Result<()> {
+    let names = Vec::from_iter(list(fs, dir)?.into_iter().map(|entry| entry.name));
+    let what = match () {
+        () if names.iter().any(|name| name.starts_with("CURRENT")) => "holds a database",
+        () if names.iter().any(|name| name == MARKER) => return Ok(()),
+        () if names.iter().all(|name| name == "LOCK" || name == "lost+found") => return Ok(()),
+        () => "is not empty",
+    };
+    Err(Error::InvalidArgument(format!("{dir} {what}; restore into a new directory")))
+}
+
+/// Step a. It also removes the files of an earlier attempt.
+fn prepare_target(fs: &impl Vfs, dir: &str) -> Result<()> {
+    let (marker, files) = (join(dir, MARKER), files_below(fs, dir, "")?);
+    if !files.iter().any(|path| path == MARKER) {
+        fs.create(&marker).map_err(|e| Error::io("create", &marker, e))?;
+    }
+    let is_own = |path: &&String| {
+        [STAGING_DIR, "MANIFEST-", "tables/", "vlog/", "wal/"].iter().any(|own| path.starts_with(own))
+    };
+    files.iter().filter(is_own).try_for_each(|path| remove(fs, &join(dir, path)))?;
+    // ORDER: the marker is durable before any file that it explains.
+    sync_dir(fs, dir)?;
+    create_dir(fs, &join(dir, STAGING_DIR))
+}
+
+/// Steps c to e.
+fn publish(fs: &impl Vfs, dir: &str) -> Result<()> {
+    let staging = join(dir, STAGING_DIR);
+    remove(fs, &join(&staging, "LOCK"))?;
+    let (last, first): (Vec<_>, Vec<_>) =
+        files_below(fs, &staging, "")?.into_iter().partition(|path| path.starts_with("CURRENT"));
+    // ORDER: every file is durable in its place before `CURRENT` makes them a database.
+    for paths in [first, last] {
+        let dirs = create_parents(fs, dir, paths.iter())?;
+        for path in paths {
+            fs.rename(&join(&staging, &path), &join(dir, &path))
+                .map_err(|e| Error::io("rename", join(&staging, &path), e))?;
+        }
+        dirs.iter().map(String::as_str).chain([dir]).try_for_each(|dir| sync_dir(fs, dir))?;
+    }
+    remove(fs, &join(dir, MARKER))
+}
+
+/// Ids are never reused, so the families of a later state follow from creating and dropping in order.
+fn advance_families<V: Vfs>(db: &Db<V>, families: &Families) -> Result<()> {
+    for (name, _) in db.cfs().iter().filter(|(_, id)| families.get(id.0 as usize).is_none_or(Option::is_none))
+    {
+        db.drop_cf(name)?;
+    }
+    for (id, name) in (0..).zip(families).filter(|(id, _)| !db.engine().families().was_made(CfId(*id))) {
+        let placeholder = format!("dropped-{}-{id}", db.engine().database_id());
+        db.create_cf(name.as_ref().unwrap_or(&placeholder))?;
+        if name.is_none() {
+            db.drop_cf(&placeholder)?;
+        }
+    }
+    Ok(())
+}
+
+/// Applies those of the operations after `since` that the database lacks, up to the seq `until`.
+fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, (since, ops): (u64, &[u8]), until: u64) -> Result<()> {
+    let (mut batch, applied) = (WriteBatch::new(), db.published_seq().0);
+    let invalid = |what| Error::corrupt(name.file(), 0, what);
+    if since > applied && applied < until {
+        return Err(invalid("it does not continue the files before it"));
+    }
+    for (before, op) in (since..until).zip(Ops::new(ops)) {
+        let op = op
+            .ok()
+            .filter(|op| op.kind != Kind::Pointer)
+            .ok_or_else(|| invalid("an operation is invalid"))?;
+        if before >= applied {
+            batch.push(&op)?;
+        }
+        if batch.bytes() >= BATCH_BYTES {
+            db.apply(std::mem::replace(&mut batch, WriteBatch::with_capacity(2 * BATCH_BYTES)))?;
+        }
+    }
+    if batch.is_empty() { Ok(()) } else { db.apply(batch).map(drop) }
+}
+
+impl<D: Vfs> Archive<D> {
+    /// Makes `dir` the database as it was at `at`. The changes are written with `options`. Returns `None`, with nothing
+    /// created, if the catalog does not cover that time.
+    pub fn restore<V: Vfs>(
+        &self,
+        catalog: &Catalog,
+        at: u64,
+        (fs, dir): (&V, &str),
+        options: &Options,
+        progress: Progress<'_>,
+    ) -> Result<Option<Restored>> {
+        if catalog.plan.route(at).is_none() {
+            return Ok(None);
+        }
+        // Also check before locking, to leave no lock file among other people's files.
+        check_target(fs, dir).and_then(|()| create_dir(fs, dir))?;
+        let (_lock, staging) = (lock(fs, dir)?, join(dir, STAGING_DIR));
+        check_target(fs, dir)?;
+        let options = Options {
+            work_dir: staging.clone().into(),
+            read_only: false,
+            // A Redis server deletes expired keys itself.
+            keep_expired: true,
+            value_log_gc_interval: Duration::ZERO,
+            ..options.clone()
+        };
+        catalog.plan.clone().try_routes(at, |route| {
+            prepare_target(fs, dir)?;
+            let (name, part) = (catalog.bases[route.base], Part::Base(route.base));
+            let (base, manifest) = self.read_base(name).map_err(of_part(part))?;
+            let total = catalog.changes[route.changes.clone()]
+                .iter()
+                .fold(base.bytes(), |sum, (_, bytes)| sum.saturating_add(*bytes));
+            let mut done = 0;
+            let advance = &mut |bytes| {
+                done += bytes;
+                progress(done, total);
+            };
+            self.download((&base, part), (fs, &staging), advance)?;
+            write_manifest(fs, &staging, &manifest)?;
+            let db = Db::open_on(fs.clone(), options.clone())?;
+            let first = db.published_seq().0;
+            self.replay(catalog, route, at, &db, advance)?;
+            let seq = db.published_seq().0;
+            db.close()?;
+            drop(db);
+            publish(fs, dir)?;
+            Ok(Restored { base_unix_ms: name.unix_ms, seq, changes: seq - first })
+        })
+    }
+
+    fn download<V: Vfs>(
+        &self,
+        (base, part): (&Base, Part),
+        (fs, dir): (&V, &str),
+        advance: &mut dyn FnMut(u64),
+    ) -> Attempt<()> {
+        create_parents(fs, dir, base.files.iter().map(|file| &file.path))?;
+        let mut unfinished = None;
+        let pieces =
+            base.files.iter().flat_map(|file| (0..file.pieces.len()).map(move |index| (file, index)));
+        read_ahead(
+            pieces,
+            |(file, index)| self.read_piece(base.database, &file.pieces[index]),
+            |(file, index), piece| {
+                let (piece, path) = (piece.map_err(of_part(part))?, join(dir, &file.path));
+                let failed = |error| Error::io("write", &path, error);
+                let (opened, at) = unfinished
+                    .take()
+                    .map_or_else(|| fs.create(&path).map(|new| (new, 0)), Ok)
+                    .map_err(failed)?;
+                opened.write_at(&piece, at).and_then(|()| opened.write_back()).map_err(failed)?;
+                if index + 1 == file.pieces.len() {
+                    opened.sync().map_err(failed)?;
+                } else {
+                    unfinished = Some((opened, at + piece.len() as u64));
+                }
+                advance(piece.len() as u64);
+                Ok(())
+            },
+        )
+    }
+
+    fn replay<V: Vfs>(
+        &self,
+        catalog: &Catalog,
+        route: Route,
+        at: u64,
+        db: &Db<V>,
+        advance: &mut dyn FnMut(u64),
+    ) -> Attempt<()> {
+        let Some(last) = route.changes.clone().next_back() else { return Ok(()) };
+        let read =
+            |index: usize| self.read_changes(catalog.changes[index].0).map_err(of_part(Part::Changes(index)));
+        let incomplete =
+            || Error::corrupt(catalog.changes[last].0.file(), 0, "it lacks a moment that its name promises");
+        let (header, _) = read(last)?;
+        let mark = header.marks.iter().rfind(|mark| mark.ms <= at).ok_or_else(incomplete)?;
+        // Writes to a family that is dropped by then have no effect.
+        advance_families(db, header.families.get(mark.families).ok_or_else(incomplete)?)?;
+        read_ahead(route.changes, read, |index, file| -> Attempt<()> {
+            let ((name, bytes), (header, ops)) = (catalog.changes[index], file?);
+            advance(bytes);
+            Ok(apply(db, name, (header.since, &ops), mark.seq)?)
+        })?;
+        if db.published_seq().0 == mark.seq { Ok(()) } else { Err(incomplete().into()) }
+    }
+}

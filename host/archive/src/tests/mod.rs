@@ -1,0 +1,96 @@
+//! A server with its backup, on simulated disks and with a simulated clock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nokv_core::clock::ManualClock;
+use nokv_db::{Db, IterOptions, Options, Result, Vfs};
+use nokv_testkit::{AnyFs, open_db};
+use nokv_vfs_mem::{FaultFs, MemFs};
+
+use crate::{Archive, Policy, Timeline, Writer};
+
+mod cases;
+mod model;
+
+/// The last seq, and the rows by name and id of their family.
+type Content = (u64, BTreeMap<(String, u32), Vec<(Vec<u8>, u64)>>);
+
+fn content(db: &Db<AnyFs>) -> Content {
+    let rows = |cf| db.iter(IterOptions { cf, ..IterOptions::default() }).unwrap().map(Result::unwrap);
+    let hashed = |cf| rows(cf).map(|(key, value)| (key, xxhash_rust::xxh3::xxh3_64(&value))).collect();
+    (db.published_seq().0, db.cfs().into_iter().map(|(name, cf)| ((name, cf.0), hashed(cf))).collect())
+}
+
+fn options() -> Options {
+    Options {
+        background_threads: false,
+        mem_table_bytes: 64 << 10,
+        wal_segment_bytes: 256 << 10,
+        value_log_segment_bytes: 64 << 10,
+        value_threshold_bytes: 2000,
+        ..Options::new("db")
+    }
+}
+
+fn files(fs: &MemFs, dir: &str) -> Vec<String> {
+    let of = |entry: nokv_core::vfs::DirEntry| match format!("{dir}/{}", entry.name) {
+        path if entry.is_dir => files(fs, &path),
+        path => vec![path],
+    };
+    fs.list(dir).unwrap_or_default().into_iter().flat_map(of).collect()
+}
+
+fn restore_to(disk: &MemFs, store: &MemFs, at: u64) -> Result<Option<Content>> {
+    let archive = Archive::new(store.clone(), "backup");
+    let restored = archive.restore(
+        &archive.catalog()?,
+        at,
+        (&AnyFs::new(disk.clone()), "db"),
+        &options(),
+        &mut |_, _| {},
+    )?;
+    Ok(restored.map(|_| {
+        let db = open_db(disk.clone(), Options { read_only: true, ..options() }).unwrap();
+        assert_eq!(db.check_all().unwrap().problems, []);
+        content(&db)
+    }))
+}
+
+struct Server {
+    writer: Writer<FaultFs<MemFs>, AnyFs>,
+    db: Db<AnyFs>,
+    disk: MemFs,
+    store: FaultFs<MemFs>,
+    clock: Arc<ManualClock>,
+    timeline: Timeline,
+}
+
+impl Server {
+    fn start(disk: MemFs, store: MemFs, now_ms: u64, policy: Policy) -> Result<Self> {
+        let (clock, store, timeline) =
+            (Arc::new(ManualClock::new(now_ms)), FaultFs::new(store), Timeline::default());
+        let db = open_db(disk.clone(), Options { clock: Some(clock.clone()), ..options() })?;
+        let writer =
+            Writer::open(&Archive::new(store.clone(), "backup"), db.clone(), timeline.clone(), policy)?;
+        Ok(Self { writer, db, disk, store, clock, timeline })
+    }
+
+    fn now(&self) -> u64 {
+        self.db.engine().now_ms()
+    }
+
+    fn archive(&self) -> Archive<MemFs> {
+        Archive::new(self.store.inner().clone(), "backup")
+    }
+
+    fn restore(&self, at: u64) -> Result<Option<Content>> {
+        restore_to(&MemFs::new(), self.store.inner(), at)
+    }
+
+    /// Lets time pass, and does all work that is due then.
+    fn run_after(&mut self, ms: u64) {
+        self.clock.advance_ms(ms);
+        while self.writer.step().unwrap() {}
+    }
+}

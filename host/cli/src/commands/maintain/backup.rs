@@ -1,0 +1,238 @@
+//! `nokv backup`, `backups` and `restore`, and the wording that they share with those of a cluster.
+
+use std::path::Path;
+
+use nokv_archive::plan::Pruned;
+use nokv_archive::{Archive, Catalog, ENCRYPTED, Policy, STAGING_DIR, Timeline, Writer};
+use nokv_core::vfs::IoErrorKind;
+use nokv_db::{Error, Options, StdFs};
+use serde_json::{Value as Json, json};
+
+use super::args::{Backup, Backups, Restore};
+use crate::args::Cli;
+use crate::args::moment::{Moment, date, exact_date, millis_of, now_unix_ms};
+use crate::output;
+use crate::output::meter::Meter;
+use crate::output::progress::Unit;
+use crate::output::units::whole_seconds;
+use crate::session::Session;
+use crate::store::location::{KEY_HINT, Location, is_url};
+use crate::store::{Access, Backend, Failure, Result, Store};
+
+/// The backups of an embedded database at one address.
+pub(crate) struct Place {
+    address: String,
+    location: Location,
+    pub(crate) archive: Archive<Location>,
+}
+
+impl Place {
+    pub(crate) fn open(address: &str, key_file: Option<&Path>) -> Result<Self> {
+        let location = Location::with_key(address, key_file)?;
+        Ok(Self { address: address.to_owned(), archive: Archive::new(location.clone(), address), location })
+    }
+
+    pub(crate) fn fail(&self, error: &Error) -> Failure {
+        let (what, next) = match error {
+            Error::InvalidArgument(what) => (what.clone(), ""),
+            Error::Unsupported { what, .. } if what == ENCRYPTED => {
+                ("this backup is encrypted".to_owned(), KEY_HINT)
+            }
+            Error::Io { source, file, .. } if source.kind == IoErrorKind::WouldBlock => {
+                (format!("another process holds {file}"), "each server needs an address of its own")
+            }
+            error if nokv_archive::files::is_damage(error) => (
+                error.to_string(),
+                "replace the file with a good copy; nokv backups --verify lists what can be restored without it",
+            ),
+            error => (error.to_string(), "check the directory and its free space"),
+        };
+        self.location.explain(error).unwrap_or_else(|| Failure::new(what, &self.address, next))
+    }
+
+    fn no_backup(&self) -> Failure {
+        Failure::new(
+            "there is no finished backup",
+            &self.address,
+            "check the address; for a cluster, use nokv cluster backups",
+        )
+    }
+
+    fn not_covered(&self, catalog: &Catalog, at: u64) -> Failure {
+        let mut what = format!("the stored changes do not cover {}", exact_date(at));
+        what.extend(catalog.damage.first().map(|error| format!(" ({error})")));
+        let bases = catalog.plan.bases.iter().filter(|base| !base.is_damaged).map(|base| base.at);
+        let ends = bases.chain(catalog.plan.periods().into_iter().map(|period| *period.end()));
+        let next = match ends.filter(|end| *end < at).max() {
+            Some(end) => {
+                format!("the last moment before it is --at {}; nokv backups lists all", exact_date(end))
+            }
+            None => "nokv backups lists the times that can be restored".to_owned(),
+        };
+        Failure::new(what, &self.address, next)
+    }
+}
+
+/// Fails if the loss of the database's directory would take the backup with it.
+pub(crate) fn require_outside(address: &str, dir: &Path) -> Result<()> {
+    let resolved = |path: &Path| {
+        let path = std::path::absolute(path).ok()?;
+        path.ancestors()
+            .find_map(|known| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?)))
+    };
+    match resolved(address.as_ref()).zip(resolved(dir)).filter(|_| !is_url(address.as_ref())) {
+        Some((backup, dir)) if backup.starts_with(&dir) => Err(Failure::new(
+            "the backup would be inside the database's directory",
+            address,
+            "choose another disk",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Adds a prune, or its dry run, to the answer of a command.
+pub(crate) fn add_pruned((text, json): (&mut String, &mut Json), pruned: Pruned, is_dry_run: bool) {
+    let (verb, key) = if is_dry_run { ("a prune would remove", "prunable") } else { ("removed", "pruned") };
+    let (backups, files) = (output::plural(pruned.bases, "old backup"), output::plural(pruned.files, "file"));
+    *text += &format!("\n{verb} {backups}: {files}, {}", output::bytes(pruned.bytes));
+    json[key] = json!({"backups": pruned.bases, "files": pruned.files, "bytes": pruned.bytes});
+}
+
+fn metered<T>(what: &'static str, work: impl FnOnce(&mut dyn FnMut(u64, u64)) -> T) -> T {
+    let mut meter = Meter::new(what, Unit::Bytes);
+    work(&mut |done, total| meter.at(done, Some(total)))
+}
+
+fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
+    let (mut lines, mut backups, mut periods) = (Vec::new(), Vec::new(), Vec::new());
+    for (base, bytes) in catalog.plan.bases.iter().zip(&catalog.base_bytes) {
+        let size = if base.is_damaged { "damaged".to_owned() } else { output::bytes(*bytes) };
+        let age = whole_seconds(now_unix_ms().saturating_sub(base.at) / 1000);
+        lines.push(format!("backup at {}: {size}; {age} ago", exact_date(base.at)));
+        backups.push(json!({"unix_ms": base.at, "date": exact_date(base.at), "bytes": bytes, "damaged": base.is_damaged}));
+    }
+    let mut end = None;
+    for (from, to) in catalog.plan.periods().into_iter().map(std::ops::RangeInclusive::into_inner) {
+        let gap_ms = end.replace(to).and_then(|end| from.checked_sub(end));
+        lines.extend(gap_ms.map(|ms| format!("a gap of {}", whole_seconds(ms.div_ceil(1000)))));
+        lines.push(format!("restore --at any time from {} to {}", exact_date(from), exact_date(to)));
+        periods.push(
+            json!({"from": exact_date(from), "to": exact_date(to), "from_unix_ms": from, "to_unix_ms": to}),
+        );
+    }
+    (lines, json!({"backups": backups, "periods": periods}))
+}
+
+const UNFINISHED: &str =
+    "newer changes are stored, but they cannot be restored: their base backup is not finished";
+
+impl<B: Backend> Session<'_, B> {
+    pub(crate) fn back_up(&mut self, dir: &Path, args: &Backup) -> Result<()> {
+        require_outside(&args.to, dir)?;
+        let (place, store) = (
+            Place::open(&args.to, args.key.encryption_key.as_deref())?,
+            self.open_records(dir, Access::Write)?,
+        );
+        let db = store.database().ok_or_else(crate::session::unnamed)?;
+        let policy = Policy { base_interval_ms: u64::MAX, retention_ms: args.retention.map(millis_of) };
+        let mut writer = Writer::open(&place.archive, db, Timeline::default(), policy)
+            .map_err(|error| place.fail(&error))?;
+        let at =
+            metered("uploaded", |progress| writer.take_base(progress)).map_err(|error| place.fail(&error))?;
+        let (sent, pruned) = (writer.written_bytes(), writer.pruned().clone());
+        drop(writer);
+        store.close()?;
+        let mut text = format!("backup at {}: uploaded {}", exact_date(at), output::bytes(sent));
+        let mut json =
+            json!({"to": args.to, "unix_ms": at, "date": exact_date(at), "transferred_bytes": sent});
+        if let (Ok(pruned), Some(_)) = (&pruned, args.retention) {
+            add_pruned((&mut text, &mut json), *pruned, false);
+        }
+        self.done(text, json)?;
+        pruned.map(drop).map_err(|error| place.fail(&error))
+    }
+
+    pub(crate) fn list_backups(&mut self, args: &Backups) -> Result<()> {
+        let place = Place::open(&args.from, args.key.encryption_key.as_deref())?;
+        let (archive, fail) = (&place.archive, |error: Error| place.fail(&error));
+        let catalog = if args.verify {
+            metered("verified", |progress| archive.verify(progress))
+        } else {
+            archive.catalog()
+        }
+        .map_err(fail)?;
+        if catalog.latest.is_none() {
+            return Err(place.no_backup());
+        }
+        let ((mut lines, mut json), is_whole) =
+            (describe(&catalog), args.verify && catalog.damage.is_empty());
+        lines.extend(is_whole.then(|| "all files are whole".to_owned()));
+        json["verified"] = is_whole.into();
+        let mut text = lines.join("\n");
+        if let Some(retention) = args.retention {
+            add_pruned(
+                (&mut text, &mut json),
+                archive.prunable(now_unix_ms(), millis_of(retention)).map_err(fail)?,
+                true,
+            );
+        }
+        self.done(text, json)?;
+        if catalog.has_unfinished_base {
+            self.note(UNFINISHED)?;
+        }
+        self.report_damage(catalog.damage.into_iter().map(fail).collect())
+    }
+
+    /// Fails with the last of `damage`, after a note for each of the others.
+    pub(crate) fn report_damage(&mut self, mut damage: Vec<Failure>) -> Result<()> {
+        let last = damage.pop();
+        damage.iter().try_for_each(|failure| self.note(&format!("{}: {}", failure.what, failure.place)))?;
+        last.map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn restore_database(&mut self, cli: &Cli, args: &Restore) -> Result<()> {
+        if cli.pd_addr.is_some() {
+            let what = "this command restores an embedded database";
+            return Err(Failure::new(what, "--cluster", "for a cluster, use nokv cluster restore"));
+        }
+        let configured = self.load_config(cli)?;
+        let dir = cli.workdir.clone().or(configured).ok_or_else(crate::session::unnamed)?;
+        if is_url(&dir) {
+            return Err(Failure::new("a database needs a local directory", "--workdir", "name a directory"));
+        }
+        let (dir, place) =
+            (crate::store::db::text_of(&dir)?, Place::open(&args.from, args.key.encryption_key.as_deref())?);
+        let fail = |error: Error| place.fail(&error);
+        if args.at.is_none() && !place.archive.exists().map_err(fail)? {
+            return self.restore_checkpoint(&place.location, &args.from, dir);
+        }
+        let catalog = place.archive.catalog().map_err(fail)?;
+        let latest = catalog.latest.ok_or_else(|| place.no_backup())?;
+        let at = match args.at.unwrap_or(Moment::Latest) {
+            Moment::Latest => latest,
+            Moment::Ago(ms) => now_unix_ms().saturating_sub(ms),
+            Moment::UnixMs(ms) => ms,
+            Moment::Timestamp(_) => {
+                return Err(Failure::new("only a cluster has timestamps", "--at", "write a date"));
+            }
+        };
+        if catalog.has_unfinished_base && at >= latest {
+            self.note(UNFINISHED)?;
+        }
+        let options: &mut Options = self.config.get_or_insert_default();
+        #[cfg(feature = "redis")]
+        crate::process::memory::fit_to_cgroup(options);
+        let restored = metered("restored", |progress| {
+            place.archive.restore(&catalog, at, (&StdFs::private(), dir), options, progress)
+        });
+        let restored = restored.map_err(fail)?.ok_or_else(|| place.not_covered(&catalog, at))?;
+        // Only empty directories are left there, and they do no harm.
+        let _ = std::fs::remove_dir_all(Path::new(dir).join(STAGING_DIR));
+        let (base, count) = (date(restored.base_unix_ms), output::plural(restored.changes, "later change"));
+        let moment = json!({"unix_ms": at, "date": exact_date(at), "changes": restored.changes});
+        self.done(
+            format!("restored the backup of {base}, and {count} up to {}", exact_date(at)),
+            json!({"from": args.from, "to": dir, "seq": restored.seq, "at": moment}),
+        )
+    }
+}

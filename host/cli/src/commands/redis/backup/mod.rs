@@ -1,0 +1,205 @@
+//! The continuous backup of a standalone server: its settings and its two threads.
+//!
+//! A mistake in the settings fails the start. A destination that is slow or absent delays the start and the stop by a few
+//! seconds at most, and is tried again for ever.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+use nokv_archive::{Policy, Timeline, Writer};
+use nokv_core::vfs::IoErrorKind;
+use nokv_db::{Db, Error, StdFs};
+use nokv_redis::Config;
+
+use self::status::Status;
+use crate::args::moment::{millis_of, period};
+use crate::commands::maintain::backup::{Place, require_outside};
+use crate::store::location::{Location, is_url};
+use crate::store::{Failure, Result};
+
+pub(super) mod status;
+
+const ADDRESS: &str = "nokv-backup";
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const START_WAIT: Duration = Duration::from_secs(2);
+const STOP_WAIT: Duration = Duration::from_secs(8);
+
+#[derive(Clone)]
+pub(crate) struct Settings {
+    address: String,
+    key_file: Option<PathBuf>,
+    policy: Policy,
+}
+
+/// Runs `work` on a thread that nobody joins, because a request to the destination can hang.
+fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<Receiver<T>> {
+    let (done, result) = channel();
+    let thread =
+        std::thread::Builder::new().name("nokv-backup".to_owned()).spawn(move || _ = done.send(work()));
+    thread.map(|_| result).map_err(|error| Failure::new(error.to_string(), ADDRESS, "try again"))
+}
+
+/// Waits for `time`, unless the sender is dropped.
+fn pause(time: Duration, running: &Receiver<()>) -> bool {
+    running.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
+}
+
+const fn kind_of(error: &Error) -> Option<IoErrorKind> {
+    if let Error::Io { source, .. } = error { Some(source.kind) } else { None }
+}
+
+impl Settings {
+    /// Returns `None` if the server has no backup.
+    pub(crate) fn of(config: &Config, is_gateway: bool) -> Result<Option<Self>> {
+        let text = |name| {
+            nokv_redis::settings::find(name)
+                .map(|setting| setting.get(config))
+                .filter(|text| !text.is_empty())
+        };
+        let Some(address) = text(ADDRESS) else {
+            let other = config.noted.keys().find(|name| name.starts_with(ADDRESS));
+            return other.map_or(Ok(None), |name| {
+                Err(Failure::new("there is no backup", *name, "set nokv-backup too"))
+            });
+        };
+        if is_gateway {
+            return Err(Failure::new("a gateway holds no data", ADDRESS, "use nokv cluster backup --follow"));
+        }
+        let ms = |name| {
+            text(name)
+                .map(|text| period(&text).map(millis_of).map_err(|why| Failure::new(why, name, "")))
+                .transpose()
+        };
+        let policy = Policy {
+            base_interval_ms: ms("nokv-backup-base-interval")?.unwrap_or(u64::MAX),
+            retention_ms: ms("nokv-backup-retention")?,
+        };
+        Ok(Some(Self { address, key_file: text("nokv-backup-encryption-key").map(PathBuf::from), policy }))
+    }
+
+    /// Runs before the database in `dir` is opened, so that a server that has lost it does not start empty.
+    pub(super) fn check(&self, dir: &Path) -> Result<()> {
+        require_outside(&self.address, dir)?;
+        let (clear, Self { address, key_file, .. }) = (Place::open(&self.address, None)?, self.clone());
+        let is_new = !crate::store::db::is_database(dir);
+        let next =
+            format!("run nokv restore {address} --workdir {}, or choose another address", dir.display());
+        let checked = spawn(move || match clear.archive.has_base() {
+            Ok(true) if is_new => Err(Failure::new("there is a backup, but no database", address, next)),
+            Ok(_) => Place::open(&address, key_file.as_deref()).map(drop),
+            Err(_) => Ok(()),
+        });
+        checked?.recv_timeout(START_WAIT).unwrap_or(Ok(()))
+    }
+
+    pub(super) fn start(self, db: Db) -> Result<Running> {
+        let ((keeps_writing, running), (keeps_sampling, sampling), (refuse, refusal)) =
+            (channel(), channel(), channel());
+        let (status, timeline) = (Arc::new(Status::new()), Timeline::default());
+        let worker = Worker {
+            settings: self,
+            db: db.clone(),
+            timeline: timeline.clone(),
+            status: status.clone(),
+            running,
+        };
+        spawn(move || {
+            while pause(SAMPLE_INTERVAL, &sampling) {
+                timeline.sample(&db);
+            }
+        })?;
+        let ended = spawn(move || worker.run(refuse))?;
+        refusal
+            .recv_timeout(START_WAIT)
+            .map_or(Ok(Running { status, ended, senders: [keeps_writing, keeps_sampling] }), Err)
+    }
+}
+
+/// Dropping it ends the threads.
+pub(super) struct Running {
+    pub(super) status: Arc<Status>,
+    ended: Receiver<bool>,
+    senders: [Sender<()>; 2],
+}
+
+impl Running {
+    /// Returns whether the backup has the last write.
+    pub(super) fn finish(self) -> bool {
+        drop(self.senders);
+        self.ended.recv_timeout(STOP_WAIT) == Ok(true)
+    }
+}
+
+struct Worker {
+    settings: Settings,
+    db: Db,
+    timeline: Timeline,
+    status: Arc<Status>,
+    running: Receiver<()>,
+}
+
+impl Worker {
+    /// `refuse` gets the failure of the first attempt, if the address belongs to somebody else. Returns whether the backup
+    /// has the last write.
+    fn run(self, refuse: Sender<Failure>) -> bool {
+        let (Settings { address, key_file, policy }, mut refuse) = (&self.settings, Some(refuse));
+        loop {
+            let mut refuse = refuse.take();
+            match Place::open(address, key_file.as_deref()) {
+                Ok(place) => {
+                    let writer =
+                        Writer::open(&place.archive, self.db.clone(), self.timeline.clone(), *policy);
+                    let Err(error) =
+                        writer.inspect(|_| refuse = None).and_then(|writer| self.follow(&place, writer))
+                    else {
+                        return true;
+                    };
+                    let is_taken = kind_of(&error) == Some(IoErrorKind::WouldBlock);
+                    let refuse = refuse.filter(|_| is_taken || kind_of(&error).is_none());
+                    if refuse.is_some_and(|refuse| refuse.send(place.fail(&error)).is_ok()) {
+                        return false;
+                    }
+                    // On an object store the later server wins. Taking the address back would start a fight.
+                    if is_taken && is_url(address.as_ref()) {
+                        let next = "stop the other one, then restart this server";
+                        self.status.fail(&Failure::new(
+                            "another process has taken over the address",
+                            address,
+                            next,
+                        ));
+                        return false;
+                    }
+                    self.status.fail(&place.fail(&error));
+                }
+                Err(failure) => self.status.fail(&failure),
+            }
+            if !pause(RETRY_INTERVAL, &self.running) {
+                return false;
+            }
+        }
+    }
+
+    /// Runs until the server stops, or the writer has lost its address.
+    fn follow(&self, place: &Place, mut writer: Writer<Location, StdFs>) -> nokv_db::Result<()> {
+        self.status.connect(&self.settings.address, &writer);
+        loop {
+            let stepped = writer.step();
+            self.status.update(place, &writer);
+            let time = match stepped {
+                Ok(true) => Duration::ZERO,
+                Ok(false) => SAMPLE_INTERVAL,
+                Err(error) if writer.has_lost_address(&error) => return Err(error),
+                Err(error) => {
+                    self.status.fail(&place.fail(&error));
+                    RETRY_INTERVAL
+                }
+            };
+            if !pause(time, &self.running) {
+                return writer.catch_up();
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Reports on the continuous backup in the log, in `/health` and in the metrics.
+
+use std::sync::Arc;
+
+use nokv_archive::Writer;
+use nokv_core::sync::Mutex;
+use nokv_db::StdFs;
+use nokv_metrics::internal::{Condition, Source, gauge, total};
+use nokv_net::internal::audit::{Actor, Outcome, Port};
+use serde_json::Value as Json;
+
+use crate::args::moment::now_unix_ms;
+use crate::commands::maintain::backup::Place;
+use crate::output::{self, units::whole_seconds};
+use crate::store::Failure;
+use crate::store::location::Location;
+
+const LOG_TARGET: &str = "nokv::backup";
+/// A longer lag is a warning, even without an error.
+const LAG_MS_MAX: u64 = 20_000;
+/// A failure that lasts, or the progress of a base, is logged this often.
+const LOG_INTERVAL_MS: u64 = 60_000;
+
+#[derive(Default)]
+struct Facts {
+    started_ms: u64,
+    restorable_ms: Option<u64>,
+    written_bytes: u64,
+    /// Those of earlier writers.
+    earlier_bytes: u64,
+    base_progress: Option<(u64, u64)>,
+    /// The last error, until something is stored again.
+    failure: Option<String>,
+    prune_failure: Option<String>,
+    logged_ms: u64,
+}
+
+pub(crate) struct Status(Mutex<Facts>);
+
+impl Facts {
+    fn age_ms(&self) -> u64 {
+        now_unix_ms().saturating_sub(self.restorable_ms.unwrap_or(self.started_ms))
+    }
+
+    fn is_log_due(&mut self) -> bool {
+        (now_unix_ms().abs_diff(self.logged_ms) >= LOG_INTERVAL_MS)
+            .then(|| self.logged_ms = now_unix_ms())
+            .is_some()
+    }
+
+    fn lag_warning(&self) -> Option<String> {
+        let why = match (&self.failure, self.base_progress) {
+            (Some(failure), _) => format!("it fails: {failure}"),
+            _ if self.age_ms() < LAG_MS_MAX => return None,
+            (None, Some((done, all))) => {
+                format!("{} of a base of {} are stored", output::bytes(done), output::bytes(all))
+            }
+            (None, None) => "its destination is slow or does not answer".to_owned(),
+        };
+        Some(format!("the backup is {} behind; {why}", whole_seconds(self.age_ms() / 1000)))
+    }
+}
+
+impl Status {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(Facts { started_ms: now_unix_ms(), ..Facts::default() }))
+    }
+
+    pub(super) fn connect(&self, address: &str, writer: &Writer<Location, StdFs>) {
+        let facts = &mut *self.0.lock();
+        facts.earlier_bytes += std::mem::take(&mut facts.written_bytes);
+        Actor::new(Port::Redis, Some("(server)"), "").ran(&format!("backup to {address}"), Outcome::Started);
+        if writer.restorable_ms().is_none() {
+            tracing::warn!(target: LOG_TARGET, address, "starting a new backup; if there should be one already, check the mount");
+        }
+    }
+
+    pub(super) fn fail(&self, failure: &Failure) {
+        let (facts, text) = (&mut *self.0.lock(), failure.to_string());
+        let error = text.trim_start_matches("nokv: ");
+        if facts.failure.replace(error.to_owned()).is_none() | facts.is_log_due() {
+            tracing::warn!(target: LOG_TARGET, error, "the backup is failing");
+        }
+    }
+
+    pub(super) fn update(&self, place: &Place, writer: &Writer<Location, StdFs>) {
+        let facts = &mut *self.0.lock();
+        let has_stored =
+            writer.written_bytes() > std::mem::replace(&mut facts.written_bytes, writer.written_bytes());
+        if facts.failure.take_if(|_| has_stored && writer.base_failure().is_none()).is_some() {
+            tracing::warn!(target: LOG_TARGET, "the backup works again");
+        }
+        (facts.restorable_ms, facts.base_progress) = (writer.restorable_ms(), writer.base_progress());
+        if let Some((done, bytes)) = facts.base_progress.filter(|_| facts.is_log_due()) {
+            tracing::info!(target: LOG_TARGET, done, bytes, "uploading a base backup");
+        }
+        match writer.pruned() {
+            Ok(_) => facts.prune_failure = None,
+            Err(error) if facts.prune_failure.is_none() => {
+                let warning = facts
+                    .prune_failure
+                    .insert(format!("old backups cannot be removed: {}", place.fail(error).what));
+                tracing::warn!(target: LOG_TARGET, "{warning}");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// The metrics source of a database, plus what protects it against the loss of its disk.
+pub(crate) struct WithBackup<S> {
+    pub(crate) source: S,
+    pub(crate) backup: Option<Arc<Status>>,
+    pub(crate) save_warning: Option<String>,
+}
+
+impl<S: Source> Source for WithBackup<S> {
+    fn stats(&self) -> Option<Json> {
+        self.source.stats()
+    }
+
+    fn condition(&self) -> Condition {
+        let mut condition = self.source.condition();
+        let of_backup = self
+            .backup
+            .iter()
+            .map(|status| status.0.lock())
+            .flat_map(|facts| [facts.lag_warning(), facts.prune_failure.clone()]);
+        if let Some(warnings) = condition.health["warnings"].as_array_mut() {
+            warnings.extend(of_backup.chain([self.save_warning.clone()]).flatten().map(Json::from));
+        }
+        condition
+    }
+
+    fn process(&self) -> Json {
+        self.source.process()
+    }
+
+    fn add_metrics(&self, text: &mut String) {
+        self.source.add_metrics(text);
+        let Some(facts) = self.backup.as_ref().map(|status| status.0.lock()) else { return };
+        let help =
+            "Age of the last moment that the backup can restore. Before the first, the time since the start.";
+        gauge(text, "nokv_backup_age_seconds", help, "", &[(0, facts.age_ms() as f64 / 1000.0)]);
+        total(
+            text,
+            "nokv_backup_uploaded_bytes_total",
+            "Bytes that the backup has stored.",
+            facts.earlier_bytes + facts.written_bytes,
+        );
+    }
+
+    fn more(&self) -> Vec<(&'static str, Json)> {
+        self.source.more()
+    }
+}

@@ -1,0 +1,153 @@
+//! The continuous backup of a Redis server, and the commands around it.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use nokv_testkit::resp::Client;
+use serde_json::Value as Json;
+
+fn command(dir: &Path, line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_nokv"));
+    command.args(line.split(' ')).current_dir(dir).stdin(Stdio::null());
+    command
+}
+
+fn run(dir: &Path, line: &str) -> Result<String, String> {
+    let output = command(dir, line).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + Duration::from_secs(120);
+    loop {
+        match look() {
+            Some(found) => return found,
+            None => assert!(Instant::now() < end, "it never happens"),
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// It is killed when it is dropped.
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn serve(dir: &Path, flags: &str) -> (Server, Client) {
+    let mut command = command(dir, &format!("redis --addr 127.0.0.1:0 {flags}"));
+    let mut server = Server(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    let greeting = BufReader::new(server.0.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    (server, Client::new(format!("127.0.0.1:{}", greeting.rsplit(' ').next().unwrap())))
+}
+
+/// Returns a stored moment that has all earlier writes.
+fn stored_moment(dir: &Path) -> u64 {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let end = || {
+        serde_json::from_str::<Json>(&run(dir, "backups bk --json").ok()?).ok()?["periods"][0]["to_unix_ms"]
+            .as_u64()
+    };
+    let first = until(|| end().filter(|end| *end > now));
+    until(|| end().filter(|end| *end > first))
+}
+
+#[test]
+fn a_restore_undoes_a_flushall_and_a_shutdown_stores_the_last_write() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    let (mut server, mut client) = serve(dir, "--workdir db --nokv-backup bk");
+    client.pipeline("SET a 1 EX 9999\nRPUSH l x y");
+    let before = stored_moment(dir);
+    client.pipeline("FLUSHALL\nSET last 2");
+    client.send("SHUTDOWN");
+    assert!(server.0.wait().unwrap().success());
+    std::fs::remove_dir_all(dir.join("db")).unwrap();
+    assert!(
+        run(dir, "redis --addr 127.0.0.1:0 --workdir db --nokv-backup bk")
+            .unwrap_err()
+            .contains("nokv restore")
+    );
+    assert!(run(dir, "restore bk --workdir db --at 2020-01-01").unwrap_err().contains("do not cover"));
+    for line in [
+        "backups bk --verify",
+        &format!("restore bk --workdir db --at {before}"),
+        "check --workdir db",
+        "restore bk --workdir latest",
+    ] {
+        run(dir, line).expect(line);
+    }
+    assert_eq!(run(dir, "scan --workdir latest").unwrap(), "last\t2\n");
+    let (_server, mut client) = serve(dir, "--workdir db --nokv-backup bk");
+    assert_eq!(client.pipeline("DBSIZE\nLLEN l\nPERSIST a"), [":2", ":2", ":1"]);
+}
+
+#[test]
+fn health_warns_of_save_and_of_an_unusable_destination_until_it_works() {
+    let (temp, metrics) = (tempfile::tempdir().unwrap(), nokv_testkit::reserve_address());
+    let (dir, obstacle) = (temp.path(), temp.path().join("bk"));
+    std::fs::write(&obstacle, "not a directory").unwrap();
+    let (_server, mut client) =
+        serve(dir, &format!("--workdir db --nokv-backup bk --save 60 1 --metrics-addr {metrics}"));
+    let page = |path: &str| {
+        let (mut stream, mut page) = (std::net::TcpStream::connect(metrics).unwrap(), String::new());
+        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
+        stream.read_to_string(&mut page).map(|_| page).unwrap()
+    };
+    assert_eq!(client.ask("SET a 1"), "+OK");
+    let health = until(|| Some(page("/health")).filter(|page| page.contains("the backup is")));
+    assert!(health.contains(" 200 ") && health.contains("save has no effect"), "{health}");
+    std::fs::remove_file(obstacle).unwrap();
+    until(|| (!page("/health").contains("the backup is")).then_some(()));
+    assert!(page("/metrics").contains("\nnokv_backup_age_seconds "));
+}
+
+#[test]
+fn a_closed_database_is_backed_up_but_not_into_itself_or_over_another() {
+    let temp = tempfile::tempdir().unwrap();
+    let run = |line| run(temp.path(), line);
+    for line in [
+        "set --workdir a k 1",
+        "backup bk --workdir a",
+        "set --workdir a k 2",
+        "backup bk --workdir a",
+        "set --workdir b k 3",
+        "restore bk --workdir c",
+    ] {
+        run(line).expect(line);
+    }
+    assert_eq!(run("get --workdir c k").unwrap(), "2\n");
+    for (line, why) in [
+        ("backup a/bk --workdir a", "inside"),
+        ("backup bk --workdir b", "another database"),
+        ("restore bk --workdir b", "holds a database"),
+    ] {
+        assert!(run(line).unwrap_err().contains(why), "{line}");
+    }
+}
+
+#[cfg(all(feature = "tls", feature = "cluster"))]
+#[test]
+fn a_checkpoint_at_a_tls_port_fails_without_tls_and_makes_a_copy_with_it() {
+    let (temp, port) = (tempfile::tempdir().unwrap(), nokv_testkit::reserve_address().port());
+    let dir = temp.path();
+    let printed = run(dir, "cluster certs c 127.0.0.1 --app app").unwrap();
+    let flags = printed.lines().find_map(|line| line.strip_prefix("redis-cli:")).unwrap().trim();
+    let files = "--tls-cert-file c/node.pem --tls-key-file c/node.key --tls-ca-cert-file c/redis-ca.pem";
+    let _server = Server(
+        command(dir, &format!("redis --workdir db --addr 127.0.0.1:0 --tls-port {port} {files}"))
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+    until(|| std::net::TcpStream::connect(("127.0.0.1", port)).ok());
+    let checkpoint = format!("checkpoint copy --redis-addr 127.0.0.1:{port}");
+    assert!(run(dir, &checkpoint).unwrap_err().contains("TLS"));
+    run(dir, &format!("{checkpoint} {flags}")).and_then(|_| run(dir, "check --workdir copy")).unwrap();
+}
