@@ -43,6 +43,8 @@ pub(super) struct Checker<'e, V: Vfs> {
     directory: &'e Directory<V>,
     vlog: &'e ValueLog<V>,
     cursor_options: CursorOptions,
+    /// Values outside this bucket and segment are not read.
+    only: Option<(u16, u32)>,
 }
 
 impl<'e, V: Vfs> Checker<'e, V> {
@@ -51,7 +53,14 @@ impl<'e, V: Vfs> Checker<'e, V> {
         vlog: &'e ValueLog<V>,
         cursor_options: CursorOptions,
     ) -> Self {
-        Self { directory, vlog, cursor_options }
+        Self { directory, vlog, cursor_options, only: None }
+    }
+
+    /// Fails if a value that `table` has in one value-log segment is corrupt.
+    pub(super) fn check_segment(&self, table: &Arc<Table<V>>, id: (u16, u32)) -> Result<()> {
+        let mut report = CheckReport::default();
+        Self { only: Some(id), ..*self }.check_pointers(table, &mut report)?;
+        report.problems.pop().map_or(Ok(()), Err)
     }
 
     pub(super) fn run<I: MemIndex>(
@@ -108,8 +117,9 @@ impl<'e, V: Vfs> Checker<'e, V> {
                         .map_err(|m| Error::malformed(self.source_name(table), 0, m))?;
                     report.values += 1;
                     report.bytes += u64::from(ptr.stored_len());
-                    let result = self.vlog.read(&ptr, cursor.key(), entry.version).map(|_| ());
-                    note(report, result)?;
+                    if self.only.is_none_or(|id| id == (ptr.bucket, ptr.segment)) {
+                        note(report, self.vlog.read(&ptr, cursor.key(), entry.version).map(drop))?;
+                    }
                 }
                 cursor.next_entry()?;
             }

@@ -11,6 +11,7 @@ use nokv_formats::manifest::{Edit, Group};
 use nokv_formats::versions::{CURRENT, CURRENT_COMPRESSED_VALUES};
 use nokv_formats::{Seq, TableMeta};
 
+use crate::engine::check::Checker;
 use crate::engine::compaction::table_name;
 use crate::engine::state::TablePin;
 use crate::engine::{Engine, TABLE_DIR};
@@ -21,7 +22,7 @@ use crate::planted::{self, Bug};
 use crate::sync::Arc;
 use crate::table::{Table, TableShared};
 use crate::vfs::{Vfs, join};
-use crate::vlog::segment_path;
+use crate::vlog::{SampleLimit, segment_path};
 
 /// A table or a value-log segment.
 #[derive(Debug, Clone)]
@@ -32,7 +33,14 @@ pub struct PinnedFile {
     pub bytes: u64,
     /// False if it can still grow.
     pub is_immutable: bool,
-    table: Option<Arc<TableMeta>>,
+    content: Content,
+}
+
+#[derive(Debug, Clone)]
+enum Content {
+    Table(Arc<TableMeta>),
+    /// The bucket and the segment.
+    Values(u16, u32),
 }
 
 /// A complete database, without a WAL.
@@ -67,12 +75,29 @@ const fn is_source_only(edit: &Edit) -> bool {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Verifies the checksums of a table. A value-log segment may hold invalid bytes that nothing points to, so it passes.
+    /// Verifies the checksums of one of the files of `pinned`.
     #[doc(hidden)]
-    pub fn verify_pinned(&self, file: &PinnedFile) -> Result<()> {
-        let Some(meta) = file.table.as_deref() else { return Ok(()) };
-        let (path, uncached) = (self.directory.path(&file.path), Arc::new(TableShared::new(0, 1)));
-        Arc::new(Table::new(self.fs().clone(), &path, meta.clone(), uncached)).verify()
+    pub fn verify_pinned(&self, pinned: &PinnedFiles<V>, file: &PinnedFile) -> Result<()> {
+        let open = |meta: &TableMeta| {
+            let (path, uncached) = (self.directory.table_path(meta.id), Arc::new(TableShared::new(0, 1)));
+            Arc::new(Table::new(self.fs().clone(), &path, meta.clone(), uncached))
+        };
+        let id = match &file.content {
+            Content::Table(meta) => return open(meta).verify(),
+            Content::Values(bucket, segment) => (*bucket, *segment),
+        };
+        let all = SampleLimit { bytes: file.bytes, records: u64::MAX, turn: None };
+        if self.vlog.sample(id.0, id.1, all, &mut |_, _, _| Ok(()))?.to >= file.bytes {
+            return Ok(());
+        }
+        // A torn append leaves invalid bytes too, but nothing points to those.
+        let checker = Checker::new(&self.directory, &self.vlog, self.bulk_cursor());
+        pinned.files.iter().try_for_each(|file| match &file.content {
+            Content::Table(meta) if meta.props.live.iter().any(|live| (live.bucket, live.segment) == id) => {
+                checker.check_segment(&open(meta), id)
+            }
+            _ => Ok(()),
+        })
     }
 
     /// The caller flushes first.
@@ -96,7 +121,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             path: join(TABLE_DIR, &table_name(meta.id)),
             bytes: meta.file_bytes,
             is_immutable: true,
-            table: Some(meta.clone()),
+            content: Content::Table(meta.clone()),
         }));
         for (&(bucket, segment), known) in &state.vlog_segments {
             let own = segment_path(self.dir(), bucket, segment);
@@ -106,7 +131,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 path: segment_path("", bucket, segment),
                 bytes,
                 is_immutable: known.sealed,
-                table: None,
+                content: Content::Values(bucket, segment),
             });
         }
         files.sort_by(|a, b| a.path.cmp(&b.path));

@@ -168,6 +168,23 @@ fn a_corrupt_table_fails_the_base() {
 }
 
 #[test]
+fn a_corrupt_value_fails_the_base_but_a_torn_append_does_not() {
+    for is_torn in [false, true] {
+        let mut server = server(HOURLY);
+        server.db.flush().unwrap();
+        for path in files(&server.disk, "db/vlog") {
+            let file = server.disk.open(&path, OpenMode::ReadWrite).unwrap();
+            file.write_at(b"damage", file.size().unwrap() - if is_torn { 0 } else { 6 }).unwrap();
+        }
+        let taken = server.writer.take_base(&mut |_, _| {});
+        assert_eq!(
+            taken.map(drop).map_err(|error| error.is_corrupt()),
+            if is_torn { Ok(()) } else { Err(true) }
+        );
+    }
+}
+
+#[test]
 fn a_lost_base_is_replaced_in_the_running_history_and_reported_in_an_earlier_one() {
     let mut server = restarted(&restarted(&server(HOURLY)));
     paths(&server, ".base")[1..].iter().for_each(|path| server.store.unlink(path).unwrap());

@@ -96,9 +96,11 @@ impl<V: Vfs> Upload<V> {
             self.check_bytes = self.check_bytes.saturating_sub(piece.len() as u64);
         }
         if !is_stored {
-            // Otherwise a table that has decayed would replace its good copy.
+            // Otherwise a file that has decayed would replace its good copy.
             if self.verified.replace(self.file) != Some(self.file) {
-                engine.verify_pinned(&self.pinned.files[self.file]).inspect_err(|_| self.is_lost = true)?;
+                engine
+                    .verify_pinned(&self.pinned, &self.pinned.files[self.file])
+                    .inspect_err(|_| self.is_lost = true)?;
             }
             target.write(&dir, &name, &piece)?;
             self.stored.insert(name.clone());
