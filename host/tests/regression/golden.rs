@@ -174,6 +174,18 @@ fn a_continuous_backup_from_s3_is_restored_to_three_points_in_time() {
 }
 
 #[test]
+fn the_backup_of_a_server_is_restored_to_a_moment_of_each_history() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("server_backup/format-1", dir.path());
+    for name in ["first", "second"] {
+        let [backup, db] = ["backup", name].map(|name| dir.path().join(name).display().to_string());
+        let at = std::fs::read_to_string(format!("{db}.time")).expect("a file");
+        ok(&["restore", &backup, "--workdir", &db, "--at", &at]);
+        compare(&Server::start("--workdir", &db), Path::new(&format!("{db}.txt")));
+    }
+}
+
+#[test]
 fn a_checkpoint_from_s3_is_restored() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack("adea1254/s3-checkpoint", dir.path());
