@@ -112,11 +112,14 @@ impl<V: Vfs> Backups<V> {
                 Some(next) => Ok(next.start.saturating_sub(1)),
                 None => self.segment(name).map(|segment| segment.to.timestamp()),
             };
+            // The end of a damaged segment is unknown. That of the newest may be after every backup.
+            let newest = catalog.plan.bases.last().filter(|_| index + 1 == catalog.segments.len());
+            let unknown_end = newest.map_or(0, |base| base.at).max(name.start).saturating_add(1);
             catalog.plan.changes.push(plan::Changes {
                 history: 0,
                 number: name.number,
                 from: name.start,
-                to: *to.as_ref().unwrap_or(&name.start.saturating_add(1)),
+                to: *to.as_ref().unwrap_or(&unknown_end),
                 // A follower that cannot continue skips one number, and starts again at a backup.
                 is_first: name.number == 1
                     || (starts.contains(&name.start)

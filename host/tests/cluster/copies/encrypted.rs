@@ -128,15 +128,16 @@ fn a_changed_truncated_swapped_or_clear_file_fails_a_restore_before_it_writes() 
             let other = others.iter().find(|(other, _)| *other != path && other.ends_with(ending));
             cases.extend(other.map(|(_, bytes)| bytes.clone()));
         }
-        // With `--at`, the first backup and the changes stand in for the second backup.
-        let restore: &[&str] =
-            if path.contains("backup-000002") { &["restore", &dir, FLAG, &right] } else { &restore };
+        // The first backup and the changes would stand in for the second backup.
+        let is_second = path.contains("backup-000002");
+        let hidden = stored.iter().filter(|(path, _)| is_second && path.contains("/changes/"));
+        hidden.clone().for_each(|(path, _)| fs::remove_file(path).unwrap());
         for bytes in cases {
             fs::write(path, bytes).unwrap();
-            target.refuses(restore, "is corrupt");
+            target.refuses(&restore, "is corrupt");
             assert!(target.content(0).is_empty() && !is_being_restored(&target.client).unwrap(), "{path}");
         }
-        fs::write(path, good).unwrap();
+        hidden.chain([(path, good)]).for_each(|(path, good)| fs::write(path, good).unwrap());
     }
     target.json(&restore);
     assert!(target.content(0) == source.content(0));
