@@ -33,12 +33,17 @@ fn fails(nokv: &mut Command, args: &[&str], words: &str) {
 /// Throttles every fourth request, and cuts every third download of data.
 fn unreliable() -> impl FnMut(&str) -> Fault {
     let (mut requests, mut downloads) = (0, 0);
+    // A retry passes. Beside a follower, which sends three requests at a time, it could always be the fourth.
+    let mut throttled = std::collections::HashSet::new();
     move |line| {
         let is_download =
             line.starts_with("GET") && [".sst", ".feed", ".piece"].iter().any(|end| line.contains(end));
         (requests, downloads) = (requests + 1, downloads + usize::from(is_download));
         match () {
-            () if requests % 4 == 0 => Fault::Throttle,
+            () if !throttled.remove(line) && requests % 4 == 0 => {
+                throttled.insert(line.to_owned());
+                Fault::Throttle
+            }
             () if is_download && downloads % 3 == 0 => Fault::Cut,
             () => Fault::None,
         }
