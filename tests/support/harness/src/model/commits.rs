@@ -36,6 +36,8 @@ pub(super) struct Commits {
     pub(super) synced: Arc<AtomicU64>,
     /// All writes up to this seq are in tables.
     pub(super) flushed: Seq,
+    /// The seq that the last repair took, also before this open. It has no write to flush.
+    pub(super) repaired: Seq,
     /// The batches without a log record.
     pub(super) unlogged: Vec<RangeInclusive<Seq>>,
     /// The commits of several operations.
@@ -107,7 +109,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
 
     /// Without `manifest_sync`, a power cut can still undo the flush.
     pub(super) fn flushed(&mut self) {
-        if self.db().options().manifest_sync {
+        if self.db().options().manifest_sync && self.model.seq() != self.commits.repaired {
             self.commits.flushed = self.model.seq();
             self.synced();
         }

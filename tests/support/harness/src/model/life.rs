@@ -30,7 +30,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         let db = self.open_at(&self.dir.clone(), fs);
         assert_eq!(db.published_seq(), self.model.seq(), "after opening: {:?}", db.open_report());
         self.options_text = format!("{:?}", db.options());
-        (self.db, self.commits) = (Some(db), Commits::default());
+        (self.db, self.commits) =
+            (Some(db), Commits { repaired: self.commits.repaired, ..Commits::default() });
         self.synced();
     }
 

@@ -84,6 +84,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         }
         self.made.retain(|(_, cf)| ![CfId::DEFAULT, CfId::LOCK, CfId::WRITE].contains(cf));
         self.model.restart_at(db.published_seq());
+        self.commits.repaired = db.published_seq();
     }
 }
 
