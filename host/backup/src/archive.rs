@@ -90,7 +90,7 @@ impl<V: Vfs> Backups<V> {
     /// Lists the periods that the stored change feed covers, oldest first. Each begins with a backup.
     ///
     /// # Errors
-    /// Returns [`BackupError::Files`] if the directory, a manifest or the last file of a period is unreadable or corrupt.
+    /// Returns [`crate::BackupError::Files`] if the directory, a manifest or the last file of a period is unreadable or corrupt.
     pub fn periods(&self) -> Result<Vec<Period>> {
         if !self.has_changes()? {
             return Ok(Vec::new());
@@ -105,7 +105,7 @@ impl<V: Vfs> Backups<V> {
     /// that the stored change feed recorded at that time.
     ///
     /// # Errors
-    /// Returns [`BackupError::Files`] if the directory is unreadable.
+    /// Returns [`crate::BackupError::Files`] if the directory is unreadable.
     pub fn timestamp_of(&self, unix_ms: u64) -> Result<u64> {
         let names = self.segments()?;
         let by = |name: &Name| last_timestamp_of(name.offset().to_cluster(unix_ms));
