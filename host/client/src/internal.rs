@@ -3,6 +3,7 @@
 pub use crate::chunked::Chunks;
 pub use crate::cluster::Decision;
 pub use crate::cluster::caller::{Presence, RowMeter};
+pub use crate::cluster::reach::Reach;
 pub use crate::cluster::spaces::RegionTotals;
 #[cfg(feature = "wire")]
 pub use crate::wire::{LocalStore, Respond};

@@ -38,6 +38,7 @@ mod redis;
 mod server;
 mod source;
 mod table;
+mod verdict;
 
 use std::net::SocketAddr;
 use std::{fmt, io};
@@ -57,7 +58,8 @@ pub mod internal {
     pub use crate::prometheus::{gauge, total};
     pub use crate::redis::render_redis;
     pub use crate::server::Listener;
-    pub use crate::source::{Condition, Handle, Need, Source, process};
+    pub use crate::source::{Handle, Need, Source, process};
+    pub use crate::verdict::conditions_json;
 }
 
 /// Options of the metrics server.
@@ -130,5 +132,6 @@ pub fn serve_with<V: Vfs, I: MemIndex>(
     options: MetricsOptions,
 ) -> Result<MetricsServer, ServeError> {
     let listener = server::Listener::bind(addr, options)?;
-    MetricsServer::start(listener, Box::new(source::Handle::new(db.clone())))
+    // A program may have other databases and servers, whose conditions do not concern this one.
+    MetricsServer::start_with(listener, Box::new(source::Handle::new(db.clone())), Vec::new)
 }

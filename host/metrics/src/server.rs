@@ -22,12 +22,14 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use nokv_net::conditions::{self, Condition, Severity};
 use nokv_net::internal::audit::{Actor, Port};
 use serde_json::{Map, Value as Json};
 use tokio::sync::oneshot;
 
 use super::page::{self, PAGE, PARTS};
 use super::source::{HEALTH_KEY, Need, PROCESS_KEY, STATS_KEY, Source};
+use super::verdict::Verdict;
 use super::{MetricsOptions, ServeError, address, prometheus};
 
 const LOG_TARGET: &str = "nokv::metrics::server";
@@ -86,6 +88,14 @@ pub struct MetricsServer {
 impl MetricsServer {
     #[doc(hidden)]
     pub fn start(listener: Listener, source: Box<dyn Source>) -> Result<Self, ServeError> {
+        Self::start_with(listener, source, conditions::of_process)
+    }
+
+    pub(crate) fn start_with(
+        listener: Listener,
+        source: Box<dyn Source>,
+        reported: fn() -> Vec<Condition>,
+    ) -> Result<Self, ServeError> {
         let Listener { name, at, listener, options } = listener;
         let listen = |error| ServeError::Listen { address: name.clone(), source: error };
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -94,7 +104,12 @@ impl MetricsServer {
             .build()
             .map_err(listen)?;
         let (stop, stopped) = oneshot::channel();
-        let state = Arc::new(State { source, allow_remote: options.allow_remote });
+        let state = Arc::new(State {
+            source,
+            reported,
+            logged: Default::default(),
+            allow_remote: options.allow_remote,
+        });
         let run = move || runtime.block_on(accept_until(stopped, listener, state));
         let thread =
             std::thread::Builder::new().name("nokv-metrics".to_owned()).spawn(run).map_err(listen)?;
@@ -122,6 +137,10 @@ impl Drop for MetricsServer {
 
 struct State {
     source: Box<dyn Source>,
+    /// The conditions besides those of the source.
+    reported: fn() -> Vec<Condition>,
+    /// The source's conditions at the last request.
+    logged: std::sync::Mutex<Vec<Condition>>,
     allow_remote: bool,
 }
 
@@ -282,21 +301,29 @@ impl State {
             }
             Route::Ready => {
                 self.source.refresh(Need::Ready).await;
-                probe("ready", self.source.why_unready())
+                probe("ready", self.verdict().cause(Severity::fails_readiness))
             }
-            Route::Live => probe("live", self.source.why_dead()),
+            Route::Live => probe("live", self.verdict().cause(|severity| severity == Severity::Failed)),
             Route::Known(answer) => answer,
         }
     }
 
+    fn verdict(&self) -> Verdict {
+        let own = self.source.conditions();
+        let mut logged = self.logged.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        conditions::log_changes(&std::mem::replace(&mut *logged, own.clone()), &own);
+        Verdict::new([own, (self.reported)()].concat())
+    }
+
     fn metrics(&self) -> Answer {
         let Some(stats) = self.source.stats() else { return closed() };
-        let condition = self.source.condition();
+        let verdict = self.verdict();
         let mut text = String::with_capacity(32 << 10);
         prometheus::render(&mut text, &stats);
-        prometheus::render_process(&mut text, &self.source.process(), condition.is_healthy);
+        prometheus::render_process(&mut text, &self.source.process(), verdict.is_healthy());
         prometheus::render_process_memory(&mut text);
         prometheus::render_denials(&mut text);
+        verdict.render(&mut text);
         self.source.add_metrics(&mut text);
         answer(StatusCode::OK, prometheus::CONTENT_TYPE, text)
     }
@@ -305,7 +332,7 @@ impl State {
         let Some(stats) = self.source.stats() else { return closed() };
         let own = [
             (STATS_KEY, stats),
-            (HEALTH_KEY, self.source.condition().health),
+            (HEALTH_KEY, self.verdict().describe(self.source.health())),
             (PROCESS_KEY, self.source.process()),
         ];
         let more = if alone { Vec::new() } else { self.source.more() };
@@ -315,12 +342,13 @@ impl State {
     }
 
     fn health(&self) -> Answer {
-        let mut condition = self.source.condition();
+        let verdict = self.verdict();
+        let mut health = verdict.describe(self.source.health());
         if let Some(cluster) = self.source.cluster() {
-            condition.health["cluster"] = cluster;
+            health["cluster"] = cluster;
         }
-        let status = if condition.is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        json(status, &condition.health)
+        let status = if verdict.is_healthy() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        json(status, &health)
     }
 }
 

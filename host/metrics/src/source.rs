@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use nokv_core::{MemIndex, Vfs};
 use nokv_db::Db;
+use nokv_net::conditions::{Condition, Severity};
 use serde_json::{Value as Json, json};
 
 /// The key of the statistics in `/debug/vars`.
@@ -21,20 +22,12 @@ pub const CLUSTER_KEY: &str = "NoKV.Cluster";
 /// Below this much free disk space, `/health` has a warning.
 const LOW_SPACE_BYTES: u64 = 1 << 30;
 
-/// The health as the server shows it.
-pub struct Condition {
-    /// False if `/health` should return 503. A database that was opened read-only is healthy.
-    pub is_healthy: bool,
-    /// The body of `/health`.
-    pub health: Json,
-}
-
 /// The data that a request needs, so that a source polls other processes only when necessary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// [`Source::condition`].
+    /// `/health`.
     Health,
-    /// [`Source::why_unready`].
+    /// `/ready`.
     Ready,
     /// [`Source::add_metrics`].
     Metrics,
@@ -52,20 +45,13 @@ pub trait Source: Send + Sync {
 
     /// The statistics; `None` once the database is closed.
     fn stats(&self) -> Option<Json>;
-    /// The health.
-    fn condition(&self) -> Condition;
+    /// What is wrong, besides what the process's reporters know.
+    fn conditions(&self) -> Vec<Condition>;
+    /// The fields of `/health` that do not derive from the conditions.
+    fn health(&self) -> Json;
     /// The summary of its cluster that a node adds to `/health`.
     fn cluster(&self) -> Option<Json> {
         None
-    }
-    /// Why the process needs a restart, if it does. Never depends on another process.
-    fn why_dead(&self) -> Option<String> {
-        let Condition { is_healthy, health } = self.condition();
-        (!is_healthy).then(|| health["cause"].as_str().unwrap_or("the database is closed").to_owned())
-    }
-    /// Why the process should get no requests now, if it should not.
-    fn why_unready(&self) -> Option<String> {
-        self.why_dead()
     }
     /// Returns the process id, version, directory and uptime.
     fn process(&self) -> Json;
@@ -112,16 +98,36 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
         serde_json::to_value(self.db.stats()).ok()
     }
 
-    fn condition(&self) -> Condition {
+    fn conditions(&self) -> Vec<Condition> {
         let health = self.db.health();
-        let is_healthy = health.cause.is_none() && !self.db.is_closed();
-        let mut shown = serde_json::to_value(health).unwrap_or_else(|_| json!({}));
+        let failure =
+            health.cause.or_else(|| self.db.is_closed().then(|| "the database is closed".to_owned()));
+        let low = self.free_bytes().filter(|free| *free < LOW_SPACE_BYTES);
+        let warning = |name, cause, action| Condition::new(name, Severity::Warning, cause, action).measured();
+        let all = [
+            failure.map(|cause| {
+                Condition::new("storage", Severity::Failed, cause, "check the disk, and restart")
+            }),
+            low.map(|free| {
+                warning("disk_space", format!("only {} MiB of disk space are free", free >> 20), "free space")
+            }),
+            health.hindrance.map(|cause| {
+                warning("background", format!("background work is blocked: {cause}"), "check the disk")
+            }),
+            health
+                .value_log_refusals
+                .into_iter()
+                .next()
+                .map(|cause| warning("value_log", cause, "run nokv check")),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
+    fn health(&self) -> Json {
+        let mut shown = serde_json::to_value(self.db.health()).unwrap_or_else(|_| json!({}));
         shown["closed"] = self.db.is_closed().into();
         shown["read_only"] = self.db.options().read_only.into();
-        let low = self.free_bytes().filter(|free| *free < LOW_SPACE_BYTES);
-        shown["warnings"] =
-            low.iter().map(|free| format!("only {} MiB of disk space are free", free >> 20)).collect();
-        Condition { is_healthy, health: shown }
+        shown
     }
 
     fn process(&self) -> Json {

@@ -8,6 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
+use crate::conditions::{Condition, Reporter, Severity};
+
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 /// Warnings begin this many seconds before a certificate expires. The shipped alert rules use the same time.
@@ -15,8 +17,7 @@ const WARNING_SECONDS: i64 = 14 * DAY;
 
 /// The Unix time at which the certificate of each role expires.
 static LOADED: Mutex<BTreeMap<&'static str, i64>> = Mutex::new(BTreeMap::new());
-/// The warning that was logged last for each role.
-static LOGGED: Mutex<BTreeMap<&'static str, String>> = Mutex::new(BTreeMap::new());
+static REPORTER: std::sync::LazyLock<Reporter> = std::sync::LazyLock::new(Reporter::default);
 
 /// Records the Unix time at which the certificate of `role` expires, or that there is none.
 #[cfg(feature = "tls")]
@@ -37,11 +38,6 @@ pub fn seconds_left() -> Vec<(&'static str, i64)> {
     used.map(|(role, at)| (*role, at - now)).collect()
 }
 
-/// Whether every new connection to this process fails. NoKV's own clients do not check the dates of a trusted CA.
-pub fn stops_clients(role: &str, seconds_left: i64) -> bool {
-    seconds_left < 0 && matches!(role, "node" | "Redis")
-}
-
 /// Describes a certificate that has expired, or will soon.
 pub fn warning(role: &str, seconds_left: i64) -> Option<String> {
     let when = match seconds_left {
@@ -54,15 +50,21 @@ pub fn warning(role: &str, seconds_left: i64) -> Option<String> {
     Some(format!("the {role} certificate {when}"))
 }
 
-/// Logs each warning whose text has changed: daily at first, and hourly in the last two days. Call it periodically.
-pub fn log_warnings() {
-    for (role, left) in seconds_left() {
-        let text = warning(role, left).unwrap_or_default();
-        let before = LOGGED.lock().insert(role, text.clone());
-        if !text.is_empty() && before.as_ref() != Some(&text) {
-            tracing::warn!("{text}: renew it");
-        }
-    }
+/// The condition of a certificate that has expired, or will soon. None fails `/live`: a restart would not renew it.
+pub fn condition(role: &str, seconds_left: i64) -> Option<Condition> {
+    let severity = match role {
+        "Redis" if seconds_left < 0 => Severity::Unavailable,
+        // Established connections outlast it.
+        "node" if seconds_left < 0 => Severity::Unhealthy,
+        // NoKV's own clients do not check the dates of a trusted CA.
+        _ => Severity::Warning,
+    };
+    Some(Condition::new("certificate", severity, warning(role, seconds_left)?, "renew it").about(role))
+}
+
+/// Updates the conditions. Their texts change daily at first, and hourly in the last two days. Call it periodically.
+pub fn report() {
+    REPORTER.report(seconds_left().into_iter().filter_map(|(role, left)| condition(role, left)));
 }
 
 #[cfg(test)]
@@ -80,6 +82,14 @@ mod tests {
         ] {
             assert_eq!(warning("node", left), Some(format!("the node certificate {text}")));
         }
-        assert!(stops_clients("Redis", -1) && !stops_clients("Redis", 0) && !stops_clients("CA", -1));
+    }
+
+    #[test]
+    fn only_an_expired_server_certificate_fails_the_health_check() {
+        let fails = |(role, left)| condition(role, left).is_some_and(|one| one.severity.fails_health());
+        assert_eq!(
+            [("CA", -1), ("node", 1), ("node", -1), ("Redis", -1)].map(fails),
+            [false, false, true, true]
+        );
     }
 }

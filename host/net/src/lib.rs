@@ -6,6 +6,8 @@
 #[doc(hidden)]
 pub mod audit;
 mod compat;
+#[doc(hidden)]
+pub mod conditions;
 mod descriptors;
 #[cfg(any(feature = "grpc", feature = "tls"))]
 #[doc(hidden)]

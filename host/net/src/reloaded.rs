@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
+use crate::conditions::{Condition, Reporter, Severity};
+
 /// The interval at which a server checks its files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -42,8 +44,7 @@ pub struct Reloaded<T> {
 struct Seen {
     /// SHA-256 digests of the files from which the current value was loaded.
     digests: Vec<Option<[u8; 32]>>,
-    /// The error that was logged last.
-    logged: String,
+    reporter: Reporter,
 }
 
 fn digests(paths: &[PathBuf]) -> Vec<Option<[u8; 32]>> {
@@ -61,7 +62,7 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
     ) -> io::Result<Arc<Self>> {
         // ORDER: hash the files before loading them, here and in `reload`, so that a change in between is noticed by
         // the next check.
-        let seen = Mutex::new(Seen { digests: digests(&paths), logged: String::new() });
+        let seen = Mutex::new(Seen { digests: digests(&paths), reporter: Reporter::default() });
         let value = Mutex::new(Arc::new(load()?));
         Ok(Arc::new(Self { paths, load: Box::new(load), seen, value }))
     }
@@ -83,22 +84,22 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
         let mut seen = self.seen.lock();
         let digests = digests(&self.paths);
         if digests == seen.digests {
-            return seen.logged.clear();
+            return seen.reporter.report([]);
         }
-        match (self.load)().map_err(|error| error.to_string()) {
+        match (self.load)() {
             Ok(value) => {
                 *self.value.lock() = Arc::new(value);
-                *seen = Seen { digests, logged: String::new() };
+                seen.digests = digests;
+                seen.reporter.report([]);
                 tracing::info!(files = ?self.paths, "reloaded changed credential files");
             }
-            Err(error) if error != seen.logged => {
-                tracing::error!(
-                    error,
-                    "cannot reload a changed credential file; keeping the last valid version"
+            Err(error) => {
+                let cause = format!(
+                    "cannot reload a changed credential file, so the last valid version holds: {error}"
                 );
-                seen.logged = error;
+                let action = "correct the file: the process would not start with it";
+                seen.reporter.report([Condition::new("reload", Severity::Warning, cause, action)]);
             }
-            Err(_) => {}
         }
     }
 }

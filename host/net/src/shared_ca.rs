@@ -4,10 +4,22 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::conditions::{Condition, Severity};
+
 /// What a shared CA means for a node without tokens, and the way out.
 pub const SHARED_CA_WARNING: &str = "a certificate for the Redis port also has full access to the native port: issue \
     applications their own with `nokv cluster certs DIR --app NAME`, and set the Redis setting tls-ca-cert-file to \
     redis-ca.pem; or require --tokens";
+
+/// The condition for [`is_ca_shared`]. Its cause begins with `prefix`.
+pub fn shared_ca_condition(prefix: &str) -> Condition {
+    Condition::new(
+        "shared_ca",
+        Severity::Warning,
+        format!("{prefix}{SHARED_CA_WARNING}"),
+        "give the Redis port its own CA",
+    )
+}
 
 static IS_SHARED: AtomicBool = AtomicBool::new(false);
 

@@ -153,3 +153,11 @@ groups:
         annotations:
           summary: "Flushes or compactions of {{ $labels.instance }} fail"
           description: Check the log of the node.
+
+      - alert: NokvCondition
+        expr: nokv_conditions{condition=~"reload|cut_off|heartbeats|master_link"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.condition }}"
+          description: Its /health has the cause and the next action.

@@ -8,7 +8,10 @@ pub use crate::read::point::try_run;
 pub use crate::read::value_of;
 #[cfg(feature = "server")]
 pub use crate::server::{diagnostics::Diagnostics, local::LocalCalls, messages::not_unary};
+#[cfg(feature = "server")]
+pub use crate::store::conditions::{disk_condition, heartbeat_condition};
 pub use crate::store::log::LogBatch;
+pub use crate::store::read_watch::{ReadWatch, WatchedRead};
 pub use crate::store::split_policy::AutomaticSplits;
 pub use crate::store::workers::{Job, Workers};
 pub use crate::tombstones::{Tombstones, tombstones_of_flush};

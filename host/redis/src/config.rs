@@ -382,14 +382,10 @@ impl Config {
         if !names.is_empty() {
             tracing::info!(settings = names.join(" "), "these settings change nothing here");
         }
-        if let Some(warning) = self.save_warning() {
-            tracing::warn!("{warning}");
-        }
     }
 
     /// A warning for an operator who may rely on the periodic dumps of Redis.
-    #[doc(hidden)]
-    pub fn save_warning(&self) -> Option<String> {
+    pub(crate) fn save_warning(&self) -> Option<String> {
         let dump = self.dir.join(&self.dump_file);
         (!self.save.is_empty() && (self.has_save || dump.exists())).then(|| {
             format!(

@@ -1,5 +1,6 @@
-//! `simulate [--copies] FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every failure, then
+//! `simulate [--copies | --lasting] FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every failure, then
 //! the statistics of the runs that passed. `--copies` also starts copies of the nodes beside the real ones.
+//! `--lasting` ends each run with the liveness check.
 //!
 //! Unlike the test campaign (`product_campaigns cluster`), this program continues after a failure, changes no file and builds much
 //! faster.
@@ -19,11 +20,16 @@ pub(crate) fn main() -> ExitCode {
     let numbers: Vec<u64> = std::env::args().skip(1).filter_map(|arg| arg.parse().ok()).collect();
     let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
         eprintln!(
-            "usage: simulate [--copies] FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
+            "usage: simulate [--copies | --lasting] FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
         );
         return ExitCode::from(2);
     };
-    let run = if std::env::args().any(|arg| arg == "--copies") { Plan::run_with_copies } else { Plan::run };
+    let has = |flag: &str| std::env::args().any(|arg| arg == flag);
+    let run = match () {
+        () if has("--copies") => Plan::run_with_copies,
+        () if has("--lasting") => Plan::run_with_lasting_faults,
+        () => Plan::run,
+    };
     let (next, failed) = (AtomicU64::new(first), AtomicU64::new(0));
     let (tally, since) = (Mutex::new(Stats::default()), Instant::now());
     let work = || {

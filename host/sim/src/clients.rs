@@ -36,7 +36,8 @@ struct Shared {
     /// Store addresses, ordered by store id.
     addresses: Vec<String>,
     rng: Option<Rng>,
-    calls: Vec<(u64, Request, oneshot::Sender<Answer>)>,
+    /// Each with the ids of its machine and of its store.
+    calls: Vec<((u64, u64), Request, oneshot::Sender<Answer>)>,
     timers: BTreeMap<(u64, u64), oneshot::Sender<()>>,
     jobs: Vec<Job>,
     count: u64,
@@ -48,6 +49,8 @@ pub struct SimNet {
     shared: Arc<Mutex<Shared>>,
     /// Prewrite and commit requests that this client may still send before it crashes. `None`: no crash is planned.
     steps_left: Option<Arc<AtomicU64>>,
+    /// The machine whose links the client shares; 0 for one that reaches all stores.
+    machine: u64,
 }
 
 impl SimNet {
@@ -62,7 +65,7 @@ impl SimNet {
 
     /// Returns a handle for a client that crashes after sending `steps` prewrite and commit requests.
     pub(crate) fn dying_after(&self, steps: u64) -> Self {
-        Self { shared: self.shared.clone(), steps_left: Some(Arc::new(AtomicU64::new(steps))) }
+        Self { steps_left: Some(Arc::new(AtomicU64::new(steps))), ..self.clone() }
     }
 
     pub(crate) fn is_dead(&self) -> bool {
@@ -81,7 +84,7 @@ impl Net for SimNet {
             left.fetch_sub(1, Ordering::Relaxed);
         }
         let (sender, receiver) = oneshot::channel();
-        self.shared().calls.push((crate::node::store_at(address), request, sender));
+        self.shared().calls.push(((self.machine, crate::node::store_at(address)), request, sender));
         receiver
             .await
             .unwrap_or_else(|_| Err(Unreachable { sent: true, why: "the simulation has ended".to_owned() }))
@@ -148,6 +151,8 @@ pub struct Clients {
     net: SimNet,
     jobs: FuturesUnordered<Job>,
     pending: BTreeMap<Call, PendingCall>,
+    /// The callers whose requests a failed link has dropped, until they time out.
+    dropped: Vec<oneshot::Sender<Answer>>,
     /// How many times simulated stores had died when the in-flight requests were last checked for broken connections.
     deaths: u64,
     woken: Arc<Woken>,
@@ -159,14 +164,28 @@ impl Clients {
         let rng = Some(Rng::new(world.rng().next()));
         let addresses = world.stores().into_iter().map(|store| store.address).collect();
         let shared = Shared { now: world.time(), addresses, rng, ..Shared::default() };
-        let net = SimNet { shared: Arc::new(Mutex::new(shared)), steps_left: None };
+        let net = SimNet { shared: Arc::new(Mutex::new(shared)), steps_left: None, machine: 0 };
         let woken = Arc::new(Woken(AtomicBool::new(true)));
-        Self { world, net, jobs: FuturesUnordered::new(), pending: BTreeMap::new(), deaths: 0, woken }
+        Self {
+            world,
+            net,
+            jobs: FuturesUnordered::new(),
+            pending: BTreeMap::new(),
+            dropped: Vec::new(),
+            deaths: 0,
+            woken,
+        }
     }
 
     /// Creates a client that starts with the stores' addresses and an empty region cache.
     pub fn client(&self, options: ClusterOptions) -> Cluster<SimNet> {
         self.net.client(options)
+    }
+
+    /// Like [`Clients::client`], on the machine of a store, whose failed links it shares.
+    #[doc(hidden)]
+    pub fn client_beside(&self, machine: u64, options: ClusterOptions) -> Cluster<SimNet> {
+        SimNet { machine, ..self.net.clone() }.client(options)
     }
 
     /// Spawns `work` as a background task. It makes progress whenever the simulation advances.
@@ -233,7 +252,12 @@ impl Clients {
     pub fn step(&mut self, end: u64) {
         self.poll();
         let calls = std::mem::take(&mut self.net.shared().calls);
-        for (id, request, sender) in calls {
+        self.dropped.retain(|sender| !sender.is_canceled());
+        for ((machine, id), request, sender) in calls {
+            if !self.world.connects(machine, id) {
+                self.dropped.push(sender);
+                continue;
+            }
             match self.world.incarnation(id) {
                 Some(incarnation) => {
                     let commits = matches!(

@@ -65,6 +65,8 @@ pub(crate) struct Node {
     pub(crate) log_cache_bytes: Option<usize>,
     /// The fault injected into the disk, if any.
     pub(crate) disk: Disk,
+    /// Whether reads beside the event loop hang.
+    pub(crate) reads_hang: bool,
     /// The store's up-to-date disk, saved here while fault injection runs the store on an older copy of that disk.
     pub(crate) set_aside: Option<MemFs>,
     /// The disk image captured by a power failure in the middle of a step. The store is stopped when that step returns.
@@ -114,6 +116,7 @@ impl Node {
             automatic_splits: AutomaticSplits::default(),
             log_cache_bytes: None,
             disk: Disk::Well,
+            reads_hang: false,
             set_aside: None,
             crash: Arc::default(),
         }

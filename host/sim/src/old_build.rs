@@ -17,6 +17,8 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
         }
     }
     batch.beat.iter_mut().for_each(|beat| (beat.settings, beat.stopping) = (None, false));
+    (batch.log_offset, batch.echoed_log_offset) = (0, 0);
+    batch.beat.iter_mut().for_each(|beat| (beat.heard, beat.links, beat.lacks_links) = Default::default());
     if level >= 4 {
         return;
     }

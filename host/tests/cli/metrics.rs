@@ -493,6 +493,7 @@ fn every_metric_in_the_manual_exists() {
         "cli/src/process/certificates.rs",
         "metrics/src/histogram.rs",
         "metrics/src/redis.rs",
+        "metrics/src/verdict.rs",
     ] {
         known.extend(names_in(&read(file)));
     }

@@ -105,15 +105,21 @@ fn found(bug: Bug) -> Option<String> {
         plant(None);
         return scenario().is_ok().then(|| format!("scenario   {what}"));
     }
+    let run = match bug {
+        Bug::LeadersIgnoreFailedLinks | Bug::HeartbeatsQueueBehindEntries | Bug::HangingReadsGoUnseen => {
+            Plan::run_with_lasting_faults
+        }
+        _ => Plan::run,
+    };
     let swarm = std::env::var("NOKV_SWARM").ok().map(|count| count.parse().expect("a number"));
     let plan = |seed| match swarm {
         Some(_) => Plan::from_seed(seed, 2_000),
         None => Plan { seed, operations: 300, parts: parts_for(bug).to_vec() },
     };
     let Failure { plan, symptom, details } =
-        (1..=swarm.unwrap_or(RUNS)).find_map(|seed| plan(seed).run().err())?;
+        (1..=swarm.unwrap_or(RUNS)).find_map(|seed| run(&plan(seed)).err())?;
     plant(None);
-    plan.run().is_ok().then(|| format!("seed {:<5} {symptom}: {details}", plan.seed))
+    run(&plan).is_ok().then(|| format!("seed {:<5} {symptom}: {details}", plan.seed))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the test is left in a real file")]

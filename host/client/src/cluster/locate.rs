@@ -60,7 +60,7 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    async fn ask_for_region(&self, key: &Bytes, backoff: &Backoff) -> Result<()> {
+    pub(super) async fn ask_for_region(&self, key: &Bytes, backoff: &Backoff) -> Result<()> {
         if self.inner.id.load(Ordering::Relaxed) == 0 {
             self.ask_for_cluster(backoff).await?;
         }

@@ -25,6 +25,7 @@
 //! stamped            lets a leader take the timestamps of a request
 //! copies             counts the followers that have the writes
 //! outages            evidence of lost majorities, for errors
+//! reach              whether other gateways reach more leaders
 //! replica_read       follower reads
 //! region_cache       cached regions, leaders and store addresses
 //! ```
@@ -60,6 +61,7 @@ mod outages;
 mod position;
 mod primary;
 mod range_check;
+pub(crate) mod reach;
 mod read;
 mod region_cache;
 mod replica_read;
@@ -106,6 +108,7 @@ struct Inner<N> {
     background: Background,
     crossings: Mutex<crossings::Crossings>,
     outages: Mutex<outages::Outages>,
+    probes: reach::Probes,
 }
 
 /// An asynchronous cluster client. Clones share the region cache and the TSO client.
@@ -153,6 +156,7 @@ impl<N: Net> Cluster<N> {
             background: Background::default(),
             crossings: Mutex::default(),
             outages: Mutex::default(),
+            probes: reach::Probes::default(),
         };
         Self {
             inner: Arc::new(inner),

@@ -120,6 +120,11 @@ impl RegionCache {
         self.excluded_until.insert(store, until_ms);
     }
 
+    /// The known addresses, by store id.
+    pub(crate) fn stores(&self) -> BTreeMap<u64, Arc<str>> {
+        self.stores.clone()
+    }
+
     pub(crate) fn regions(&self) -> usize {
         self.regions.len()
     }

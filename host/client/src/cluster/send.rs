@@ -175,6 +175,7 @@ impl<N: Net> Cluster<N> {
         match result {
             Ok(Answer::Refusal(refusal)) => Err(self.refused(route, refusal)),
             Ok(answer) => {
+                self.inner.probes.note_answer(route.store);
                 if route.has_failed {
                     self.inner.region_cache.lock().record_success(route);
                     self.inner.outages.lock().record_success(&route.region);
@@ -207,7 +208,7 @@ impl<N: Net> Cluster<N> {
         backoff: &Backoff,
     ) -> std::result::Result<Answer, (ClusterError, bool)> {
         let net = &self.inner.net;
-        let ms = backoff.try_ms(net, self.inner.options.try_ms);
+        let ms = backoff.try_ms(net, self.inner.options.try_ms.saturating_add(transfer_ms(&request)));
         request.timeout_ms = u32::try_from(ms).unwrap_or(u32::MAX);
         let silent = || Err(Unreachable { sent: true, why: format!("no answer within {ms} ms") });
         match net.call_within(address, request, ms).await.unwrap_or_else(silent) {
@@ -331,6 +332,18 @@ impl<N: Net> Cluster<N> {
             }
         }
     }
+}
+
+/// The time for the values of a write to reach the leader and then its followers, at 32 Mbit/s. An earlier retry would
+/// send them again while they are on their way.
+fn transfer_ms(request: &Request) -> u64 {
+    const BYTES_PER_MS: usize = 4000;
+    let mutations = match &request.command {
+        Some(Command::Write(write)) => &write.mutations,
+        Some(Command::Prewrite(prewrite)) => &prewrite.mutations,
+        _ => return 0,
+    };
+    (2 * mutations.iter().map(|mutation| mutation.value.len()).sum::<usize>() / BYTES_PER_MS) as u64
 }
 
 /// Runs all futures, at most [`CONCURRENT_REQUESTS_MAX`] at a time. Returns their results in completion order.

@@ -155,7 +155,7 @@ impl Authenticator {
         let (mut last_tls, mut last_tokens) = (tls.get(), self.tokens.as_ref().map(|tokens| tokens.get()));
         let mut last_revocations = revocation_version();
         loop {
-            crate::expiry::log_warnings();
+            crate::expiry::report();
             reloaded::next_check().await;
             let mut is_changed = has_changed(tls, &mut last_tls).await;
             if let Some((tokens, last)) = self.tokens.as_ref().zip(last_tokens.as_mut()) {

@@ -126,6 +126,7 @@ fn store(facts: &Facts, map: Option<&Answered>, info: &StoreInfo) -> StoreView {
     StoreView {
         info: node.status.store.clone().unwrap_or_default(),
         is_stopping: node.member(id).is_some_and(|own| own.stopping),
+        is_unreadable: node.member(id).is_some_and(|own| own.unreadable),
         is_old: node.is_old(),
         recent: node.status.diagnostics.as_deref().cloned(),
         unheard: facts.nodes.keys().copied().filter(|other| !node.hears(*other)).collect(),

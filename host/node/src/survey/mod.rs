@@ -72,6 +72,8 @@ pub struct StoreView {
     pub silent_ms: Option<u64>,
     /// The health of its disk; `Well` while it is down.
     pub sick: Sickness,
+    /// Its reads hang or fail.
+    pub is_unreadable: bool,
     /// Its free disk space, if it is up and has measured it.
     pub free_bytes: Option<u64>,
     /// The free disk space below which it counts as full; 0 if that is unknown.

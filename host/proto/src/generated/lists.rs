@@ -30,7 +30,8 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
                 (7, Field::Items(size_of::<crate::v1::StoreInfo>(), &[])),
                 (11, Field::Numbers),
                 (12, Field::Items(size_of::<crate::v1::Epoch>(), &[])),
-                (13, Field::Items(size_of::<crate::v1::Verdict>(), &[])),])),
+                (13, Field::Items(size_of::<crate::v1::Verdict>(), &[])),
+                (190, Field::Numbers),])),
             (10, Field::Items(size_of::<crate::v1::Order>(), &[
                 (4, Field::Items(0, &[
                     (6, Field::Items(size_of::<crate::v1::Peer>(), &[])),])),
@@ -70,6 +71,9 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
                 (3, Field::Items(size_of::<crate::Bytes>(), &[])),])),
             (41, Field::Items(0, &[
                 (2, Field::Items(size_of::<crate::v1::Notice>(), &[])),])),
+            (42, Field::Items(0, &[
+                (1, Field::Items(0, &[
+                    (3, Field::Numbers),])),])),
             (50, Field::Items(0, &[
                 (5, Field::Numbers),])),
             (73, Field::Items(0, &[

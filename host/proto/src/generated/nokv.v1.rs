@@ -288,6 +288,15 @@ pub struct RaftBatch {
     /// The answer to a `question`: the same message, with term 0 for each replica that does not confirm.
     #[prost(message, optional, tag = "21")]
     pub answer: ::core::option::Option<LeaderCheck>,
+    /// True if the batch takes a second connection, to overtake queued entries.
+    #[prost(bool, tag = "22")]
+    pub express: bool,
+    /// The bytes of entries that the sender has put on the first connection, including these; 0 = not stated.
+    #[prost(uint64, tag = "23")]
+    pub log_offset: u64,
+    /// The last `log_offset` that the sender has received from the receiver.
+    #[prost(uint64, tag = "24")]
+    pub echoed_log_offset: u64,
 }
 /// One ReadIndex round trip for many regions. The lists are columns of equal length, with one row for each region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -389,6 +398,14 @@ pub struct Beat {
     /// True if the store measures its utilization and is not busy, so that leaders need not be spread.
     #[prost(bool, tag = "171")]
     pub has_capacity: bool,
+    /// The stores whose heartbeats reach the sender, and how many of them hear it too. Absent in earlier releases.
+    #[prost(uint64, repeated, tag = "190")]
+    pub heard: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint32, optional, tag = "191")]
+    pub links: ::core::option::Option<u32>,
+    /// True if the store has recently had fewer links than another, and should not be given leaders.
+    #[prost(bool, tag = "192")]
+    pub lacks_links: bool,
 }
 /// A lock older than every active snapshot. A region reports only the first such lock of each transaction.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -579,7 +596,7 @@ pub enum Sickness {
     Well = 0,
     /// The store's disk syncs are much slower than those of the other stores.
     Slow = 1,
-    /// The store's engine has stalled writes for several seconds.
+    /// The store's engine has stalled writes for several seconds, or its reads hang or fail.
     Stalled = 2,
     /// Only the reserved disk space is left.
     Full = 3,
@@ -976,6 +993,20 @@ pub struct Diagnostics {
     /// Certificates that the Redis gateway accepts also have full access to the store.
     #[prost(bool, tag = "180")]
     pub shares_ca: bool,
+    /// What is wrong in the store's process.
+    #[prost(message, repeated, tag = "190")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Condition {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub severity: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub action: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateExpiry {
@@ -1089,6 +1120,12 @@ pub struct Member {
     /// The gateway's member info, opaque to the store.
     #[prost(bytes = "bytes", tag = "2")]
     pub card: ::prost::bytes::Bytes,
+    /// The stores that answer the gateway, and lead a region. Older stores drop this field and the next.
+    #[prost(uint64, repeated, tag = "3")]
+    pub leaders: ::prost::alloc::vec::Vec<u64>,
+    /// True if the gateway refuses commands, because another one reaches more leaders.
+    #[prost(bool, tag = "4")]
+    pub is_behind: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Heard {
@@ -1247,6 +1284,9 @@ pub struct Request {
     /// For Status: also return `replicas`, `members` and `replication_factor`. Older stores ignore this field.
     #[prost(bool, tag = "90")]
     pub with_details: bool,
+    /// For Status: return only `cluster`, `store` and the first region of `led`. Older stores ignore this field.
+    #[prost(bool, tag = "191")]
+    pub brief: bool,
     /// For Write and Prewrite: the write may use the disk reserve, because its commands add no lasting data.
     #[prost(bool, tag = "150")]
     pub uses_reserve: bool,
@@ -2207,6 +2247,9 @@ pub struct MemberStatus {
     /// Only for the answering store itself: the free disk space below which it counts as full.
     #[prost(uint64, tag = "150")]
     pub reserve_bytes: u64,
+    /// Only for the answering store itself: true if its reads hang or fail.
+    #[prost(bool, tag = "190")]
+    pub unreadable: bool,
 }
 /// Asks a store that belongs to no cluster to vote for a founder, the only store that may accept Init. The vote is
 /// durable.

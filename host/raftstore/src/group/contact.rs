@@ -58,6 +58,11 @@ impl Group {
         now_ms < *since_ms + delay_ms
     }
 
+    /// Whether this replica has heard from a leader since it started.
+    pub(crate) const fn has_followed(&self) -> bool {
+        self.role.has_followed
+    }
+
     /// Whether this replica follows a leader on `store`, which must be another store.
     pub(crate) fn follows_store(&self, store: u64) -> bool {
         let leader = self.raft.leader();

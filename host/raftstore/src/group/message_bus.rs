@@ -29,6 +29,8 @@ const SILENT_MS: u64 = 3 * WAIT_MS;
 /// Maximum number of gateways on the message bus, and of pending polls.
 const MEMBERS_MAX: usize = 1024;
 const MEMBER_INFO_BYTES_MAX: usize = 1024;
+/// The most stores that are kept of those that a member lists.
+const LEADERS_MAX: usize = 128;
 
 /// A pending long poll.
 struct Listener {
@@ -51,7 +53,7 @@ pub(super) struct MessageBus {
     /// The memory limit for all events.
     memory: RaftMemory,
     /// Each member's info, and the time at which its last poll started.
-    members: BTreeMap<u64, (Bytes, u64)>,
+    members: BTreeMap<u64, (Member, u64)>,
     members_version: u64,
     listeners: Vec<Listener>,
     cluster_version: u32,
@@ -88,7 +90,7 @@ impl MessageBus {
         board: u64,
         now_ms: u64,
     ) -> Option<Answer> {
-        let Member { id, card } = listen.member.unwrap_or_default();
+        let Member { id, card, leaders, is_behind } = listen.member.unwrap_or_default();
         if card.len() > MEMBER_INFO_BYTES_MAX {
             return Some(refused(Why::TooLarge(MEMBER_INFO_BYTES_MAX as u64)));
         }
@@ -96,8 +98,11 @@ impl MessageBus {
         if self.listeners.len() >= MEMBERS_MAX || (known.is_none() && self.members.len() >= MEMBERS_MAX) {
             return Some(refused(Why::Busy(WAIT_MS as u32)));
         }
-        self.members_version += u64::from(known.is_none_or(|(old, _)| *old != card));
-        self.members.insert(id, (Bytes::copy_from_slice(&card), now_ms));
+        self.members_version +=
+            u64::from(known.is_none_or(|(old, _)| old.card != card || old.is_behind != is_behind));
+        let leaders = leaders.iter().take(LEADERS_MAX).copied().collect();
+        self.members
+            .insert(id, (Member { id, card: Bytes::copy_from_slice(&card), leaders, is_behind }, now_ms));
         let members_version = (listen.board == board).then_some(listen.members_version);
         let next = if listen.board == board { listen.next } else { 0 };
         self.listeners.push(Listener {
@@ -136,7 +141,7 @@ impl MessageBus {
                 continue;
             }
             let others = self.members.iter().filter(|(id, _)| **id != listener.member);
-            let members = others.map(|(id, (card, _))| Member { id: *id, card: card.clone() }).collect();
+            let members = others.map(|(_, (member, _))| member.clone()).collect();
             let more = listener.next < self.first + self.notices.len() as u64;
             let heard = Heard {
                 board,

@@ -370,7 +370,7 @@ impl Group {
     /// Returns [`Error::InvalidArgument`] if the local log lacks entries that this replica had acknowledged. The store
     /// must then stop.
     pub fn message(&mut self, message: RaftMessage) -> Result<()> {
-        if !message.entries.is_empty() && self.lags() {
+        if Raft::offers_entries(&message) && self.lags() {
             return Ok(());
         }
         let is_from_leader = self.raft.is_from_leader(&message);

@@ -15,6 +15,8 @@ pub(super) struct RoleState {
     /// Whether this replica was the leader, and in which term, at the last observation.
     leadership: (bool, u64),
     ticks_without_leader: u64,
+    /// A leader has sent a message since the replica started.
+    pub has_followed: bool,
     pub contact: Contact,
     pub transfer: Option<Transfer>,
 }
@@ -52,7 +54,7 @@ impl RoleState {
     }
 
     pub const fn on_leader_message(&mut self) {
-        self.ticks_without_leader = 0;
+        (self.ticks_without_leader, self.has_followed) = (0, true);
     }
 
     /// Ticks since the last message from a leader.

@@ -178,6 +178,12 @@ bugs! {
     ReadsUseUnconfirmedTimestamps,
     /// Injected bug: a store proposes a write at its own timestamp while it is still confirming that it leads the TSO.
     WritesUseUnconfirmedTimestamps,
+    /// Injected bug: leaders stay on a store that some gateways cannot reach.
+    LeadersIgnoreFailedLinks,
+    /// Injected bug: all messages to a store share one connection.
+    HeartbeatsQueueBehindEntries,
+    /// Injected bug: a store whose reads hang counts as healthy.
+    HangingReadsGoUnseen,
 }
 
 #[cfg(feature = "planted")]

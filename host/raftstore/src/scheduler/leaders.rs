@@ -1,7 +1,8 @@
 //! Keeps leaders together, so that their regions share log syncs and Raft batches.
 //!
-//! 1. Data regions with their voters on the same stores are led by the one that already leads most of them. Each
-//!    transfer increases that lead, so the choice is stable.
+//! 1. Data regions with their voters on the same stores share a leader. It is that of the control region, which saves a
+//!    round trip (decision 21), if they have its stores or are all the data. Otherwise it is the store that already leads
+//!    most of them. Each transfer increases that lead, so the choice is stable.
 //! 2. While one of those stores is busy (see `store/utilization.rs`), `plan` balances their leaders by count instead.
 //! 3. A leader that an administrator chose is exempt from rule 1: it stays, and attracts no others.
 
@@ -36,6 +37,7 @@ impl Scheduler {
         let in_service = |id: u64| views.get(&id).filter(|store| store.state == StoreState::Good);
         let is_busy =
             |id: &u64| in_service(*id).and(self.stores.get(id)).is_some_and(|status| status.is_busy);
+        let control = self.regions.get(&control::REGION);
         let mut leaders = BTreeMap::new();
         for (stores, regions) in by_stores.iter().filter(|(stores, _)| !stores.iter().any(is_busy)) {
             let led = |id: u64| {
@@ -44,7 +46,9 @@ impl Scheduler {
             };
             let able =
                 stores.iter().copied().filter(|id| in_service(*id).is_some_and(|store| store.is_healthy));
-            if let Some(store) = able.max_by_key(|id| (led(*id), Reverse(*id))) {
+            let tso = control.filter(|control| by_stores.len() == 1 || control.voter_stores() == *stores);
+            let has_tso = |id: u64| tso.is_some_and(|control| control.leader == id);
+            if let Some(store) = able.max_by_key(|id| (has_tso(*id), led(*id), Reverse(*id))) {
                 leaders.extend(regions.iter().map(|status| {
                     (status.region.id, if status.has_manual_leader() { status.leader } else { store })
                 }));

@@ -64,6 +64,8 @@ struct StoreStatus {
     frozen: Vec<Epoch>,
     /// The store is busy, or does not measure its utilization.
     is_busy: bool,
+    /// See `store/connectivity.rs`.
+    lacks_links: bool,
 }
 
 #[derive(Debug, Default)]
@@ -164,6 +166,7 @@ impl Scheduler {
             frozen,
             full_ms: now_ms,
             is_busy: !heartbeat.has_capacity,
+            lacks_links: heartbeat.lacks_links,
         };
         let before = self.stores.remove(&from.id).unwrap_or_default();
         self.stores.insert(
@@ -366,8 +369,8 @@ impl Scheduler {
             let status = self.stores.get(&info.id);
             let silent_ms = now_ms.saturating_sub(status.map_or(since, |status| status.at_ms));
             let is_full = status.is_some_and(|status| status.health >= Sickness::Full);
-            let is_healthy =
-                silent_ms < REPORT_MS && status.is_some_and(|status| status.health == Sickness::Well);
+            let is_healthy = silent_ms < REPORT_MS
+                && status.is_some_and(|status| status.health == Sickness::Well && !status.lacks_links);
             let health = status.map_or(Sickness::Well, |status| status.health);
             let available_bytes = status
                 .filter(|status| status.free_bytes > 0)

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use nokv_db::internal::LatencyHistogram;
+use nokv_net::conditions::Condition;
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
@@ -119,6 +120,7 @@ struct State {
     periods: [(Totals, Vec<BusyKey>); 2],
     certificates: Vec<v1::CertificateExpiry>,
     shares_ca: bool,
+    conditions: Vec<v1::Condition>,
 }
 
 /// A store's latency histograms and event counters. Clones share them.
@@ -143,7 +145,13 @@ impl Diagnostics {
     pub(super) fn new(now: Instant) -> Self {
         let totals = Totals { at: now, timed: [([0; BUCKETS], 0); TIMED.len()], events: [0; EVENTS.len()] };
         let periods = std::array::from_fn(|_| (totals.clone(), Vec::new()));
-        Self(Arc::new(Mutex::new(State { totals, periods, certificates: Vec::new(), shares_ca: false })))
+        Self(Arc::new(Mutex::new(State {
+            totals,
+            periods,
+            certificates: Vec::new(),
+            shares_ca: false,
+            conditions: Vec::new(),
+        })))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -184,8 +192,13 @@ impl Diagnostics {
 
     /// Returns the figures since the start of the previous period.
     pub(super) fn recent(&self, now: Instant, with_keys: bool) -> v1::Diagnostics {
-        let State { totals, periods: [(start, previous_keys), (_, keys)], certificates, shares_ca } =
-            &*self.state();
+        let State {
+            totals,
+            periods: [(start, previous_keys), (_, keys)],
+            certificates,
+            shares_ca,
+            conditions,
+        } = &*self.state();
         let timings =
             TIMED.iter().zip(totals.timed.iter().zip(&start.timed)).filter_map(|(name, (now, then))| {
                 let counts: Vec<u64> = now.0.iter().zip(&then.0).map(|(now, then)| now - then).collect();
@@ -208,6 +221,7 @@ impl Diagnostics {
             busy_keys: busiest(previous_keys.iter().chain(keys).filter(|_| with_keys).cloned()),
             certificates: certificates.clone(),
             shares_ca: *shares_ca,
+            conditions: conditions.clone(),
         }
     }
 
@@ -220,9 +234,20 @@ impl Diagnostics {
         self.state().certificates = certificates.iter().map(expiry).collect();
     }
 
-    /// Sets whether certificates of the Redis port have full access to this store. Returns the previous value.
-    pub fn set_shares_ca(&self, is_shared: bool) -> bool {
-        std::mem::replace(&mut self.state().shares_ca, is_shared)
+    /// Sets whether certificates of the Redis port have full access to this store.
+    pub fn set_shares_ca(&self, is_shared: bool) {
+        self.state().shares_ca = is_shared;
+    }
+
+    /// Sets the conditions of the store's process.
+    pub fn set_conditions(&self, conditions: Vec<Condition>) {
+        let encode = |Condition { name, severity, cause, action, .. }| v1::Condition {
+            name,
+            severity: severity.name().to_owned(),
+            cause,
+            action,
+        };
+        self.state().conditions = conditions.into_iter().map(encode).collect();
     }
 
     /// Returns the histograms since the start: those of the requests, and those of the stages of a write.

@@ -86,6 +86,7 @@ pub(super) struct Inputs {
     /// Counters of outgoing Raft traffic.
     pub traffic: super::Traffic,
     pub diagnostics: super::Diagnostics,
+    pub reads: crate::store::read_watch::ReadWatch,
 }
 
 pub(super) fn channel(
@@ -103,6 +104,7 @@ pub(super) fn channel(
         cluster: Arc::default(),
         store: Arc::default(),
         health: Health::new(),
+        reads: Default::default(),
     };
     inputs.set_identity(cluster, store);
     (inputs, receiver)

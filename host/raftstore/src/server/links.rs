@@ -1,5 +1,5 @@
-//! The outgoing Raft transport: one stream to each other store. Undeliverable messages are dropped and the store is
-//! reported as unreachable; Raft retransmits them.
+//! The outgoing Raft transport: a connection to each other store for each of the two [lanes](crate::store::lanes).
+//! Undeliverable messages are dropped and the store is reported as unreachable; Raft retransmits them.
 //!
 //! The store's thread only queues batches. Connecting, encoding and sending happen on the network's runtime.
 
@@ -9,15 +9,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use crate::store::lanes::entry_bytes;
 use nokv_db::{MemIndex, Vfs};
 use nokv_net::{ConnectError, Connection, Credentials};
 use nokv_proto::v1::store_client::StoreClient;
 use nokv_proto::v1::{GroupMessage, RaftBatch};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::{Stream, StreamExt};
 
-use super::input::{Input, Inputs};
+use super::input::{Input, Inputs, Quota};
 use super::traffic::Step;
 use super::transfer::{self, Budget};
 use crate::group::Now;
@@ -25,8 +26,11 @@ use crate::limits;
 use crate::snapshot::Export;
 use crate::store::{Event, Store};
 
-/// Capacity of the send queue to one store, in Raft batches.
-const BATCHES_MAX: usize = 256;
+/// Capacity of a send queue, in bytes. Its entries share their memory with the Raft logs.
+const QUEUE_BYTES_MAX: usize = 256 << 20;
+/// What a queued batch and each of its messages are charged, besides entries. It limits a queue to 4,096 batches.
+const BATCH_BYTES: u64 = 64 << 10;
+const MESSAGE_BYTES: u64 = 1 << 10;
 /// Delay before reconnecting to a store.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Delay before reconnecting after an authentication failure.
@@ -36,18 +40,37 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Timeout for delivering an address probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A place in a send queue. Without a batch, it only opens the connection.
+type Queued = (Option<RaftBatch>, Quota);
+
+#[derive(Clone)]
 struct Link {
-    address: String,
-    batches: mpsc::Sender<RaftBatch>,
+    address: Arc<str>,
+    batches: mpsc::UnboundedSender<Queued>,
+    space: Arc<Semaphore>,
 }
 
-/// The outgoing Raft streams of a store, by target store id.
+impl Link {
+    /// `None` if the queue is full.
+    fn reserve(&self, messages: &[GroupMessage]) -> Option<Quota> {
+        let bytes =
+            BATCH_BYTES + messages.iter().map(|message| MESSAGE_BYTES + entry_bytes(message)).sum::<u64>();
+        self.space.clone().try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX as u64) as u32).ok()
+    }
+
+    fn send(&self, batch: Option<RaftBatch>, place: Quota) {
+        // Sending fails only if the link's task has ended, and Raft repeats lost messages.
+        let _ = self.batches.send((batch, place));
+    }
+}
+
+/// The outgoing Raft streams of a store, by target store id and whether they are the express lane.
 pub(super) struct Links {
     network: Handle,
     inputs: Inputs,
     credentials: Credentials,
     pub budget: Arc<Budget>,
-    links: BTreeMap<u64, Link>,
+    links: BTreeMap<(u64, bool), Link>,
     transfers: transfer::Running,
 }
 
@@ -68,20 +91,19 @@ impl Links {
     }
 
     /// Returns the stream to a store, replacing it if the address has changed or its task has ended.
-    fn link(&mut self, store: u64, address: &str) -> &Link {
-        let link = self.links.entry(store);
-        let is_old = |link: &Link| link.address != address || link.batches.is_closed();
+    fn link(&mut self, to: (u64, bool), address: &str) -> &Link {
+        let link = self.links.entry(to);
+        let is_old = |link: &Link| *link.address != *address || link.batches.is_closed();
         let start = || {
-            let (batches, receiver) = mpsc::channel(BATCHES_MAX);
-            let address = address.to_owned();
+            let (batches, receiver) = mpsc::unbounded_channel();
             self.network.spawn(run(
-                store,
-                address.clone(),
+                to,
+                address.to_owned(),
                 self.credentials.clone(),
                 receiver,
                 self.inputs.clone(),
             ));
-            Link { address, batches }
+            Link { address: address.into(), batches, space: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)) }
         };
         match link {
             std::collections::btree_map::Entry::Vacant(entry) => entry.insert(start()),
@@ -102,12 +124,17 @@ impl Links {
         for batch in raft_batches {
             let to = batch.to_store;
             let known = store.others().find(|(id, _)| *id == to);
-            let Some((_, address)) = known.filter(|_| broken != Some(to)) else { continue };
-            let batches = self.link(to, address).batches.clone();
-            if let Ok(place) = batches.try_reserve() {
+            let Some((_, address)) = known.filter(|_| broken != Some(to) || batch.express) else { continue };
+            if batch.beat.is_some() {
+                // The other lane must be open before it is needed.
+                let other = self.link((to, !batch.express), address);
+                other.reserve(&[]).into_iter().for_each(|place| other.send(None, place));
+            }
+            let link = self.link((to, batch.express), address).clone();
+            if let Some(place) = link.reserve(&batch.messages) {
                 // ORDER: count first, because another thread counts the batch as sent.
                 self.inputs.traffic.count(to, Step::Queued);
-                place.send(batch);
+                link.send(Some(batch), place);
             } else {
                 self.inputs.traffic.count(to, Step::Overflow);
                 self.inputs.send(Input::Event(Event::Unreachable(to), None));
@@ -149,18 +176,19 @@ impl Links {
             self.inputs.send(Input::Event(lost, None));
             return;
         };
-        let batches = self.link(to.store, &address).batches.clone();
+        // Behind a backlog of entries, the message would count as lost.
+        let link = self.link((to.store, true), &address).clone();
         let (inputs, batch) = (self.inputs.clone(), store.batch_to(to.store, vec![message], now));
         let (credentials, budget) = (self.credentials.clone(), self.budget.clone());
         let task = self.network.spawn(async move {
             if let Err(error) = transfer::send((&address, &credentials), &budget, &batch, export).await {
                 tracing::warn!(store = to.store, %error, "failed to send a snapshot");
                 inputs.send(Input::Event(lost, None));
-            } else if let Ok(place) = batches.reserve().await {
+            } else if let Some(place) = link.reserve(&batch.messages) {
                 // ORDER: report first, so that the event precedes the other store's response.
                 inputs.traffic.count(to.store, Step::Queued);
                 inputs.send(Input::Event(Event::SnapshotLeft { region, to: to.id }, None));
-                place.send(batch);
+                link.send(Some(batch), place);
             } else {
                 inputs.send(Input::Event(lost, None));
             }
@@ -175,12 +203,12 @@ impl Links {
 struct LentQueue(Arc<Mutex<Option<Loan>>>);
 
 struct Loan {
-    batches: mpsc::Receiver<RaftBatch>,
+    batches: mpsc::UnboundedReceiver<Queued>,
     borrower: Waker,
 }
 
 impl LentQueue {
-    fn new(batches: mpsc::Receiver<RaftBatch>) -> Self {
+    fn new(batches: mpsc::UnboundedReceiver<Queued>) -> Self {
         Self(Arc::new(Mutex::new(Some(Loan { batches, borrower: Waker::noop().clone() }))))
     }
 
@@ -189,7 +217,7 @@ impl LentQueue {
     }
 
     /// Returns the queue, and ends the borrower's stream.
-    fn take_back(&self) -> Option<mpsc::Receiver<RaftBatch>> {
+    fn take_back(&self) -> Option<mpsc::UnboundedReceiver<Queued>> {
         let Loan { batches, borrower } = self.lock().take()?;
         borrower.wake();
         Some(batches)
@@ -197,9 +225,9 @@ impl LentQueue {
 }
 
 impl Stream for LentQueue {
-    type Item = RaftBatch;
+    type Item = Queued;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RaftBatch>> {
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Queued>> {
         let Some(loan) = &mut *self.lock() else { return Poll::Ready(None) };
         loan.borrower.clone_from(cx.waker());
         loan.batches.poll_recv(cx)
@@ -208,31 +236,34 @@ impl Stream for LentQueue {
 
 /// Sends queued batches to one store, reconnecting as needed, until the queue is closed.
 async fn run(
-    store: u64,
+    (store, is_express): (u64, bool),
     address: String,
     credentials: Credentials,
-    mut batches: mpsc::Receiver<RaftBatch>,
+    mut batches: mpsc::UnboundedReceiver<Queued>,
     inputs: Inputs,
 ) {
     let mut was_denied = false;
     while let Some(first) = batches.recv().await {
         let lent = LentQueue::new(batches);
         let (client, traffic) = (connect(&credentials, &address).await, inputs.traffic.clone());
-        traffic.count(store, Step::Dialed(client.is_ok()));
-        let counted = tokio_stream::once(first).chain(lent.clone()).map(move |batch| {
-            traffic.count(store, Step::Sent);
-            batch
-        });
+        let was_connected = client.is_ok();
+        traffic.count(store, Step::Dialed(was_connected));
+        let counted = tokio_stream::once(first)
+            .chain(lent.clone())
+            .filter_map(move |(batch, _)| batch.inspect(|_| traffic.count(store, Step::Sent)));
         let ended = async { client?.raft(counted).await.map_err(ConnectError::from) }.await;
         let is_denied = matches!(ended, Err(ConnectError::Denied(_)));
         match ended {
-            Err(error) if is_denied && !was_denied => {
+            Err(error) if is_denied && !was_denied && !is_express => {
                 tracing::error!(store, address, %error, "no access to a node")
             }
             ended => tracing::debug!(store, ?ended, "the stream to a node ended"),
         }
         was_denied = is_denied;
-        inputs.send(Input::Event(Event::Unreachable(store), None));
+        // Both lanes break together, and two reports would be taken for the end of the other process.
+        if !(is_express && was_connected) {
+            inputs.send(Input::Event(Event::Unreachable(store), None));
+        }
         let Some(returned) = lent.take_back().filter(|batches| !batches.is_closed()) else { return };
         batches = returned;
         tokio::time::sleep(if is_denied { DENIED_PAUSE } else { PAUSE }).await;

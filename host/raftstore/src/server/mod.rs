@@ -15,7 +15,7 @@
 //! log_writer     appends and syncs the log
 //! workers        the threads that run the groups
 //! read_pool      reads rows for commands that missed the cache
-//! links          outgoing Raft streams, one to each other store
+//! links          outgoing Raft streams, two to each other store
 //! transfer       sends and receives snapshot data
 //! snapshots      installs received snapshots
 //! region_stats   replica counts, and log lines for region changes
@@ -288,7 +288,8 @@ impl Server {
         store.set_default_snapshot_rate(options.snapshot_rate);
         store.limit_memory(memory);
         store.set_automatic_splits(automatic);
-        let (inputs, receiver) = input::channel(store.cluster(), store.id(), memory.waiting_bytes());
+        let (mut inputs, receiver) = input::channel(store.cluster(), store.id(), memory.waiting_bytes());
+        inputs.reads = store.read_watch().clone();
         let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
         let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());
         network.spawn(parts.clone().sweep());
@@ -315,8 +316,10 @@ impl Server {
         let own = inputs.clone();
         let run = move || {
             network.spawn(connections.serve(listener, options.gate, services));
-            let result =
-                runtimes.store.block_on(event_loop::run(store, receiver, own, links, options.tick, stages));
+            // As a task, because the runtime polls its sockets once more before each wake-up of its main future.
+            let task =
+                runtimes.store.spawn(event_loop::run(store, receiver, own, links, options.tick, stages));
+            let result = runtimes.store.block_on(task).unwrap_or(Err(Error::Closed));
             runtimes.store.block_on(health.finish());
             runtimes.stop();
             result

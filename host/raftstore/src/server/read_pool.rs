@@ -27,6 +27,7 @@ impl ReadPool {
             let blocking = self.blocking.clone();
             tokio::spawn(async move {
                 let _thread = threads.take(1).await;
+                let _watched = inputs.reads.begin(false);
                 if let Err(error) = blocking.spawn_blocking(|| job.run()).await
                     && error.is_panic()
                 {

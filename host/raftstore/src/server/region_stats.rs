@@ -1,5 +1,5 @@
-//! Inspects the store's replicas about once a second, to update the region statistics and to log epoch and leader
-//! changes.
+//! Inspects the store's replicas about once a second, to update the region statistics and the conditions, and to log
+//! epoch and leader changes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,6 +31,7 @@ impl RegionMetrics for Counts {
 pub(super) struct RegionStats {
     counts: Arc<Counts>,
     next: Instant,
+    reporter: nokv_net::conditions::Reporter,
     /// The last logged epoch and leader store of each region.
     logged: BTreeMap<u64, ((u64, u64), Option<u64>)>,
 }
@@ -39,7 +40,7 @@ impl RegionStats {
     pub fn new<V: Vfs, I: MemIndex>(store: &Store<V, I>) -> Self {
         let counts = Arc::new(Counts::default());
         store.db().info().set_region_metrics(counts.clone());
-        Self { counts, next: Instant::now(), logged: BTreeMap::new() }
+        Self { counts, next: Instant::now(), reporter: Default::default(), logged: BTreeMap::new() }
     }
 
     /// Updates the statistics, unless the last update was less than [`UPDATE_INTERVAL`] ago.
@@ -49,6 +50,7 @@ impl RegionStats {
         }
         self.next = Instant::now() + UPDATE_INTERVAL;
         *self.counts.0.lock().unwrap_or_else(PoisonError::into_inner) = store.region_counts();
+        self.reporter.report(store.conditions());
         if !tracing::enabled!(tracing::Level::INFO) {
             return;
         }

@@ -15,6 +15,8 @@ pub(super) struct Contacts {
     pub suspects: Suspects,
     pub copies: Copies,
     pub outgoing: Outgoing,
+    pub connectivity: super::connectivity::Connectivity,
+    pub lanes: super::lanes::Lanes,
     /// The id of the last ReadIndex request sent by a follower on this store.
     read_index_id: u64,
 }

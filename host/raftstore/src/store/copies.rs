@@ -47,16 +47,6 @@ pub(super) struct Copies {
     untold: BTreeSet<(u64, String)>,
 }
 
-/// Returns whether `batch` may be an address probe. Every other batch goes to the address at which its sender last
-/// heard the receiving store.
-fn is_probe(batch: &RaftBatch) -> bool {
-    batch.beat.is_none()
-        && batch.messages.is_empty()
-        && batch.orders.is_empty()
-        && batch.question.is_none()
-        && batch.answer.is_none()
-}
-
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns whether to handle a batch that is addressed to this store. Fails if the batch proves that this store's
     /// disk was replaced or is stale.
@@ -103,7 +93,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn is_convicted(&mut self, batch: &RaftBatch) -> bool {
         let Some(from) = &batch.from else { return false };
         let (addresses, counters) = (&self.directory.addresses, &self.log.sync_counters);
-        let was_seen_here = !is_probe(batch);
+        // A bare batch may be an address probe. Any other goes to where its sender last heard this store.
+        let was_seen_here = !super::lanes::is_bare(batch);
         let is_in_place = addresses.is_at(from.id, &from.address);
         // A stale disk may predate the accuser's move. Then no other process has answered for that member.
         let may_have_moved = self.ticks >= SILENT_TICKS && !self.directory.heard().contains_key(&from.id);

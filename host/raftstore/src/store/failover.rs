@@ -35,6 +35,8 @@ pub(super) struct Suspects {
     stores: BTreeMap<u64, (Verdict, u64)>,
     /// The regions that wait for their early election, each with the term of its lost leader.
     orphans: Vec<(u64, u64)>,
+    /// The elections after a timeout since the last heartbeat. They share one log line.
+    pub unlogged_failovers: u64,
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -75,6 +77,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Probes suspected stores, and starts further early elections. Called at every tick.
     pub(super) fn watch_suspects(&mut self) {
+        if self.ticks.is_multiple_of(HEARTBEAT_TICKS)
+            && let regions @ 1.. = std::mem::take(&mut self.contacts.suspects.unlogged_failovers)
+        {
+            tracing::warn!(regions, "a leader fell silent: this node stood for election");
+        }
         for (store, (verdict, failed_tick)) in &self.contacts.suspects.stores {
             if *verdict != Verdict::Down && self.ticks <= failed_tick + PROBE_TICKS {
                 self.contacts.outgoing.to(*store);
@@ -86,7 +93,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn replace_leaders(&mut self, store: u64) {
         let orphans = &mut self.contacts.suspects.orphans;
         let led = self.groups.iter().filter(|(_, group)| group.follows_store(store));
+        let before = orphans.len();
         orphans.extend(led.map(|(region, group)| (*region, group.raft().term())));
+        if let regions @ 1.. = orphans.len() - before {
+            tracing::warn!(
+                store,
+                regions,
+                "the node of a leader has stopped or is unreachable: starting elections"
+            );
+        }
         // All stores go through the regions in the same order, starting with the control region.
         orphans.sort_unstable();
         orphans.dedup();

@@ -6,6 +6,7 @@
 //! | hangs in a sync | the [watchdog](super::watchdog) | leaders move away; then the store's heartbeats stop |
 //! | slow | for seconds, syncs take several times as long as on other stores | leaders move away |
 //! | flushes stall | for seconds, no entries can be applied | leaders move away |
+//! | reads hang or fail | the [read watchdog](super::read_watch) | leaders move away; the store counts as stalled |
 //! | full | only the reserve is free | leaders and replicas move away; a region without a majority that has space accepts only deletes |
 //! | exhausted | half of the reserve is used | the store is sent no entries that can commit without it; replicas that fall behind are removed |
 
@@ -15,8 +16,10 @@ use nokv_db::{MemIndex, Vfs};
 use nokv_proto::v1::{Beat, Sickness};
 
 use super::heartbeat::SILENT_TICKS;
+use super::read_watch::ReadWatch;
 use super::{Store, StoreOptions};
 use crate::group::{Group, Now, control};
+use crate::planted::{self, Bug};
 
 /// Disk sync latency is averaged over windows of this many milliseconds.
 const WINDOW_MS: u64 = 1000;
@@ -49,6 +52,9 @@ pub(super) struct Health {
     /// The last detected disk fault (slow or stalled), and the time in milliseconds until which the store stays
     /// degraded.
     recovering: Option<(Sickness, u64)>,
+    pub reads: ReadWatch,
+    /// Reads have hung or failed since the store was last healthy.
+    pub is_unreadable: bool,
     /// The start time of the sync in progress.
     pub syncing_ms: Option<u64>,
     /// The times, in milliseconds, of the first and the latest write that the engine rejected in the current stall.
@@ -191,8 +197,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             health.has_changed = true;
             self.reports.send_soon();
         }
+        self.contacts.connectivity.update(self.ticks, |store| health.of(store).is_some());
         health.free_bytes = engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX);
         health.recovering.take_if(|(_, until_ms)| now.mono_ms >= *until_ms);
+        health.is_unreadable &= health.recovering.is_some();
+        if health.reads.is_faulty_at(self.ticks) && !planted::is(Bug::HangingReadsGoUnseen) {
+            (health.is_unreadable, health.recovering) =
+                (true, Some((Sickness::Stalled, now.mono_ms + RECOVERY_MS)));
+        }
         let state = match (health.free_bytes, health.recovering) {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
             (Some(free), _) if free < self.options.reserve_bytes => Sickness::Full,
@@ -201,7 +213,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             _ => Sickness::Well,
         };
         if state != health.state {
-            tracing::warn!(store = self.options.id, state = ?state, free_bytes = health.free_bytes, "the health of the disk changed");
             health.state = state;
             self.reports.send_soon();
         }
@@ -213,9 +224,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         (health.full, health.exhausted) = (at_least(Sickness::Full), at_least(Sickness::Exhausted));
     }
 
-    /// If this store is degraded, transfers leadership of each region to a caught-up voter on a healthy store.
+    /// If this store is degraded or lacks links, transfers each leader to a caught-up voter on a better store.
     pub(super) fn evict_leaders(&mut self) {
-        if self.health.state == Sickness::Well {
+        let (is_well, links) = (self.health.state == Sickness::Well, &self.contacts.connectivity);
+        if is_well && !links.lacks_links(self.ticks) {
             return;
         }
         // A new leader would start a snapshot anew. One long sync is not worth that, and often is caused by it.
@@ -226,10 +238,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut moves = Vec::new();
         for (region, group) in self.groups.iter().filter(|(_, group)| may_move(group)) {
             let (ready, voters) = (group.raft().ready(), &group.raft().members().voters);
-            let healthy =
-                group.region().peers.iter().filter(|peer| self.health.of(peer.store) == Some(Sickness::Well));
+            let better = group.region().peers.iter().filter(|peer| {
+                self.health.of(peer.store) == Some(Sickness::Well)
+                    && (!is_well || links.is_ahead(peer.store, self.ticks))
+                    && ready.contains(&peer.id)
+                    && voters.contains(&peer.id)
+            });
+            let most = better.clone().map(|peer| links.links_of(peer.store)).max();
             let transferees: Vec<u64> =
-                healthy.map(|peer| peer.id).filter(|id| ready.contains(id) && voters.contains(id)).collect();
+                better.filter(|peer| Some(links.links_of(peer.store)) == most).map(|peer| peer.id).collect();
             moves.extend(
                 transferees
                     .get(moves.len() % transferees.len().max(1))

@@ -102,6 +102,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             stopping: self.lifecycle.is_announced(),
             ..self.health.heartbeat(&self.options)
         };
+        self.contacts.connectivity.describe(&mut heartbeat, self.ticks);
         let mut led = Vec::new();
         let idle = self.run_queue.idle().keys().take_while(|_| !heartbeat.brief);
         for (region, group) in
@@ -139,6 +140,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             reports: heartbeat.reports[..count].to_vec(),
             idle: self.run_queue.idle_with(self.options.id, store),
             lost: heartbeat.lost.clone(),
+            heard: heartbeat.heard.clone(),
             stores: heartbeat.stores.clone(),
             frozen: heartbeat.frozen.clone(),
             verdicts: heartbeat.verdicts.clone(),
@@ -151,6 +153,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let is_own = from.id == self.options.id;
         if !is_own {
             self.health.on_store_heartbeat(from.id, heartbeat, self.ticks);
+            self.contacts.connectivity.on_heartbeat(self.options.id, from.id, heartbeat);
             self.run_queue.on_idle_report(from.id, &heartbeat.idle, self.ticks);
             self.receive_settings(heartbeat);
         }

@@ -31,10 +31,11 @@
 //! | log | queued records, retention, sync counts; reads for followers | `log.rs`, `retained_log.rs`, `log_reads.rs` |
 //! | snapshots | exports, reserved ranges, paused replicas | `snapshot_table.rs` |
 //! | other stores | addresses and disk ids; open exchanges; evidence of copies | `directory.rs`, `contacts.rs`, `copies.rs` |
+//! | network | which links work; their backlogs | `connectivity.rs`, `lanes.rs` |
 //! | reports | what the next heartbeat needs | `reports.rs` |
 //! | load | the event loop's utilization; split thresholds | `utilization.rs`, `split_policy.rs` |
 //! | time | the estimate of cluster time | `clock.rs` |
-//! | disk | health; space to free | `health.rs`, `reclaim.rs` |
+//! | disk | health; running reads; space to free | `health.rs`, `read_watch.rs`, `reclaim.rs` |
 //! | resources | the memory budget and read pool of the groups | `resources.rs` |
 //! | lifecycle | graceful shutdown | `shutdown.rs` |
 //!
@@ -81,7 +82,10 @@ mod addresses;
 mod apply;
 mod clock;
 mod cluster_version;
+#[cfg(feature = "server")]
+pub(crate) mod conditions;
 mod confirm;
+mod connectivity;
 mod contacts;
 mod copies;
 mod counts;
@@ -96,6 +100,7 @@ mod heartbeat;
 mod housekeeping;
 mod idle;
 mod init;
+pub(crate) mod lanes;
 pub(crate) mod log;
 mod log_index;
 mod log_reads;
@@ -107,6 +112,7 @@ mod outbox;
 mod peers;
 mod raft_batch;
 mod read_pool;
+pub(crate) mod read_watch;
 mod ready;
 mod reclaim;
 mod removal;

@@ -53,6 +53,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(());
         }
         let sender = batch.from.as_ref().map_or(0, |from| from.id);
+        self.contacts.lanes.on_batch(sender, &batch);
         if let Some(from) = batch.from {
             if from.level.max(rows::FORM) < self.cluster_version {
                 if batch.beat.is_some() {
@@ -119,7 +120,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let Some(raft) = message.message else { return Ok(()) };
         // Responses and entries that wait for the log take memory. The sender repeats what is dropped here.
-        if self.is_silenced() && !Raft::is_response(&raft) || self.log.is_full() && !raft.entries.is_empty() {
+        if self.is_silenced() && !Raft::is_response(&raft)
+            || self.log.is_full() && Raft::offers_entries(&raft)
+        {
             return Ok(());
         }
         if let Some(range) = &message.range {

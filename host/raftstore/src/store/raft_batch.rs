@@ -36,7 +36,8 @@ fn abridge(message: &mut GroupMessage) -> usize {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Takes the Raft messages, operators and heartbeat from `out` and returns them as batches, together with the
-    /// store's leadership questions and answers. Batches for the same store must be sent in order.
+    /// store's leadership questions and answers. Batches for the same store must be sent in order, except that an
+    /// `express` one may overtake the others.
     pub fn take_raft_batches(&self, now: Now, out: &mut Outbox<V, I>) -> Vec<RaftBatch> {
         let heartbeat = out.beat.take().filter(|_| self.options.id != 0);
         let checks = self.contacts.outgoing.take();
@@ -85,6 +86,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             batch.messages.push(message);
         }
         full.extend(open.into_iter().filter_map(|(_, batch, _)| batch));
+        self.contacts.lanes.assign(&mut full, empty);
         // The sort is stable. Drivers rely on a store's batches being adjacent.
         full.sort_by_key(|batch| batch.to_store);
         full

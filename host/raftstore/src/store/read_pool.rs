@@ -18,6 +18,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.resources.enable_read_pool(pool);
     }
 
+    /// The watchdog with which the driver must register each read that may wait for the disk.
+    #[doc(hidden)]
+    pub const fn read_watch(&self) -> &super::read_watch::ReadWatch {
+        &self.health.reads
+    }
+
     /// Takes the new jobs. Call it after [`Store::work_on`], and report each job with [`Store::cold_read_ended`].
     #[doc(hidden)]
     pub fn take_cold_reads(&self) -> Vec<ColdRead> {

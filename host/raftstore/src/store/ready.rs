@@ -46,6 +46,8 @@ struct Output {
     /// The regions with a follower that waits for entries from the disk.
     fetching: Vec<u64>,
     elections: u64,
+    /// The elections that replace a silent leader.
+    failovers: u64,
 }
 
 impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
@@ -78,7 +80,11 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
                 return Ok(1);
             }
             let vote = group.vote();
-            output.elections += u64::from(vote.term > before.term && vote.vote == group.peer());
+            let stands = vote.term > before.term && vote.vote == group.peer();
+            output.elections += u64::from(stands);
+            let has_timed_out =
+                group.ticks_without_leader() >= self.shared.options.raft.election_ticks as u64;
+            output.failovers += u64::from(stands && has_timed_out && group.has_followed());
             output.needs_batch |= work.stores();
             add_records(self.shared.db, group, before, work, &mut output.records);
             // A Ready with nothing to persist is complete at once.
@@ -101,7 +107,9 @@ impl<V: Vfs, I: MemIndex> RaftStage<'_, V, I> {
         for message in messages {
             let known = own.peers.iter().find(|peer| peer.id == message.to).map(|peer| peer.store);
             let Some(store) = known.or_else(|| self.directory.store_of(message.to)) else { continue };
-            if !message.entries.is_empty() && self.shared.health.withholds_data(store, group) {
+            if crate::group::raft::Raft::offers_entries(&message)
+                && self.shared.health.withholds_data(store, group)
+            {
                 continue;
             }
             let list = if message.snapshot.is_some() { &mut output.snapshots } else { &mut output.messages };
@@ -208,6 +216,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.log.reads.waiting.extend(output.fetching);
             self.run_queue.activate(output.active);
             self.activity.elections += output.elections;
+            self.contacts.suspects.unlogged_failovers += output.failovers;
             installs.extend(output.installs);
         }
         self.start_installs(installs, out);

@@ -23,10 +23,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // A store that was named at bootstrap and has not started yet is missing from the cluster map.
             new.taken = self.all_addresses().into_iter().map(|(id, _)| id).collect();
         }
+        request.any_replica &= !self.health.is_unreadable;
         let answer = match &request.command {
             Some(Command::Status(_)) if request.with_details => {
                 Answer::StatusAnswer(self.detailed_status(now)?)
             }
+            Some(Command::Status(_)) if request.brief => Answer::StatusAnswer(self.brief_status()),
             Some(Command::Status(_)) => Answer::StatusAnswer(self.status()),
             Some(Command::Init(init)) => self.init(init)?,
             Some(Command::Form(form)) => self.form(*form)?,

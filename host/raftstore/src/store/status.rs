@@ -10,6 +10,16 @@ use crate::group::{Group, Now, control};
 use crate::region::upper;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
+    pub(super) fn brief_status(&self) -> StatusAnswer {
+        let led = self.groups().find(|group| group.raft().serves()).map(|group| group.region().id);
+        StatusAnswer {
+            cluster: self.cluster(),
+            store: Some(self.info()),
+            led: Vec::from_iter(led),
+            ..StatusAnswer::default()
+        }
+    }
+
     pub(super) fn status(&self) -> StatusAnswer {
         let mut defaults = self.settings.defaults;
         defaults.automatic_split_bytes = self.automatic_split_bytes();
@@ -94,7 +104,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         (own.store, own.heard) = (Some(self.info()), true);
         (own.sick, own.free_bytes, own.stopping) =
             (health.sick, health.free_bytes, self.lifecycle.is_announced());
-        own.reserve_bytes = health.reserve_bytes;
+        (own.reserve_bytes, own.unreadable) = (health.reserve_bytes, self.health.is_unreadable);
         Ok(members.into_values().collect())
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::{Either, select};
+use nokv_client::internal::Reach;
 use nokv_client::{Bytes, Cluster, ClusterError, Net};
 use nokv_db::internal::within_budget;
 use nokv_proto::attached;
@@ -51,6 +52,8 @@ const FIRST_BUS_TERM: u64 = 2;
 const SENDER_MS: u64 = 600_000;
 /// The backoff after a failed request, and the minimum interval between two warnings.
 const PAUSE_MS: u64 = 1000;
+/// How long a gateway that stops waits for its last events to leave.
+const DRAIN_MS: u64 = 300;
 /// The timeout of one attempt to enable co-located rows in the cluster.
 const ALLOW_MS: u64 = 2000;
 /// How long a command waits for the cluster version of field expiry, which a cluster reaches shortly after its upgrade.
@@ -106,6 +109,7 @@ struct Shared<N: Net> {
     outbox: Mutex<Outbox>,
     member_info: Mutex<Bytes>,
     member_info_changed: Notify,
+    reach: Mutex<Reach>,
     releases: Mutex<Releases>,
     version: VersionWatch,
     /// Passes bus responses to the Redis server. The background tasks exit when this channel closes.
@@ -130,6 +134,7 @@ impl<N: Net> EventBus<N> {
             member_info,
             member_info_changed,
             releases,
+            reach: Mutex::default(),
             version: VersionWatch::default(),
             answers,
         });
@@ -159,15 +164,24 @@ impl<N: Net> EventBus<N> {
         self.shared.start_posting(outbox);
     }
 
+    /// Waits briefly until the queued events are sent.
+    pub(crate) async fn drain(&self) {
+        let net = self.shared.cluster.net();
+        let end_ms = net.now_ms() + DRAIN_MS;
+        while self.shared.outbox.lock().is_posting && net.now_ms() < end_ms {
+            net.sleep(5).await;
+        }
+    }
+
     /// Asks the bus whether hashes may get field expiries. Waits while that is not yet known.
     pub(crate) async fn confirm_field_expiry(&self) -> Result<bool, ClusterError> {
-        let Shared { cluster, id, layout, member_info, .. } = &*self.shared;
+        let Shared { cluster, layout, member_info, .. } = &*self.shared;
         let (permission, mut inbox) = (&layout.field_expiry, Inbox::default());
         let deadline_ms = cluster.net().now_ms() + VERSION_WAIT_MS;
         while !permission.is_given() {
             let card = Some(member_info.lock().clone()).filter(|card| !card.is_empty());
             let card = card.unwrap_or_else(|| messages::write_member_info(&Peer::default()));
-            let member = Some(Member { id: *id, card });
+            let member = Some(self.shared.member(card));
             let response = cluster.listen(Listen { member, ..inbox.position.clone() }).await?;
             let (has_version, now_ms) = (Feature::FieldExpiry.is_in(response.level), cluster.net().now_ms());
             inbox.take(response, now_ms);
@@ -218,6 +232,11 @@ impl<N: Net> Bus for EventBus<N> {
 }
 
 impl<N: Net> Shared<N> {
+    fn member(&self, card: Bytes) -> Member {
+        let Reach { leaders, is_behind, .. } = self.reach.lock().clone();
+        Member { id: self.id, card, leaders, is_behind }
+    }
+
     fn start_posting(self: &Arc<Self>, outbox: &mut Outbox) {
         if !outbox.waiting.is_empty() && !std::mem::replace(&mut outbox.is_posting, true) {
             self.cluster.net().spawn(Box::pin(self.clone().post()));
@@ -264,7 +283,7 @@ impl<N: Net> Shared<N> {
         let mut has_counted = false;
         let (mut inbox, mut is_allowed, mut asks_at_ms) = (Inbox::default(), false, 0);
         while !self.answers.is_closed() {
-            let member = Some(Member { id: self.id, card: self.member_info.lock().clone() });
+            let member = Some(self.member(self.member_info.lock().clone()));
             let listening = pin!(self.cluster.listen(Listen { member, ..inbox.position.clone() }));
             let Either::Left((answer, _)) =
                 select(listening, pin!(self.member_info_changed.notified())).await
@@ -283,6 +302,8 @@ impl<N: Net> Shared<N> {
                 outbox.follow(response.board, now_ms);
                 self.start_posting(outbox);
             }
+            let reach = self.cluster.compare_reach(&response.members);
+            self.reach.lock().clone_from(&reach);
             let has_older =
                 response.members.iter().any(|member| !member.card.ends_with(messages::KNOWS_ROLE));
             let (level, response) = (response.level, inbox.take(response, now_ms));
@@ -315,7 +336,7 @@ impl<N: Net> Shared<N> {
                 () => Releases::Current,
             };
             if let Some(response) = response {
-                let _ = self.answers.send(response).await;
+                let _ = self.answers.send(BusUpdate { reach, ..response }).await;
             }
         }
     }
@@ -360,8 +381,10 @@ impl Inbox {
         self.older.extend(members.iter().filter(|m| !m.card.starts_with(MARKER)).map(|m| m.id));
         self.without_packing
             .extend(members.iter().filter(|m| !m.card.starts_with(packing::MARKER)).map(|m| m.id));
-        self.members
-            .extend(members.into_iter().filter_map(|m| Some((m.id, messages::read_member_info(m.card)?))));
+        self.members.extend(members.into_iter().filter_map(|m| {
+            let (peer, knows) = messages::read_member_info(m.card)?;
+            Some((m.id, (Peer { is_behind: m.is_behind, ..peer }, knows)))
+        }));
         let mut events = Vec::new();
         for notice in notices {
             let last = self.senders.entry(notice.sender).or_default();
@@ -376,6 +399,7 @@ impl Inbox {
         self.has_caught_up.then(|| BusUpdate {
             peers: Some(self.members.values().map(|(peer, _)| peer.clone()).collect()),
             events,
+            reach: Reach::default(),
         })
     }
 }

@@ -36,6 +36,7 @@ pub struct BusUpdate {
     /// The other gateways; `None` while the bus is unavailable.
     pub(crate) peers: Option<Vec<Peer>>,
     pub(crate) events: Vec<BusEvent>,
+    pub(crate) reach: nokv_client::internal::Reach,
 }
 
 /// Validates the number of a Redis database or space.
@@ -44,7 +45,7 @@ pub(crate) fn space(number: u32) -> Option<u8> {
 }
 
 pub(crate) fn write_member_info(info: &Peer) -> Bytes {
-    let Peer { run_id, host, port, tls_port, events, blocks, number } = info.clone();
+    let Peer { run_id, host, port, tls_port, events, blocks, number, .. } = info.clone();
     let number = if number == 0 { Vec::new() } else { [NUMBER, &number.to_le_bytes()[..]].concat() };
     let info = RedisCard {
         run_id,
@@ -69,7 +70,10 @@ pub(crate) fn read_member_info(bytes: Bytes) -> Option<(Peer, bool)> {
     let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
         RedisCard::decode(bytes).ok()?;
     let (port, tls_port) = (port.try_into().ok()?, tls_port.try_into().ok()?);
-    Some((Peer { run_id, host, port, tls_port, events: Class(events), blocks, number }, knows_attached))
+    Some((
+        Peer { run_id, host, port, tls_port, events: Class(events), blocks, number, is_behind: false },
+        knows_attached,
+    ))
 }
 
 pub(crate) fn write_event(event: BusEvent) -> Bytes {

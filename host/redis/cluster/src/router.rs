@@ -251,6 +251,7 @@ impl<N: BlockingNet> Router for Gateway<N> {
 
     fn drain(&self) {
         self.shared.cluster().net().block_on(self.shared.expiry_index.drain());
+        self.shared.cluster().net().block_on(self.shared.event_bus.drain());
     }
 }
 

@@ -164,6 +164,9 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("total_commands_processed:{}", counters.commands));
     if state.remote.is_some() {
         line(out, format_args!("commands_at_leaders:{}", counters.at_leaders));
+        for (reason, count) in state.routed().iter().flat_map(|remote| remote.statistics().slow_routes) {
+            line(out, format_args!("commands_in_gateway_{reason}:{count}"));
+        }
     }
     line(out, format_args!("instantaneous_ops_per_sec:{}", counters.rate.per_second()));
     figures::traffic(call, out);

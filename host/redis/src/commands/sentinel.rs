@@ -146,7 +146,7 @@ fn elected(call: &Call<'_>) -> Address {
 
 /// The server that clients are to use, if there is one.
 fn master(call: &mut Call<'_>) -> Option<Address> {
-    if call.state.silence_ms() >= SUSPECT_MS {
+    if call.state.silence_ms() >= SUSPECT_MS || call.state.is_cut_off() {
         return None;
     }
     if let Some((host, port)) = call.state.config.replicated.master.clone() {

@@ -101,7 +101,7 @@ pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>
         announced_host(&state.config).or(name).unwrap_or_else(|| came_to.ip().to_canonical().to_string());
     let port = announced_port(&state.config, client.is_tls).unwrap_or(came_to.port());
     let (own, mut others) = (Address { run_id: state.run_id.clone(), host, port }, Vec::<Address>::new());
-    for peer in peers.iter().filter_map(|peer| address_for(&client, peer)) {
+    for peer in peers.iter().filter(|peer| !peer.is_behind).filter_map(|peer| address_for(&client, peer)) {
         // After a restart, the old member info for the same address lingers briefly.
         if !others.iter().chain([&own]).any(|known| known.is_at(&peer)) {
             others.push(peer);

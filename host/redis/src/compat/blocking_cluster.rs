@@ -163,7 +163,7 @@ impl Remote for BlockingCluster {
 
 impl From<Card> for Peer {
     fn from(Card { run_id, host, port, tls_port, events, blocks }: Card) -> Self {
-        Self { run_id, host, port, tls_port, events, blocks, number: 0 }
+        Self { run_id, host, port, tls_port, events, blocks, number: 0, is_behind: false }
     }
 }
 

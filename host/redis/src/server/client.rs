@@ -485,8 +485,17 @@ impl Client {
     }
 
     /// Returns whether `CLIENT TRACKING` records the keys that the client's current command reads.
-    pub(crate) fn tracks_reads(&self) -> bool {
+    #[doc(hidden)]
+    pub fn tracks_reads(&self) -> bool {
         self.tracks.as_ref().is_some_and(|tracks| tracks.notes_reads())
+    }
+
+    /// Returns whether tracking gives the client's current command any effect that another client's would not have.
+    #[doc(hidden)]
+    pub fn uses_tracking(&self) -> bool {
+        self.tracks.as_ref().is_some_and(|tracks| {
+            tracks.is_asked || tracks.no_loop || !matches!(tracks.mode, super::tracking::Mode::OptIn)
+        })
     }
 
     /// Resets `CLIENT CACHING`, which applies to one command or one transaction.

@@ -475,6 +475,7 @@ impl Server {
         self.state.watch_requests();
         self.state.resume_tasks();
         self.tick_remote();
+        self.state.report_conditions();
         self.serve_waiting();
         self.serve_counted();
         self.poll_threads();

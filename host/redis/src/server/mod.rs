@@ -33,6 +33,7 @@ pub mod driven;
 pub(crate) mod erasure;
 pub mod exec;
 mod expiring;
+mod health;
 pub mod held;
 pub mod jobs;
 mod limits;

@@ -69,6 +69,7 @@ pub struct State {
     pub remote: Option<Rc<dyn Remote>>,
     #[doc(hidden)]
     pub remote_status: RemoteStatus,
+    pub(super) health: super::health::Health,
     /// Runs the units that cannot finish on the connection thread. Without it they all run there.
     #[doc(hidden)]
     pub scheduler: Option<Rc<Scheduler>>,
@@ -183,6 +184,7 @@ impl State {
             pubsub: PubSub::default(),
             remote: None,
             remote_status: RemoteStatus::default(),
+            health: Default::default(),
             scheduler: None,
             sentinel: Sentinel::default(),
             cleanup_log: CleanupLog::default(),

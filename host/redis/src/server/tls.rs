@@ -49,7 +49,7 @@ impl Tls {
     pub(super) async fn watch(self) {
         loop {
             self.acceptor.fresh().await;
-            nokv_net::expiry::log_warnings();
+            nokv_net::expiry::report();
             reloaded::next_check().await;
         }
     }

@@ -23,7 +23,7 @@ impl Plan {
     pub fn run_with_copies(&self) -> Result<Report, Failure> {
         let mut plan = self.clone();
         plan.parts.retain(|part| ![Part::OldBuilds, Part::OlderDisk].contains(part));
-        plan.execute_with(None, true)
+        plan.execute_with(None, super::Extra::Copies)
     }
 }
 

@@ -9,7 +9,7 @@
 //! | a change feed delivers every change in order | against the acknowledged writes |
 //! | replicas are equal at the same applied index | their rows, during and after fault injection |
 //! | no lock, transaction status, row, replica or snapshot file leaks | the disks, once the cluster is idle |
-//! | liveness | requests succeed within a deadline after the last fault |
+//! | liveness | requests succeed within a deadline after the last fault, and under lasting faults |
 //! | no internal invariant is violated | no store panics or exits with an error |
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,6 +32,7 @@ mod cold_start;
 mod copies;
 mod failure;
 mod injector;
+mod liveness;
 mod plan;
 mod recorder;
 mod stats;
@@ -61,6 +62,14 @@ pub struct Report {
     pub print: u64,
 }
 
+/// What a run adds to its plan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extra {
+    None,
+    Copies,
+    LastingFaults,
+}
+
 fn options() -> ClusterOptions {
     ClusterOptions { deadline_ms: 5_000, try_ms: 1_000, ..ClusterOptions::default() }
 }
@@ -75,10 +84,10 @@ impl Plan {
     }
 
     fn execute(&self, workload: Option<&dyn Workload>) -> Result<Report, Failure> {
-        self.execute_with(workload, false)
+        self.execute_with(workload, Extra::None)
     }
 
-    fn execute_with(&self, workload: Option<&dyn Workload>, has_copies: bool) -> Result<Report, Failure> {
+    fn execute_with(&self, workload: Option<&dyn Workload>, extra: Extra) -> Result<Report, Failure> {
         let mut rng = Rng::new(self.seed);
         let mut world = self.world(&mut rng);
         world.evaluator = workload.map(Workload::evaluator).or(world.evaluator);
@@ -93,7 +102,7 @@ impl Plan {
         if self.seed >= Self::TINY_LOG_CACHE_SEEDS {
             simulation.clients.world.retain_logs(if self.seed.is_multiple_of(2) { 0 } else { 1 << 10 });
         }
-        let result = catch_unwind(AssertUnwindSafe(|| simulation.run(workload, has_copies)));
+        let result = catch_unwind(AssertUnwindSafe(|| simulation.run(workload, extra)));
         let text =
             |panic: Box<dyn std::any::Any + Send>| panic.downcast().map(|text| *text).unwrap_or_default();
         result.unwrap_or_else(|panic| Err(("a panic", text(panic)))).map_err(|(symptom, observed)| {
@@ -147,13 +156,13 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn run(&mut self, workload: Option<&dyn Workload>, has_copies: bool) -> Result<Report, Violation> {
+    fn run(&mut self, workload: Option<&dyn Workload>, extra: Extra) -> Result<Report, Violation> {
         let opened = self.within_deadline(Client::open_accounts)?;
         let plan = self.plan.clone();
         let mut injector =
             FaultInjector::new(&plan, self.recorder.clone(), Rng::new(self.rng.next()), self.stores);
         injector.copy_disks(&mut self.clients);
-        let copies = has_copies.then(|| {
+        let copies = (extra == Extra::Copies).then(|| {
             copies::Copies::new(&mut self.clients, Rng::new(self.rng.next()), self.stores, &self.recorder)
         });
         match workload {
@@ -166,6 +175,10 @@ impl Simulation {
         self.recorder.observed().is_over = true;
         self.clients.world.set_faults(Faults::NONE);
         self.check_final_state(workload.is_some())?;
+        if extra == Extra::LastingFaults {
+            self.check_liveness()?;
+            self.check_final_state(false)?;
+        }
         let (observed, world) = (self.recorder.observed(), &self.clients.world);
         let mut tally = observed.stats.clone();
         tally.add("all: simulation runs", 1);

@@ -188,6 +188,13 @@ impl World {
         }
     }
 
+    /// Makes the reads of a store's read pool hang, or lets them continue.
+    #[doc(hidden)]
+    pub fn hang_reads(&mut self, id: u64, do_hang: bool) {
+        self.log(format!("the reads of store {id} {}", if do_hang { "hang" } else { "work" }));
+        self.nodes.entry(id).and_modify(|node| node.reads_hang = do_hang);
+    }
+
     /// Sets the error of a store's wall clock to `ms` milliseconds.
     pub fn skew(&mut self, id: u64, ms: i64) {
         self.log(format!("the clock of store {id} is {ms} ms off"));

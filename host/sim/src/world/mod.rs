@@ -147,6 +147,8 @@ enum Scheduled {
     /// A job of the read pool runs, and then its end is reported.
     ColdRead(Box<ColdRead>),
     ColdReadEnded(ColdReadId),
+    /// A read waits for a disk that hangs.
+    Hung(Box<Self>, nokv_raftstore::internal::WatchedRead),
     /// A Raft snapshot arrives: the Raft message and the data frames.
     Snapshot(Box<RaftBatch>, Vec<Bytes>),
     Install(u64, Box<Install<MemFs, nokv_db::BuiltinIndex>>),
@@ -183,6 +185,7 @@ impl Scheduled {
             Self::Snapshot(_, frames) => 7 ^ (frames.iter().map(Bytes::len).sum::<usize>() as u64) << 8,
             Self::ColdRead(_) => 20,
             Self::ColdReadEnded(_) => 21,
+            Self::Hung(..) => 22,
             Self::Install(region, _) => 8 ^ region << 8,
         }
     }

@@ -22,6 +22,11 @@ pub(super) struct Traffic {
     snapshot_delay_ms: u64,
     /// See [`World::data_bytes_to`].
     data_bytes: BTreeMap<u64, usize>,
+    bytes_per_ms: Option<u64>,
+    /// When each connection has sent its queue, by sender, receiver and whether it is the express lane.
+    idle_at_ms: BTreeMap<(u64, u64, bool), u64>,
+    /// The regions and terms whose leader has stepped down without seeing a higher term.
+    pub abdications: BTreeSet<(u64, u64)>,
 }
 
 impl World {
@@ -109,6 +114,25 @@ impl World {
         self.traffic.refused.insert((from, to));
     }
 
+    /// Limits the rate at which each connection between stores carries Raft entries. Later batches queue behind them.
+    #[doc(hidden)]
+    pub fn limit_bandwidth(&mut self, bytes_per_ms: Option<u64>) {
+        self.log(format!("the links carry {bytes_per_ms:?} bytes per ms"));
+        self.traffic.bytes_per_ms = bytes_per_ms;
+    }
+
+    /// How often a leader has stepped down for want of a quorum, or has restarted.
+    pub(crate) fn lost_quorums(&self) -> usize {
+        self.traffic.abdications.len()
+    }
+
+    /// Whether a TCP connection from machine `from` to machine `to` works.
+    pub(crate) fn connects(&self, from: u64, to: u64) -> bool {
+        !self.cuts.contains(&(from, to))
+            && !self.cuts.contains(&(to, from))
+            && !self.traffic.refused.contains(&(from, to))
+    }
+
     /// The number of Raft batches sent so far.
     pub const fn batches(&self) -> u64 {
         self.traffic.batches
@@ -175,14 +199,19 @@ impl World {
         }
         let entries =
             batch.messages.iter().flat_map(|message| &message.message).flat_map(|raft| &raft.entries);
-        *self.traffic.data_bytes.entry(to).or_default() +=
-            entries.map(|entry| entry.data.len()).sum::<usize>();
+        let bytes = entries.map(|entry| entry.data.len()).sum::<usize>();
+        *self.traffic.data_bytes.entry(to).or_default() += bytes;
+        let queued_ms = self.traffic.bytes_per_ms.map_or(0, |rate| {
+            let idle_at_ms = self.traffic.idle_at_ms.entry((from, to, batch.express)).or_default();
+            *idle_at_ms = self.time.max(*idle_at_ms) + bytes as u64 / rate.max(1);
+            *idle_at_ms - self.time
+        });
         let [first, double] = self.arrivals(self.options.faults.lost);
         if let Some(late) = double {
-            self.push(1 + late, to, Scheduled::event(Event::Raft(batch.clone())));
+            self.push(1 + queued_ms + late, to, Scheduled::event(Event::Raft(batch.clone())));
         }
         if let Some(late) = first {
-            self.push(1 + late, to, Scheduled::event(Event::Raft(batch)));
+            self.push(1 + queued_ms + late, to, Scheduled::event(Event::Raft(batch)));
         }
     }
 }

@@ -39,6 +39,12 @@ impl World {
                 self.push(TICK_MS, id, Scheduled::Tick);
             }
             Scheduled::Event(event) => node.inbox.push_back(event),
+            Scheduled::Read(..) | Scheduled::ColdRead(_) if node.reads_hang => {
+                let watched = store.read_watch().begin(matches!(due, Scheduled::Read(..)));
+                self.push(TICK_MS, id, Scheduled::Hung(Box::new(due), watched));
+            }
+            Scheduled::Hung(..) if node.reads_hang => self.push(TICK_MS, id, due),
+            Scheduled::Hung(read, _watched) => return self.handle(id, *read),
             Scheduled::Read(ticket, permit) => {
                 let quick = if self.rng.chance(500) {
                     nokv_raftstore::internal::try_run(store.db(), &permit)?
@@ -140,7 +146,13 @@ impl World {
             self.phase = Some(("an upgrade", id));
         }
         for group in store.groups() {
-            let Some(term) = group.leader_term() else { continue };
+            let Some(term) = group.leader_term() else {
+                let led = (group.region().id, group.raft().term());
+                if self.leaders.get(&led) == Some(&id) {
+                    self.traffic.abdications.insert(led);
+                }
+                continue;
+            };
             let new = group.region();
             if new.id == control::REGION && group.serves() {
                 self.control.led(self.time);

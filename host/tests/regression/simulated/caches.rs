@@ -170,3 +170,18 @@ fn watch_delivers_a_swap_to_the_caches_of_another_gateway() {
     });
     assert_eq!(written, Ok(Ok(Some(21))));
 }
+
+#[test]
+fn exec_fails_for_seven_seconds_after_a_change_that_a_frozen_gateway_misses() {
+    let mut lab = Lab::new();
+    let ((_, watcher), (frozen, _)) = (lab.gateway(), lab.gateway());
+    let _cache = open_cache(&mut lab, "BCAST");
+    frozen.pause(60_000);
+    lab.clients.run(1_500);
+    lab.ask(&watcher, "SET n 1").expect("a write");
+    let changed_ms = lab.clients.world.time();
+    while lab.pipeline(&watcher, &["WATCH n", "MULTI", "SET n 2", "EXEC"]).0[3] == Ok(Reply::Nil) {
+        lab.clients.run(200);
+    }
+    assert!((7_000..8_000).contains(&(lab.clients.world.time() - changed_ms)));
+}

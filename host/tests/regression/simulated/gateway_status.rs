@@ -1,6 +1,7 @@
 //! What a gateway tells clients and proxies about itself and about their writes.
 
-use nokv_client::{Position, Span};
+use nokv_client::{Net, Position, Span};
+use nokv_proto::v1::Post;
 
 use super::gateway::{Failed, Reply};
 use super::lab::{Lab, Shared};
@@ -97,4 +98,53 @@ fn the_change_feed_marks_writes_to_a_collection_but_not_its_deletion() {
     let seen =
         Vec::from_iter(changes.expect("a feed").iter().map(|change| (change.deleted, change.collection)));
     assert_eq!(seen, [(true, true), (true, true), (true, false), (false, false), (true, false)]);
+}
+
+#[test]
+fn a_gateway_refuses_commands_only_while_another_one_reaches_more_data() {
+    let mut lab = Lab::new();
+    lab.place_leaders(2);
+    let ((other, at_other), (own, _)) = (lab.gateway(), lab.gateway());
+    for (lost, reply) in [([2, 0], "-CLUSTERDOWN"), ([2, 2], "+PONG"), ([3, 0], "+PONG")] {
+        own.lose_store(lost[0]);
+        other.lose_store(lost[1]);
+        // The attempts of these gateways time out before an idle bus answers.
+        let cluster = lab.cluster.clone();
+        lab.wait(async move {
+            let mut board = 0;
+            for _ in 0..24 {
+                board = cluster
+                    .post(Post { board, notices: vec![Default::default()] })
+                    .await
+                    .expect("a bus")
+                    .board;
+                cluster.net().sleep(500).await;
+            }
+        });
+        let redis = lab.connect();
+        assert!(line(&mut lab, &redis, "PING").starts_with(reply), "{lost:?}");
+        assert!(line(&mut lab, &at_other, "PING").starts_with("+PONG"));
+    }
+}
+
+#[test]
+fn optin_tracking_takes_the_slow_route_only_for_cached_keys() {
+    let mut lab = Lab::new();
+    let (_, redis) = lab.gateway();
+    let steps = [
+        ("CLIENT TRACKING ON OPTIN", 0),
+        ("INCR n", 0),
+        ("GET n", 0),
+        ("CLIENT CACHING yes;GET n", 1),
+        ("INCR m", 1),
+        ("INCR n", 2),
+        ("INCR n", 2),
+    ];
+    for (command, count) in steps {
+        assert!(lab.pipeline(&redis, &Vec::from_iter(command.split(';'))).0.iter().all(Result::is_ok));
+        assert!(
+            shows(&mut lab, &redis, "INFO stats", &format!("commands_in_gateway_tracking:{count}")),
+            "{command}"
+        );
+    }
 }

@@ -50,6 +50,8 @@ struct Life {
     feed_lag_ms: AtomicU64,
     /// Until then, requests and responses lie in their sockets.
     cut_until_ms: AtomicU64,
+    /// The store that it cannot reach, or 0.
+    lost_store: AtomicU64,
     /// A cut until then begins with the next attempt to commit.
     planned_cut_ms: AtomicU64,
     /// Until then, none of its threads and tasks runs.
@@ -71,9 +73,9 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Counts a request, and returns its round. No unit waits for the message bus or for a snapshot pin.
+    /// Counts a request, and returns its round. No unit waits for the message bus, a probe or a snapshot pin.
     fn note(&mut self, command: &Command) -> Option<u64> {
-        if matches!(command, Command::Listen(_) | Command::Post(_) | Command::Hold(_)) {
+        if matches!(command, Command::Listen(_) | Command::Post(_) | Command::Hold(_) | Command::Status(_)) {
             return None;
         }
         *self.requests.entry(format!("{command:?}").split('(').next()?.to_owned()).or_default() += 1;
@@ -124,6 +126,7 @@ impl Process {
             scan_lag_ms: AtomicU64::new(0),
             feed_lag_ms: AtomicU64::new(0),
             cut_until_ms: AtomicU64::new(0),
+            lost_store: AtomicU64::new(0),
             planned_cut_ms: AtomicU64::new(0),
             paused_until_ms: AtomicU64::new(0),
             expiry_shift_ms: AtomicI64::new(0),
@@ -181,6 +184,10 @@ impl Process {
 
     pub fn set_feed_lag(&self, ms: u64) {
         self.0.feed_lag_ms.store(ms, Ordering::Relaxed);
+    }
+
+    pub fn lose_store(&self, store: u64) {
+        self.0.lost_store.store(store, Ordering::Relaxed);
     }
 
     pub fn cut_off(&self, ms: u64) {
@@ -273,7 +280,9 @@ impl Process {
 
 impl Net for Process {
     async fn call(&self, address: &str, mut request: Request) -> Result<Response, Unreachable> {
-        if self.is_dead() {
+        if self.is_dead()
+            || address.starts_with(&format!("store-{}:", self.0.lost_store.load(Ordering::Relaxed)))
+        {
             return pending().await;
         }
         if request.expires_ms != 0 {

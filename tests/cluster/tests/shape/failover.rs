@@ -78,7 +78,10 @@ fn a_store_that_cannot_reach_a_leader_does_not_depose_it() {
         let target = 1 + control % 3;
         assert!(led(&clients.world, target) > 0);
         clients.world.refuse(6 - control - target, target);
-        clients.run(4_000);
+        clients.run(3_000);
         assert_eq!(terms(&clients.world), before);
+        // Later, the leaders hand over to the store that both reach.
+        clients.run(5_000);
+        assert!(terms(&clients.world).iter().all(|leader| leader.2 == control));
     }
 }

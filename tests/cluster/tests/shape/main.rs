@@ -20,6 +20,7 @@ mod keys_only;
 mod large_regions;
 mod leaders;
 mod logs;
+mod partial;
 mod range_index;
 mod settings;
 mod shutdown;

@@ -199,7 +199,8 @@ fn failed_sync_is_reported_and_only_durable_keys_are_served() {
         assert!(writer.ask(lost).starts_with("-MISCONF a sync failed"));
 
         let mut client = server.client();
-        assert_eq!(client.pipeline("ping\r\npublish c m"), ["+PONG", ":1"]);
+        let replies = client.pipeline("ping\r\npublish c m");
+        assert!(replies[0].starts_with("-MISCONF") && replies[1] == ":1", "{replies:?}");
         read_until(&mut listener, "m");
         let info = client.ask("info");
         assert!(info.contains("aof_last_write_status:err") && info.contains("nokv_storage_error:"), "{info}");

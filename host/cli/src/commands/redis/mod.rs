@@ -344,9 +344,8 @@ impl<B: Backend> Session<'_, B> {
             let Some(source) = store.database().map(nokv_metrics::internal::Handle::new) else {
                 return store.serve(addr, options);
             };
-            let (backup, save_warning) =
-                (backup.as_ref().map(|backup| backup.status.clone()), config.save_warning());
-            serve_source(backup::status::WithBackup { source, backup, save_warning }, addr, options)
+            let backup = backup.as_ref().map(|backup| backup.status.clone());
+            serve_source(backup::status::WithBackup { source, backup }, addr, options)
         })?;
         if let Some(caches) = store.caches().filter(|_| shares.lends) {
             bound.lend_to(caches);

@@ -141,8 +141,7 @@ impl Raft {
         let reported = self.is_from_leader(&message).then_some(message.everywhere);
         // An empty append finds out whether earlier ones were lost, and needs nothing from the disk.
         self.node.mut_store().fetched = (kind == MessageType::MsgHeartbeatResponse).then(Vec::new);
-        // The only remaining errors are responses from members that have been removed.
-        let _ = self.node.step(convert::message_in(kind, message));
+        self.step_checked(convert::message_in(kind, message));
         self.node.mut_store().fetched = None;
         if let Some(everywhere) = reported.or_else(|| self.stored_by_all()) {
             self.everywhere = everywhere;

@@ -26,6 +26,7 @@ mod liveness;
 mod log;
 mod member;
 mod reads;
+mod resend;
 mod snapshots;
 mod start;
 mod terms;

@@ -18,7 +18,7 @@ pub struct RaftOptions {
     pub heartbeat_ticks: usize,
     /// Maximum bytes of entries per message. A larger entry is sent alone.
     pub message_bytes_max: u64,
-    /// Maximum unacknowledged append messages per follower. A soft limit: each heartbeat response admits one more.
+    /// Maximum unacknowledged append messages per follower.
     pub inflight_messages_max: usize,
     /// Maximum bytes of uncommitted proposals at a leader. A single proposal is always admitted.
     pub uncommitted_bytes_max: u64,

@@ -223,7 +223,11 @@ impl Raft {
         let everywhere = if self.leads() { self.everywhere } else { 0 };
         messages
             .into_iter()
-            .map(|message| RaftMessage { everywhere, ..convert::message_out(message) })
+            .map(|message| {
+                let mut message = RaftMessage { everywhere, ..convert::message_out(message) };
+                self.shorten_probe(&mut message);
+                message
+            })
             .collect()
     }
 }

@@ -16,6 +16,7 @@ use super::{Calls, Share, weight};
 use crate::group::{Permit, Read, Reply};
 use crate::read::point::QUICK_KEYS_MAX;
 use crate::refusal::refused;
+use crate::store::read_watch::ReadWatch;
 use crate::{limits, read};
 
 pub(super) type Replies = Vec<(Reply, Share)>;
@@ -33,7 +34,8 @@ pub(super) fn is_long(permit: &Permit) -> bool {
     !matches!(&permit.read, Read::Get(get) if get.keys.len() <= QUICK_KEYS_MAX)
 }
 
-pub(super) fn failed(error: &nokv_db::Error) -> Answer {
+fn failed(reads: &ReadWatch, error: &nokv_db::Error) -> Answer {
+    reads.on_error(error);
     refused(Why::Failed(error.to_string()))
 }
 
@@ -69,7 +71,7 @@ impl ReadQueue {
     }
 
     fn start<V: Vfs, I: MemIndex>(&mut self, calls: &Calls<V, I>, permit: Permit, mut share: Share) {
-        let readers = &calls.readers;
+        let (readers, reads) = (&calls.readers, calls.inputs.reads.clone());
         let (db, permits, pool) = (calls.db.clone(), readers.permits.clone(), readers.blocking.clone());
         let long_permits = is_long(&permit).then(|| readers.long_permits.clone());
         // Reserve memory quota for the response before the read runs, so that under memory pressure client streams stop
@@ -81,7 +83,10 @@ impl ReadQueue {
             if share.deadline <= Instant::now() {
                 return Some(vec![too_late(share)]);
             }
-            let find = move || (read::run(&db, &permit).unwrap_or_else(|error| failed(&error)), thread);
+            let find = move || {
+                let _watched = reads.begin(is_long(&permit));
+                (read::run(&db, &permit).unwrap_or_else(|error| failed(&reads, &error)), thread)
+            };
             let (answer, _thread) = pool.spawn_blocking(find).await.ok()?;
             share.held.set(weight(&answer));
             Some(vec![(Reply::Answer(answer), share)])

@@ -19,7 +19,7 @@ use nokv_proto::v1::response::Answer;
 use tokio::sync::mpsc;
 use tokio::task::JoinError;
 
-use super::cold::{ReadQueue, Replies, failed, is_long};
+use super::cold::{ReadQueue, Replies, is_long};
 use super::{Calls, PARCEL_BYTES, Responses, Share, weight};
 use crate::group::{Permit, Read, Reply};
 use crate::server::authorize::{self, ResponseFilter};
@@ -171,7 +171,10 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
     fn diagnose(&mut self, share: &Share, mut answer: Answer) -> Answer {
         if let Some((kind, came)) = share.timed {
             self.answered.push(Answered::new(kind, came, &answer));
-        } else if let Answer::StatusAnswer(status) = &mut answer {
+        } else if let Answer::StatusAnswer(status) = &mut answer
+// A brief status has no settings.
+&& status.settings.is_some()
+        {
             let with_keys = authorize::covers_all(&self.filter.caller, Level::Read);
             status.diagnostics = Some(self.calls.inputs.diagnostics.recent(Instant::now(), with_keys).into());
         }
@@ -190,7 +193,8 @@ fn keys_of(permit: &Permit) -> usize {
 /// Executes a point read, unless it would wait for the disk or take long.
 fn read_cached<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Option<Answer> {
     let Read::Get(_) = &permit.read else { return None };
-    read::point::try_run(db, permit).unwrap_or_else(|error| Some(failed(&error)))
+    // The read pool repeats a read that fails, and reports the error.
+    read::point::try_run(db, permit).unwrap_or(None)
 }
 
 /// Replaces the reads that hit memory by their answers. It stops at the limits of one turn, and returns the other reads

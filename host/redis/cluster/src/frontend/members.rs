@@ -126,7 +126,9 @@ impl Frontend {
         self.members.contact_ms.set(self.router.now_ms());
     }
 
-    pub(super) fn receive(&self, server: &mut Server, BusUpdate { peers, events }: BusUpdate) {
+    pub(super) fn receive(&self, server: &mut Server, BusUpdate { peers, events, reach }: BusUpdate) {
+        let status = &mut server.state.remote_status;
+        (status.missed_nodes, status.own.is_behind) = (reach.missed, reach.is_behind);
         if peers.is_some() {
             self.note_contact();
             if server.state.remote_status.peers.is_none() {

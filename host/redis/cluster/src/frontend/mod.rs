@@ -5,6 +5,7 @@
 //!   forward      sends units to the leader of their keys, and answers from its report
 //!   transaction  runs units in the gateway, at a snapshot
 //!   group        lets waiting clients share a commit; `waiters` chooses them, and `contention` knows the busy keys
+//!   slow_routes  why units do not run at a leader
 //! shared       the state that all gateways share
 //! members      messages, events and wake-ups between gateways
 //! peers        the subscribers and clients of the other gateways
@@ -62,6 +63,7 @@ mod refresh;
 mod route;
 mod shared;
 mod signals;
+mod slow_routes;
 mod tracking;
 mod transaction;
 mod waiters;
@@ -79,6 +81,7 @@ struct Frontend {
     peers: RefCell<peers::Peers>,
     shared: RefCell<shared::SharedState>,
     detours: RefCell<route::Detours>,
+    slow_routes: slow_routes::Counts,
     waiters: RefCell<waiters::Waiters>,
     /// See [`group::SLOTS`]. It is never closed.
     slots: Semaphore,
@@ -167,6 +170,7 @@ impl Connector for Unattached {
                 members: members::Members::new(bound, self.0.now_ms()),
                 shared: shared::SharedState::new(state).into(),
                 detours: RefCell::default(),
+                slow_routes: Default::default(),
                 waiters: RefCell::default(),
                 slots: Semaphore::new(group::SLOTS),
                 contention: RefCell::default(),
@@ -320,11 +324,16 @@ impl Remote for Frontend {
             data_bytes: self.cluster_size(),
             follower: self.follower.borrow().clone(),
             silence_ms: self.silence_ms(),
+            slow_routes: self.slow_routes.by_name(),
             cluster_version: self.router.bus().cluster_version(),
         }
     }
 
     fn close(&self) {
+        // Otherwise the peers could not tell this gateway from a frozen one.
+        if self.change_log.borrow().is_some() {
+            self.announce_tracking(false);
+        }
         self.router.drain();
     }
 }

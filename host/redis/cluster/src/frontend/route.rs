@@ -28,6 +28,7 @@ use nokv_redis::server::state::State;
 use tokio::sync::Notify;
 
 use super::peers::{PEER_WAIT_MS, concerns_peers};
+use super::slow_routes::Reason;
 use super::waiters::may_join;
 use super::{Frontend, Task};
 use crate::frontend::shared::renew;
@@ -61,7 +62,7 @@ pub(super) enum Next {
 
 enum Route {
     Leader { region: u64, count: usize },
-    Transaction { count: usize },
+    Transaction { reason: Reason, count: usize },
 }
 
 /// Scripts that leaders keep declining, by a hash of the script and the region: the number of declines in a row.
@@ -176,7 +177,7 @@ impl Task {
                     continue;
                 }
             };
-            let (Route::Leader { count, .. } | Route::Transaction { count }) = route;
+            let (Route::Leader { count, .. } | Route::Transaction { count, .. }) = route;
             self.note_admitted(&units[..count]);
             self.let_owners_finish(&units[..count], matches!(route, Route::Leader { .. })).await;
             let before = units.len();
@@ -184,8 +185,9 @@ impl Task {
                 Route::Leader { region, .. } => {
                     self.forward(client, (&mut units, count), region, deadline_ms).await
                 }
-                Route::Transaction { .. } => {
+                Route::Transaction { reason, .. } => {
                     let next = Box::pin(self.transact(client, (&mut units, count), deadline_ms)).await?;
+                    self.slow_routes.add(reason, before - units.len());
                     if client.borrow().lacks_memory() { Next::Transaction } else { next }
                 }
             };
@@ -308,14 +310,19 @@ impl Frontend {
 
     /// The route of the first unit, and how many units take it together.
     fn route(&self, server: &mut Server, client: &ClientRef, units: &[Pending], next: Next) -> Route {
-        if client.borrow().tracks.is_some() {
+        // The units before the first that tracking concerns are routed like those of any client.
+        let untracked = untracked(server, client, units);
+        if untracked == 0 {
             // The invalidation for a write must not overtake the reply of an earlier read.
             let alike = units.iter().take_while(|unit| unit.writes() == units[0].writes()).count();
             let shared = if client.borrow().unshared == 0 { shareable(server, &units[..alike]) } else { 0 };
-            return Route::Transaction { count: shared.max(1) };
+            return Route::Transaction { reason: Reason::Tracking, count: shared.max(1) };
         }
-        let first = self.region_of(server, &units[0]).filter(|_| next == Next::Any);
-        let first = first.filter(|region| !self.detours.borrow_mut().skips(&units[0], *region));
+        let units = &units[..untracked];
+        let first = self.region_of(server, &units[0]).and_then(|region| {
+            let is_declined = next != Next::Any || self.detours.borrow_mut().skips(&units[0], region);
+            if is_declined { Err(Reason::Declined) } else { Ok(region) }
+        });
         let run = first.map_or(0, |region| self.run_length(server, units, region));
         let keys = || declared_keys(&units[..1], &server.keys);
         let joins = || {
@@ -324,52 +331,59 @@ impl Frontend {
                 && self.contention.borrow_mut().has_groups(keys, || self.router.now_ms())
                 && may_join(client, &units[0])
         };
-        if (first.is_none() && units[0].is_compound()) || joins() {
-            return Route::Transaction { count: related(server, client, units) };
+        if (first.is_err() && units[0].is_compound()) || joins() {
+            return Route::Transaction {
+                reason: first.err().unwrap_or(Reason::Contention),
+                count: related(server, client, units),
+            };
         }
         let shared =
             if client.borrow().unshared == 0 && run < RUN_MIN { shareable(server, units) } else { 0 };
         // Two runs take four rounds, and a transaction that writes takes five.
         let jumps = |rest: &[Pending]| match self.region_of(server, &rest[0]) {
-            Some(second) => {
+            Ok(second) => {
                 !units[..shared].iter().any(Pending::writes)
                     || self.run_length(server, rest, second) < rest.len()
             }
-            None => true,
+            Err(_) => true,
         };
+        let reason = first.err().unwrap_or(Reason::Regions);
         match first {
-            Some(region) if shared <= run || !jumps(&units[run..shared]) => {
+            Ok(region) if shared <= run || !jumps(&units[run..shared]) => {
                 Route::Leader { region, count: run }
             }
-            _ if next == Next::Transaction => Route::Transaction { count: 1 },
-            _ => Route::Transaction { count: shared.max(1) },
+            _ if next == Next::Transaction => Route::Transaction { reason, count: 1 },
+            _ => Route::Transaction { reason, count: shared.max(1) },
         }
     }
 
     /// The region whose leader can run a unit, as far as this gateway knows.
-    fn region_of(&self, server: &Server, unit: &Pending) -> Option<u64> {
+    fn region_of(&self, server: &Server, unit: &Pending) -> Result<u64, Reason> {
         let (state, is_script) = (&server.state, unit.flags.has(Flags::SCRIPT));
         // A leader reports no single commands, and knows neither `rename-command` nor the replica settings.
         let is_traced =
             unit.is_compound() && (state.monitors > 0 || state.slow_from() == Some(Duration::ZERO));
         let is_custom = is_script && (!state.config.renamed.is_empty() || !state.takes_all());
-        if unit.needs_server
-            || unit.needs_transaction
-            || (unit.writes() && unit.keys.iter().any(|(_, key)| state.tracking.has(key)))
-            || is_traced
-            || is_custom
-            || unit.size() > BATCH_BYTES_MAX
-        {
-            return None;
+        match () {
+            () if unit.needs_server || unit.needs_transaction => return Err(Reason::Command),
+            () if invalidates(state, unit) => return Err(Reason::Tracking),
+            () if is_traced => return Err(Reason::Monitor),
+            () if is_custom => return Err(Reason::Settings),
+            () if unit.size() > BATCH_BYTES_MAX => return Err(Reason::Size),
+            () => {}
         }
-
         let mut keys = unit.space_keys(&server.keys);
         // A script without declared keys is tried where the keys of its database begin.
         let (space, key) = keys.next().unwrap_or((server.keys.space(unit.db), &[]));
-        let region =
-            self.router.locate(space, key).filter(|route| route.has_elements || !unit.needs_elements)?.region;
+        let region = self
+            .router
+            .locate(space, key)
+            .filter(|route| route.has_elements || !unit.needs_elements)
+            .ok_or(Reason::Regions)?
+            .region;
         keys.all(|(space, key)| self.router.locate(space, key).is_some_and(|route| route.region == region))
             .then_some(region)
+            .ok_or(Reason::Regions)
     }
 
     /// How many units go to the leader of `region` in one batch; at least the first one.
@@ -384,10 +398,33 @@ impl Frontend {
                 && bytes <= BATCH_BYTES_MAX
                 && !wakes_clients(server, &pair[0])
                 && !pair[1].entry.command.flags.has(Flags::KEYLESS)
-                && self.region_of(server, &pair[1]) == Some(region)
+                && self.region_of(server, &pair[1]).is_ok_and(|other| other == region)
         });
         1 + follows.count()
     }
+}
+
+/// Returns whether a unit writes a declared key that a client of this gateway may cache.
+fn invalidates(state: &State, unit: &Pending) -> bool {
+    unit.writes() && unit.keys.iter().any(|(_, key)| state.tracking.has(key))
+}
+
+/// How many of the first units neither register a key for the client's own cache, nor invalidate one.
+fn untracked(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
+    let (state, client) = (&server.state, client.borrow());
+    if client.tracks.is_none() {
+        return units.len();
+    }
+    let is_tracked = |unit: &Pending| {
+        let is_script = unit.flags.has(Flags::SCRIPT);
+        client.tracks_reads() && (is_script || unit.flags.has(Flags::READ))
+|| invalidates(state, unit)
+// A script need not declare what it writes.
+|| is_script && unit.writes() && state.tracking.sizes() != [0; 3]
+    };
+    // A pipeline with both kinds shares transactions, which takes fewer rounds than changing routes.
+    let ahead = &units[..units.len().min(BATCH_MAX)];
+    ahead.iter().position(is_tracked).map_or(ahead.len(), |at| if at < RUN_MIN { 0 } else { at })
 }
 
 /// Returns whether a command needs a transaction because it changes the shared state.

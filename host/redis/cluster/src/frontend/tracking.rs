@@ -1,7 +1,7 @@
 //! `CLIENT TRACKING` on a cluster. While any of its clients tracks, a gateway follows the cluster's change
 //! feed. So it sees every write, whoever made it and whatever became of that writer.
 //!
-//! 1. Units of tracking clients, and writes of tracked keys, run as transactions, whose timestamps the
+//! 1. Tracked reads, and writes of tracked keys, run as transactions, whose timestamps the
 //!    gateway knows. Their invalidations leave at once, and the feed's copy of them is skipped.
 //! 2. The feed may deliver a change while an older read of that key is in flight. The gateway remembers recent changes,
 //!    and invalidates such a key right after the reply.

@@ -114,7 +114,7 @@ pub(super) fn may_join(client: &ClientRef, unit: &Pending) -> bool {
         && !unit.keys.is_empty()
         && !unit.flags.has(Flags::SCANS_KEYS)
         && unit.bytes <= BYTES_MAX
-        && client.borrow().tracks.is_none()
+        && !client.borrow().uses_tracking()
 }
 
 /// Returns whether a unit uses only its declared keys, and reads no range of elements.

@@ -101,6 +101,7 @@ impl Server {
             None => self
                 .state
                 .check_cluster(client, entry.command)
+                .and_then(|()| self.check_storage(entry.command))
                 .and_then(|()| self.state.check_role(client, entry.command, args)),
             Some(Objection::State(fail)) => {
                 if client.borrow().user.is_none() {

@@ -1,4 +1,5 @@
-//! Whether a gateway is cut off from its cluster. This one state decides what clients and proxies are told.
+//! Whether a gateway is cut off from its cluster, or from data that another gateway reaches.
+//! This one state decides what clients and proxies are told.
 //!
 //! | | while it is cut off |
 //! |---|---|
@@ -6,6 +7,8 @@
 //! | data commands, Pub/Sub, `PING` | `CLUSTERDOWN`, before they run |
 //! | role | a replica whose link is down |
 //! | topology | `cluster_state:fail`, and another gateway as the master |
+
+use nokv_net::conditions::{Condition, Severity};
 
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
@@ -33,9 +36,9 @@ pub(super) struct Contact {
 
 impl Contact {
     /// Returns whether the state has changed.
-    fn tick(&mut self, silence_ms: u64) -> bool {
+    fn tick(&mut self, silence_ms: u64, is_behind: bool) -> bool {
         self.suspect_ticks = if silence_ms < SUSPECT_MS { 0 } else { self.suspect_ticks.saturating_add(1) };
-        let is_cut_off = silence_ms >= CUT_OFF_MS && self.suspect_ticks >= SUSPECT_TICKS_MIN;
+        let is_cut_off = is_behind || silence_ms >= CUT_OFF_MS && self.suspect_ticks >= SUSPECT_TICKS_MIN;
         std::mem::replace(&mut self.is_cut_off, is_cut_off) != is_cut_off
     }
 }
@@ -60,23 +63,28 @@ impl State {
     /// The state ends with the first answer, without waiting for a tick.
     #[inline]
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.remote_status.contact.is_cut_off && self.silence_ms() >= CUT_OFF_MS
+        self.remote_status.contact.is_cut_off
+            && (self.remote_status.own.is_behind || self.silence_ms() >= CUT_OFF_MS)
+    }
+
+    pub(crate) fn contact_condition(&self) -> Option<Condition> {
+        let severity = if self.is_cut_off() { Severity::Unready } else { Severity::Warning };
+        let cause = match self.remote_status.missed_nodes.first() {
+            Some(node) => {
+                format!("the Redis gateway cannot reach the data on node {node}, but another gateway can")
+            }
+            None if self.is_cut_off() => "the Redis gateway is cut off from the cluster".to_owned(),
+            None => return None,
+        };
+        Some(Condition::new("cut_off", severity, cause, "check the nodes, and this gateway's network"))
     }
 
     /// Called on each tick.
     pub(super) fn check_contact(&mut self) {
         let silence_ms = self.silence_ms();
         let contact = &mut self.remote_status.contact;
-        match (contact.tick(silence_ms), contact.is_cut_off) {
-            (true, true) => {
-                tracing::warn!("cut off from the cluster: disconnecting all clients, and refusing commands");
-                contact.leaving = self.clients.keys().copied().collect();
-            }
-            (true, false) => {
-                tracing::info!("the cluster answers again");
-                contact.leaving = Vec::new();
-            }
-            (false, _) => {}
+        if contact.tick(silence_ms, self.remote_status.own.is_behind) {
+            contact.leaving = self.clients.keys().copied().filter(|_| contact.is_cut_off).collect();
         }
         contact.leaving.retain(|id| {
             let Some(mut client) = self.clients.get(id).map(|client| client.borrow_mut()) else {
@@ -123,9 +131,9 @@ mod tests {
     #[test]
     fn tick_cuts_off_after_six_silent_seconds_but_not_after_a_pause_of_the_process() {
         let mut contact = Contact::default();
-        assert!(![500, 60_000, 60_100, 0].into_iter().any(|silence_ms| contact.tick(silence_ms)));
+        assert!(![500, 60_000, 60_100, 0].into_iter().any(|silence_ms| contact.tick(silence_ms, false)));
         let changes: Vec<_> =
-            (0..100).map(|tick| 100 * tick).chain([0]).filter(|ms| contact.tick(*ms)).collect();
+            (0..100).map(|tick| 100 * tick).chain([0]).filter(|ms| contact.tick(*ms, false)).collect();
         assert_eq!(changes, [CUT_OFF_MS, 0]);
     }
 }

@@ -75,6 +75,7 @@ pub(super) async fn attach(
         Some(connector) => connector.attach(shared.clone(), bound, Box::pin(timeout)).await?,
         None => crate::compat::attach(shared, backend, bound, timeout).await,
     }
+    shared.server.borrow().state.report_conditions();
     Ok(())
 }
 
@@ -195,6 +196,8 @@ pub struct Peer {
     pub blocks: bool,
     /// A unique number; a server that joins later has a higher one. 0 if it answers no queries of its peers.
     pub number: u64,
+    /// It refuses commands, because another server reaches more of the data.
+    pub is_behind: bool,
 }
 
 /// What a server knows of its remote store. Without one, all is empty.
@@ -207,6 +210,8 @@ pub struct RemoteStatus {
     pub own: Peer,
     /// The other servers; `None` while they cannot be reached.
     pub peers: Option<Vec<Peer>>,
+    /// The nodes with leaders that do not answer this server, but answer another.
+    pub missed_nodes: Vec<u64>,
     /// The subscriptions of the other servers.
     pub subscribers: Subscribers,
     /// This server's subscriptions whose counts the peers do not have yet; `None` without peers.
@@ -248,6 +253,8 @@ pub struct Statistics {
     pub follower: Option<String>,
     /// For how long the store has not answered.
     pub silence_ms: u64,
+    /// The units that ran as transactions of this server instead of at a leader, by reason.
+    pub slow_routes: [(&'static str, u64); 8],
     /// `None` until the store has reported it.
     pub cluster_version: Option<ClusterVersion>,
 }
@@ -369,6 +376,7 @@ impl State {
                 events,
                 blocks,
                 number: own.number,
+                is_behind: own.is_behind,
             };
         }
         has_changed
@@ -378,7 +386,8 @@ impl State {
     #[doc(hidden)]
     pub fn set_peers(&mut self, peers: Option<Vec<Peer>>) -> bool {
         if let Some(peers) = &peers {
-            self.announce_departures(&self.remote_status.own.clone(), peers);
+            let serving: Vec<Peer> = peers.iter().filter(|peer| !peer.is_behind).cloned().collect();
+            self.announce_departures(&self.remote_status.own.clone(), &serving);
         }
         let old = std::mem::replace(&mut self.remote_status.peers, peers);
         old.iter()

@@ -37,7 +37,7 @@ impl Client {
         self.read_key(at).await
     }
 
-    pub(super) async fn read_keys(&mut self) -> Result<()> {
+    pub async fn read_keys(&mut self) -> Result<()> {
         for at in 0..KEYS {
             self.read_key(at).await?;
         }

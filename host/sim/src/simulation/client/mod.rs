@@ -82,7 +82,7 @@ impl Client {
         }));
     }
 
-    async fn operation(&mut self, part: Part) -> Result<()> {
+    pub async fn operation(&mut self, part: Part) -> Result<()> {
         let writes = self.rng.chance(550);
         match part {
             Part::Transfers if writes => self.transfer().await,

@@ -9,8 +9,9 @@ use std::time::Instant;
 use nokv_client::{Client, ClusterError};
 use nokv_db::BuiltinIndex;
 use nokv_db::stats::RedisMetrics;
-use nokv_metrics::internal::{Condition, Handle, Listener, Need, Source, process, render_redis, total};
+use nokv_metrics::internal::{Handle, Listener, Need, Source, process, render_redis, total};
 use nokv_metrics::{CLUSTER_KEY, MetricsOptions, MetricsServer, REDIS_KEY};
+use nokv_net::conditions::{Condition, Severity};
 use nokv_node::Node;
 use nokv_node::internal::survey::Survey;
 use nokv_node::local::read_nodes;
@@ -18,8 +19,8 @@ use nokv_raftstore::server::SnapshotCounters;
 use serde_json::{Value as Json, json};
 
 use super::diagnostics;
-use super::view::{View, hot};
-use crate::process::certificates::{WithCertificates, expired};
+use super::view::{GLANCE, View, hot};
+use crate::process::certificates::WithCertificates;
 use crate::process::service::{ServiceArgs, not_served};
 use crate::store::{Failure, Result};
 
@@ -137,7 +138,14 @@ impl NodeSource {
 impl Source for NodeSource {
     fn refresh(&self, need: Need) -> Later<'_> {
         match need {
-            Need::Health => Box::pin(self.view.glance()),
+            Need::Health => Box::pin(async {
+                let readiness = tokio::time::timeout(
+                    GLANCE,
+                    self.view.refresh_until(Need::Health, self.ends_when_ready(true)),
+                );
+                // After a timeout, the last verdict on readiness stands.
+                let _ = futures_util::future::join(self.view.glance(), readiness).await;
+            }),
             Need::Ready => Box::pin(self.view.refresh_until(need, self.ends_when_ready(true))),
             Need::Metrics => Box::pin(self.view.refresh_until(need, self.ends_when_ready(false))),
             Need::More => Box::pin(self.view.refresh_with_vars(need, self.ends_when_ready(false))),
@@ -148,18 +156,26 @@ impl Source for NodeSource {
         Some(self.view.summary())
     }
 
-    fn why_unready(&self) -> Option<String> {
+    fn conditions(&self) -> Vec<Condition> {
+        let unready = |name, cause: String, action| Condition::new(name, Severity::Unready, cause, action);
         // Established connections outlast the node certificate, so a gateway keeps working. All nodes usually expire at
         // once, and must not take their gateways out of service.
-        let expired = expired("node").filter(|_| !self.progress.has_gateway.load(Ordering::Relaxed));
-        expired
-            .or_else(|| self.why_dead())
-            .or_else(|| self.view.unfinished_restore())
-            .or_else(|| self.why_unready_in(&self.view.report().0))
-            .or_else(|| {
-                let lacks_gateway = self.progress.lacks_gateway.load(Ordering::Relaxed);
-                lacks_gateway.then(|| "the Redis gateway of this node is not serving".to_owned())
-            })
+        let has_gateway = self.progress.has_gateway.load(Ordering::Relaxed);
+        let expired = nokv_net::expiry::seconds_left()
+            .into_iter()
+            .find(|(role, left)| *role == "node" && *left < 0 && !has_gateway);
+        let expired = expired.and_then(|(role, left)| nokv_net::expiry::warning(role, left));
+        let membership = self.view.last_report().and_then(|report| self.why_unready_in(&report.0));
+        let lacks_gateway = self.progress.lacks_gateway.load(Ordering::Relaxed);
+        let mut all = self.own.conditions();
+        all.extend(expired.map(|cause| unready("connections", cause, "renew it")));
+        all.extend(self.view.unfinished_restore());
+        all.extend(membership.map(|cause| unready("membership", cause, "run nokv cluster status")));
+        all.extend(lacks_gateway.then(|| {
+            unready("gateway", "the Redis gateway of this node is not serving".to_owned(), "see the log")
+        }));
+        all.extend(self.view.backup_warnings());
+        all
     }
 
     fn stats(&self) -> Option<Json> {
@@ -168,12 +184,8 @@ impl Source for NodeSource {
         Some(stats)
     }
 
-    fn condition(&self) -> Condition {
-        let mut condition = self.own.condition();
-        let mut warnings = condition.health["warnings"].as_array().cloned().unwrap_or_default();
-        warnings.extend(self.view.backup_warnings().into_iter().map(Json::from));
-        condition.health["warnings"] = warnings.into();
-        condition
+    fn health(&self) -> Json {
+        self.own.health()
     }
 
     fn process(&self) -> Json {
@@ -224,23 +236,23 @@ impl Source for ClusterSource {
     fn refresh(&self, need: Need) -> Later<'_> {
         match need {
             Need::Health => Box::pin(self.view.refresh_with_vars(need, Survey::is_available)),
-            Need::Ready => Box::pin(self.view.refresh_until(need, |_| true)),
+            Need::Ready => Box::pin(self.view.refresh_until(need, |survey| {
+                survey.is_available() || survey.regions.iter().any(|view| view.leader.is_none())
+            })),
             Need::Metrics | Need::More => Box::pin(self.view.refresh_with_vars(need, |_| false)),
         }
     }
 
-    /// A restart of a client repairs nothing in its cluster.
-    fn why_dead(&self) -> Option<String> {
-        None
-    }
-
-    /// One lost region or an election must not take all gateways out of service at once.
-    fn why_unready(&self) -> Option<String> {
-        let report = self.view.report();
-        report
-            .why_unavailable()
-            .filter(|_| !report.0.has_majority())
-            .or_else(|| self.view.unfinished_restore())
+    /// None fails `/live`: a restart of a client repairs nothing in its cluster.
+    fn conditions(&self) -> Vec<Condition> {
+        let Some(report) = self.view.last_report() else { return Vec::new() };
+        // A survey for a probe ends before the replicas have had their time to catch up.
+        let of_cluster = report
+            .conditions()
+            .into_iter()
+            .filter(|one| !["node_behind", "backup"].contains(&one.name.as_str()));
+        let own = report.outage().into_iter().chain(self.view.unfinished_restore());
+        own.chain(of_cluster).chain(self.view.backup_warnings()).collect()
     }
 
     fn add_metrics(&self, text: &mut String) {
@@ -253,18 +265,9 @@ impl Source for ClusterSource {
         Some((self.redis)().map_or_else(|| json!({}), |redis| json!({"redis": redis.counts()})))
     }
 
-    fn condition(&self) -> Condition {
+    fn health(&self) -> Json {
         let (cause, hindrance) = self.view.problem();
-        let warnings = self.view.report().warnings();
-        let health = json!({
-            "writable": cause.is_none(),
-            "cause": cause,
-            "hindrance": hindrance,
-            "warnings": warnings,
-            "closed": false,
-            "read_only": false,
-        });
-        Condition { is_healthy: cause.is_none(), health }
+        json!({"writable": cause.is_none(), "cause": cause, "hindrance": hindrance, "closed": false, "read_only": false})
     }
 
     fn process(&self) -> Json {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use nokv_client::{Client, ClusterError, ClusterOptions};
 use nokv_db::{Error, Options};
-use nokv_net::internal::{SHARED_CA_WARNING, is_ca_shared};
+use nokv_net::internal::{is_ca_shared, shared_ca_condition};
 use nokv_node::{Node, NodeError, NodeOptions};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::internal::memory::RaftMemory;
@@ -259,13 +259,14 @@ impl<B: Backend> Session<'_, B> {
         #[cfg(feature = "redis")]
         self.print(gateway.as_ref().map(|gateway| gateway.banner.clone()).as_slice())?;
         self.out.flush().map_err(|error| Failure::output(&error))?;
+        let reporter = nokv_net::conditions::Reporter::default();
         while !must_stop() && !node.has_ended() {
             crate::process::log::set_node(node.id());
             node.diagnostics().set_certificates(&nokv_net::expiry::seconds_left());
             let shares_ca = launch.options.tokens.is_none() && is_ca_shared();
-            if !node.diagnostics().set_shares_ca(shares_ca) && shares_ca {
-                tracing::warn!(target: LOG_TARGET, "{SHARED_CA_WARNING}");
-            }
+            node.diagnostics().set_shares_ca(shares_ca);
+            reporter.report(shares_ca.then(|| shared_ca_condition("")));
+            node.diagnostics().set_conditions(nokv_net::conditions::of_process());
             #[cfg(feature = "redis")]
             gateway.iter_mut().for_each(|gateway| gateway.step(&node));
             #[cfg(feature = "redis")]

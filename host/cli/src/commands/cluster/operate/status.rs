@@ -126,6 +126,9 @@ impl<B: Backend> Session<'_, B> {
         if is_healthy && nokv_backup::is_being_restored(&admin.client) == Ok(true) {
             let mut status = report.status_json();
             (status["well"], status["troubles"]) = (json!(false), json!([RESTORING]));
+            let mut conditions = report.conditions();
+            conditions.insert(0, crate::commands::cluster::monitor::view::restore_condition());
+            status["conditions"] = nokv_metrics::internal::conditions_json(&conditions);
             self.done(RESTORING.to_owned(), status)?;
             return degraded();
         }
@@ -135,6 +138,10 @@ impl<B: Backend> Session<'_, B> {
             self.note(
                 "start the nodes that are down. If their disks are lost, see nokv cluster recover --help",
             )?;
+        } else if !self.json
+            && let Some(first) = report.conditions().first()
+        {
+            self.note(&format!("next: {}", first.action))?;
         }
         if is_healthy { Ok(()) } else { degraded() }
     }

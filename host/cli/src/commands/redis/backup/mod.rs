@@ -106,9 +106,11 @@ impl Settings {
             status: status.clone(),
             running,
         };
+        let watched = status.clone();
         spawn(move || {
             while pause(SAMPLE_INTERVAL, &sampling) {
                 timeline.sample(&db);
+                watched.report();
             }
         })?;
         let ended = spawn(move || worker.run(refuse))?;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use nokv_archive::Writer;
 use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
-use nokv_metrics::internal::{Condition, Source, gauge, total};
+use nokv_metrics::internal::{Source, gauge, total};
+use nokv_net::conditions::{Condition, Reporter, Severity};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
 use serde_json::Value as Json;
 
@@ -18,7 +19,7 @@ use crate::store::location::Location;
 const LOG_TARGET: &str = "nokv::backup";
 /// A longer lag is a warning, even without an error.
 const LAG_MS_MAX: u64 = 20_000;
-/// A failure that lasts, or the progress of a base, is logged this often.
+/// The progress of a base is logged this often.
 const LOG_INTERVAL_MS: u64 = 60_000;
 
 #[derive(Default)]
@@ -33,6 +34,7 @@ struct Facts {
     failure: Option<String>,
     prune_failure: Option<String>,
     logged_ms: u64,
+    reporter: Reporter,
 }
 
 pub(crate) struct Status(Mutex<Facts>);
@@ -46,6 +48,16 @@ impl Facts {
         (now_unix_ms().abs_diff(self.logged_ms) >= LOG_INTERVAL_MS)
             .then(|| self.logged_ms = now_unix_ms())
             .is_some()
+    }
+
+    fn report(&self) {
+        let warning = |name, cause| {
+            Condition::new(name, Severity::Warning, cause, "check the backup's destination").measured()
+        };
+        let lag = self.lag_warning().map(|cause| warning("backup", cause).about(self.failure.is_some()));
+        self.reporter.report(
+            lag.into_iter().chain(self.prune_failure.clone().map(|cause| warning("backup_retention", cause))),
+        );
     }
 
     fn lag_warning(&self) -> Option<String> {
@@ -78,40 +90,36 @@ impl Status {
     pub(super) fn fail(&self, failure: &Failure) {
         let (facts, text) = (&mut *self.0.lock(), failure.to_string());
         let error = text.trim_start_matches("nokv: ");
-        if facts.failure.replace(error.to_owned()).is_none() | facts.is_log_due() {
-            tracing::warn!(target: LOG_TARGET, error, "the backup is failing");
-        }
+        facts.failure = Some(error.to_owned());
+        facts.report();
+    }
+
+    /// Call it periodically, because a writer that hangs reports nothing.
+    pub(super) fn report(&self) {
+        self.0.lock().report();
     }
 
     pub(super) fn update(&self, place: &Place, writer: &Writer<Location, StdFs>) {
         let facts = &mut *self.0.lock();
         let has_stored =
             writer.written_bytes() > std::mem::replace(&mut facts.written_bytes, writer.written_bytes());
-        if facts.failure.take_if(|_| has_stored && writer.base_failure().is_none()).is_some() {
-            tracing::warn!(target: LOG_TARGET, "the backup works again");
-        }
+        facts.failure.take_if(|_| has_stored && writer.base_failure().is_none());
         (facts.restorable_ms, facts.base_progress) = (writer.restorable_ms(), writer.base_progress());
         if let Some((done, bytes)) = facts.base_progress.filter(|_| facts.is_log_due()) {
             tracing::info!(target: LOG_TARGET, done, bytes, "uploading a base backup");
         }
-        match writer.pruned() {
-            Ok(_) => facts.prune_failure = None,
-            Err(error) if facts.prune_failure.is_none() => {
-                let warning = facts
-                    .prune_failure
-                    .insert(format!("old backups cannot be removed: {}", place.fail(error).what));
-                tracing::warn!(target: LOG_TARGET, "{warning}");
-            }
-            Err(_) => {}
-        }
+        facts.prune_failure = writer
+            .pruned()
+            .as_ref()
+            .err()
+            .map(|error| format!("old backups cannot be removed: {}", place.fail(error).what));
     }
 }
 
-/// The metrics source of a database, plus what protects it against the loss of its disk.
+/// The metrics source of a database, plus its backup.
 pub(crate) struct WithBackup<S> {
     pub(crate) source: S,
     pub(crate) backup: Option<Arc<Status>>,
-    pub(crate) save_warning: Option<String>,
 }
 
 impl<S: Source> Source for WithBackup<S> {
@@ -119,17 +127,12 @@ impl<S: Source> Source for WithBackup<S> {
         self.source.stats()
     }
 
-    fn condition(&self) -> Condition {
-        let mut condition = self.source.condition();
-        let of_backup = self
-            .backup
-            .iter()
-            .map(|status| status.0.lock())
-            .flat_map(|facts| [facts.lag_warning(), facts.prune_failure.clone()]);
-        if let Some(warnings) = condition.health["warnings"].as_array_mut() {
-            warnings.extend(of_backup.chain([self.save_warning.clone()]).flatten().map(Json::from));
-        }
-        condition
+    fn conditions(&self) -> Vec<Condition> {
+        self.source.conditions()
+    }
+
+    fn health(&self) -> Json {
+        self.source.health()
     }
 
     fn process(&self) -> Json {

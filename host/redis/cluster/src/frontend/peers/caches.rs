@@ -21,8 +21,9 @@ use crate::frontend::{Frontend, Task};
 
 const TRACKING: &[u8] = b"tracking";
 const WATCHED: &[u8] = b"watched";
-/// A gateway that is cut off leaves the member list at most this long before it flushes the caches of its clients.
-pub(super) const DEPARTURE_MS: u64 = 2000;
+/// A gateway that leaves the member list may be frozen, and then flushes no caches. It counts as silent for as long as
+/// the changes before its departure are owed.
+pub(super) const DEPARTURE_MS: u64 = OWED_MS_MAX;
 
 /// What a gateway knows of tracking beyond its own clients.
 #[derive(Default)]

@@ -27,7 +27,7 @@ fn store_notes(store: &StoreView) -> Vec<String> {
         (!store.is_up() && store.state != StoreState::Good).then_some("down"),
         store.is_stopping.then_some("stopping"),
         is_drained.then_some("drained"),
-        disk_problem(store).map(|(word, _)| word),
+        disk_problem(store),
         store.info.no_data.then_some("no data"),
     ];
     let behind = (behind(store) > 0).then(|| format!("{} behind", behind(store)));
@@ -91,7 +91,7 @@ impl Report {
                 "bytes": store.totals.bytes,
                 "silent_ms": store.silent_ms,
                 "free_bytes": store.free_bytes,
-                "sick": disk_problem(store).map(|(word, _)| word),
+                "sick": disk_problem(store),
                 "no_data": store.info.no_data,
                 "stopping": store.is_stopping,
                 "recent": recent_json(store),
@@ -130,7 +130,7 @@ impl Report {
             vec![
                 store.id().to_string(),
                 store.info.address.clone(),
-                disk_problem(store).map_or(usual, |(word, _)| word).to_owned(),
+                disk_problem(store).unwrap_or(usual).to_owned(),
                 store.totals.replicas.to_string(),
                 store.totals.leads.to_string(),
                 size(store.totals.bytes),

@@ -12,9 +12,9 @@ use crate::output::plural;
 use crate::output::units::{Unit, amount, whole_seconds};
 
 pub(crate) mod activity;
+mod conditions;
 mod lists;
 mod version;
-mod warnings;
 
 /// A survey, and the ways to show it.
 #[derive(Debug, Default)]
@@ -30,14 +30,14 @@ pub(crate) const fn state(store: &StoreView) -> &'static str {
     }
 }
 
-/// Returns why a store is degraded and should not lead regions, as a keyword and a description.
-const fn disk_problem(store: &StoreView) -> Option<(&'static str, &'static str)> {
+/// Returns why a store is degraded and should not lead regions, as a keyword.
+const fn disk_problem(store: &StoreView) -> Option<&'static str> {
     Some(match store.sick {
         Sickness::Well => return None,
-        Sickness::Slow => ("slow", "syncs much more slowly than the others"),
-        Sickness::Stalled => ("stalled", "has taken no writes for seconds"),
-        Sickness::Full => ("full", "has only the reserve of its disk left"),
-        Sickness::Exhausted => ("exhausted", "has a full disk and takes no more data"),
+        Sickness::Slow => "slow",
+        Sickness::Stalled => "stalled",
+        Sickness::Full => "full",
+        Sickness::Exhausted => "exhausted",
     })
 }
 
@@ -150,65 +150,6 @@ impl Report {
         if parts.is_empty() { String::new() } else { format!("; it needs {}", parts.join(" and ")) }
     }
 
-    fn problems_of(&self, store: &StoreView) -> Vec<String> {
-        if let Some(why) = &store.why_down {
-            // Stores that have never met it know only how long they have been running without it.
-            let is_exact = self.0.stores.iter().any(|other| other.met.contains(&store.id()));
-            let bound = if is_exact { "" } else { "at least " };
-            let heard = store
-                .silent_ms
-                .map(|ms| format!(", and was last heard of {bound}{} ago", whole_seconds(ms / 1000)));
-            return vec![format!("does not answer{}: {why}", heard.unwrap_or_default())];
-        }
-        let mut problems: Vec<String> =
-            disk_problem(store).map(|(_, what)| what.to_owned()).into_iter().collect();
-        problems.extend(
-            warnings::certificates(store, true).iter().map(|what| format!("refuses connections: {what}")),
-        );
-        if store.is_stopping {
-            problems.push("is shutting down".to_owned());
-        }
-        let unheard = self.ids(|other| store.unheard.contains(&other.id()));
-        if !unheard.is_empty() {
-            problems.push(format!("gets no heartbeats from {}", stores(&unheard)));
-        }
-        if store.totals.voters_behind > 0 {
-            let lag = match store.totals.lag {
-                0 => String::new(),
-                lag => format!(", with a lag of up to {lag} in the Raft log"),
-            };
-            let regions = plural(store.totals.voters_behind, "region");
-            problems.push(format!("has not caught up in {regions}{lag}{}", self.progress_of(store, true)));
-        }
-        problems
-    }
-
-    /// Describes each problem of the cluster. Empty if the cluster is healthy.
-    pub(crate) fn problems(&self) -> Vec<String> {
-        let mut problems = Vec::new();
-        for store in self.members() {
-            problems
-                .extend(self.problems_of(store).into_iter().map(|what| format!("{} {what}", named(store))));
-        }
-        let count = |is_counted: fn(&RegionView) -> bool| {
-            self.0.regions.iter().filter(|view| is_counted(view)).count()
-        };
-        for (count, what) in [
-            (count(|view| !view.is_reachable()), "without a majority"),
-            (count(|view| view.is_reachable() && view.leader.is_none()), "without a leader"),
-            (self.0.under_replicated_regions(), "with too few replicas"),
-        ] {
-            if count > 0 {
-                problems.push(format!("{} {what}", plural(count as u64, "region")));
-            }
-        }
-        problems.extend(self.full_text());
-        if !self.0.gaps().is_empty() {
-            problems.push("some regions were not heard of yet".to_owned());
-        }
-        problems
-    }
-
     /// The smallest number of voters in any region.
     fn voters_min(&self) -> Option<usize> {
         self.0.regions.iter().map(RegionView::voters).min()
@@ -258,17 +199,6 @@ impl Report {
         caveats
     }
 
-    /// Describes the stores whose wall clock differs from the majority's. Clock skew does not make the cluster
-    /// unhealthy.
-    fn wrong_clocks(&self) -> Vec<String> {
-        let describe = |store: &StoreView| {
-            let way = if store.clock_skew_ms > 0 { "ahead of" } else { "behind" };
-            let skew = whole_seconds(store.clock_skew_ms.unsigned_abs() / 1000);
-            format!("the clock of {} is {skew} {way} the others", named(store))
-        };
-        self.members().filter(|store| store.clock_skew_ms != 0).map(describe).collect()
-    }
-
     /// The total size of all regions in bytes, counting one replica of each.
     fn bytes(&self) -> u64 {
         self.0.regions.iter().map(|view| view.bytes).fold(0, u64::saturating_add)
@@ -288,6 +218,7 @@ impl Report {
             "notes": self.caveats(),
             "warnings": self.warnings(),
             "wrong_clocks": self.wrong_clocks(),
+            "conditions": nokv_metrics::internal::conditions_json(&self.conditions()),
             "stores": self.members().count(),
             "regions": self.0.regions.len(),
             "replicas": self.0.replicas,
@@ -337,11 +268,11 @@ impl Report {
         writeln!(out, "{}", self.tolerance())?;
         self.caveats().iter().try_for_each(|caveat| writeln!(out, "{caveat}"))?;
         self.version_text().iter().try_for_each(|version| writeln!(out, "{version}"))?;
-        let problems = [self.problems(), self.warnings(), self.wrong_clocks()].concat();
-        if problems.is_empty() {
+        let conditions = self.conditions();
+        if conditions.is_empty() {
             return writeln!(out, "all is well");
         }
-        problems.iter().try_for_each(|trouble| writeln!(out, "{trouble}"))
+        conditions.iter().try_for_each(|condition| writeln!(out, "{}", condition.cause))
     }
 }
 

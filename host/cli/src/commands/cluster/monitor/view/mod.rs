@@ -13,6 +13,7 @@ use nokv_client::{Client, ClusterError, ClusterOptions, Wire, space};
 use nokv_db::stats::HotKeyStat;
 use nokv_metrics::internal::Need;
 use nokv_metrics::{HEALTH_KEY, STATS_KEY};
+use nokv_net::conditions::{Condition, Severity};
 use nokv_node::internal::survey::{RegionView, StoreView, Survey, Surveyor};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -30,7 +31,7 @@ use shared::Shared;
 const NODE_TIMEOUT_MS: u64 = 1_000;
 const RESTORE_CHECK_MS: u64 = 300;
 /// The time that a node's `/health` spends on other nodes at most: half of the default timeout of a Kubernetes probe.
-const GLANCE: Duration = Duration::from_millis(500);
+pub(super) const GLANCE: Duration = Duration::from_millis(500);
 
 /// Lists nodes in the format of `cluster.json`: `addr`, and optionally `id`, `pid`, `workdir` and `metrics`. They are
 /// asked besides those that the cluster names, and the page shows their other keys.
@@ -48,11 +49,11 @@ pub(crate) struct View {
     /// The surveys of each [`Need`].
     surveys: [Shared<Arc<Report>>; 4],
     glances: Shared<Json>,
-    report: Mutex<Arc<Report>>,
+    report: Mutex<Option<Arc<Report>>>,
     /// The result of the last [`View::glance`].
     summary: Mutex<Json>,
     /// From the last survey of any kind that found a leader of the control region.
-    backup_warnings: Mutex<Vec<String>>,
+    backup_warnings: Mutex<Vec<Condition>>,
     /// The `/debug/vars` of each node whose metrics address is known.
     vars: Mutex<BTreeMap<u64, Json>>,
 }
@@ -80,6 +81,11 @@ pub(crate) fn hot(stats: &Json) -> Json {
 async fn vars_of(id: u64, address: String) -> Option<(u64, Json)> {
     let asked = Endpoint::alone(&address).vars();
     Some((id, tokio::time::timeout(Duration::from_millis(NODE_TIMEOUT_MS), asked).await.ok()??))
+}
+
+pub(crate) fn restore_condition() -> Condition {
+    let action = "if it has stopped, run nokv cluster restore again, or with --abandon";
+    Condition::new("restore", Severity::Unready, "a restore is not finished", action)
 }
 
 fn region_json(view: &RegionView) -> Json {
@@ -128,7 +134,7 @@ impl View {
     pub(crate) async fn refresh_until(&self, need: Need, is_enough: impl Fn(&Survey) -> bool + Send) {
         let report = self.surveys[need as usize].get(async { Arc::new(self.survey(is_enough).await) });
         let (report, ()) = futures_util::future::join(report, self.look_for_restore(need)).await;
-        *self.report.lock() = report;
+        *self.report.lock() = Some(report);
     }
 
     /// A region without a leader changes nothing here, and delays the answer only briefly.
@@ -143,20 +149,22 @@ impl View {
                 *self.is_restoring.lock() = mark.is_some();
             }
         };
-        if need == Need::Ready {
+        // Any endpoint can end the condition.
+        if need == Need::Ready || self.unfinished_restore().is_some() {
             self.restore_checks.get(look).await;
         }
     }
 
     /// Says so if the cluster holds only a part of a backup.
-    pub(crate) fn unfinished_restore(&self) -> Option<String> {
-        self.is_restoring.lock().then(|| "a restore is not finished".to_owned())
+    pub(crate) fn unfinished_restore(&self) -> Option<Condition> {
+        self.is_restoring.lock().then(restore_condition)
     }
 
     /// The same, and also fetches the statistics of the nodes whose metrics address is known.
     pub(crate) async fn refresh_with_vars(&self, need: Need, is_enough: impl Fn(&Survey) -> bool + Send) {
-        let report = self.surveys[need as usize].get(self.survey_with_vars(is_enough)).await;
-        *self.report.lock() = report;
+        let report = self.surveys[need as usize].get(self.survey_with_vars(is_enough));
+        let (report, ()) = futures_util::future::join(report, self.look_for_restore(need)).await;
+        *self.report.lock() = Some(report);
     }
 
     async fn survey_with_vars(&self, is_enough: impl Fn(&Survey) -> bool + Send) -> Arc<Report> {
@@ -191,12 +199,17 @@ impl View {
     }
 
     /// Describes each `backup --follow` that was last known to have stopped.
-    pub(crate) fn backup_warnings(&self) -> Vec<String> {
+    pub(crate) fn backup_warnings(&self) -> Vec<Condition> {
         self.backup_warnings.lock().clone()
     }
 
     /// The last survey.
     pub(crate) fn report(&self) -> Arc<Report> {
+        self.last_report().unwrap_or_default()
+    }
+
+    /// `None` before the first survey.
+    pub(crate) fn last_report(&self) -> Option<Arc<Report>> {
         self.report.lock().clone()
     }
 

@@ -1,0 +1,184 @@
+//! The conditions of a cluster: those that a survey shows, and those that its nodes report.
+
+use nokv_client::Sickness;
+use nokv_net::conditions::{Condition, Severity};
+use nokv_net::expiry;
+use nokv_net::internal::shared_ca_condition;
+use nokv_node::internal::survey::{RegionView, StoreView};
+use nokv_raftstore::internal::{disk_condition, heartbeat_condition};
+
+use super::{Report, named, size, stores};
+use crate::output::plural;
+use crate::output::units::whole_seconds;
+
+const CLOCK: &str = "clock";
+/// A node's reports of these are skipped. They are derived from fields that earlier releases send too.
+const DERIVED: [&str; 4] = ["certificate", "disk", "heartbeats", "shared_ca"];
+const START_NODES: &str = "start the nodes that are down, and check the network between them";
+const FREE_SPACE: &str = "delete data, add a node or enlarge the disks";
+
+fn degraded(name: &str, cause: impl Into<String>, action: &str) -> Condition {
+    Condition::new(name, Severity::Degraded, cause, action)
+}
+
+/// The conditions of a store's process.
+fn reported_by(store: &StoreView) -> Vec<Condition> {
+    let Some(recent) = &store.recent else { return Vec::new() };
+    let mut all = Vec::new();
+    for mut one in recent.certificates.iter().filter_map(|one| expiry::condition(&one.role, one.seconds_left))
+    {
+        let effect = if one.severity == Severity::Warning { "" } else { " refuses connections" };
+        one.cause = format!("{}{effect}: {}", named(store), one.cause);
+        all.push(one);
+    }
+    for one in recent.conditions.iter().filter(|one| !DERIVED.contains(&one.name.as_str())) {
+        let cause = format!("{}: {}", named(store), one.cause.replace(char::is_control, " "));
+        all.push(Condition::new(&one.name, Severity::from_name(&one.severity), cause, &one.action));
+    }
+    // The failure of one process only degrades its cluster.
+    all.iter_mut().for_each(|one| one.severity = one.severity.min(Severity::Degraded));
+    all
+}
+
+impl Report {
+    fn conditions_of(&self, store: &StoreView) -> Vec<Condition> {
+        let node = named(store);
+        if let Some(why) = &store.why_down {
+            // Stores that have never met it know only how long they have been running without it.
+            let is_exact = self.0.stores.iter().any(|other| other.met.contains(&store.id()));
+            let bound = if is_exact { "" } else { "at least " };
+            let heard = store
+                .silent_ms
+                .map(|ms| format!(", and was last heard of {bound}{} ago", whole_seconds(ms / 1000)));
+            let cause = format!("{node} does not answer{}: {why}", heard.unwrap_or_default());
+            return vec![degraded("node_down", cause, START_NODES)];
+        }
+        let mut all = Vec::from_iter(disk_condition(&node, store.sick, store.is_unreadable));
+        all.extend(reported_by(store));
+        if store.is_stopping {
+            all.push(degraded(
+                "node_stopping",
+                format!("{node} is shutting down"),
+                "stop no other node until it is back",
+            ));
+        }
+        let unheard = self.ids(|other| store.unheard.contains(&other.id()));
+        if !unheard.is_empty() {
+            all.push(heartbeat_condition(&node, &stores(&unheard)));
+        }
+        if store.totals.voters_behind > 0 {
+            let lag = match store.totals.lag {
+                0 => String::new(),
+                lag => format!(", with a lag of up to {lag} in the Raft log"),
+            };
+            let regions = plural(store.totals.voters_behind, "region");
+            let cause =
+                format!("{node} has not caught up in {regions}{lag}{}", self.progress_of(store, true));
+            all.push(degraded(
+                "node_behind",
+                cause,
+                "wait; if the lag stays, check the node's disk and network",
+            ));
+        }
+        if let Some(free) =
+            store.free_bytes.filter(|_| store.is_low_on_space() && store.sick < Sickness::Full)
+        {
+            let (free, reserve) = (size(free), size(store.reserve_bytes));
+            let cause = format!("{node} is low on disk space: {free} free, and full below {reserve}");
+            all.push(Condition::new("disk_space", Severity::Warning, cause, FREE_SPACE));
+        }
+        if store.clock_skew_ms != 0 {
+            let way = if store.clock_skew_ms > 0 { "ahead of" } else { "behind" };
+            let skew = whole_seconds(store.clock_skew_ms.unsigned_abs() / 1000);
+            let cause = format!("the clock of {node} is {skew} {way} the others");
+            all.push(Condition::new(CLOCK, Severity::Warning, cause, "synchronize the clock"));
+        }
+        all
+    }
+
+    fn conditions_of_regions(&self) -> Vec<Condition> {
+        let count = |is_counted: fn(&RegionView) -> bool| {
+            self.0.regions.iter().filter(|view| is_counted(view)).count()
+        };
+        let counts = [
+            (count(|view| !view.is_reachable()), "no_majority", "without a majority", START_NODES),
+            (
+                count(|view| view.is_reachable() && view.leader.is_none()),
+                "no_leader",
+                "without a leader",
+                START_NODES,
+            ),
+            (
+                self.0.under_replicated_regions(),
+                "under_replicated",
+                "with too few replicas",
+                "wait, or add a node",
+            ),
+        ];
+        let counted =
+            counts.into_iter().filter(|(count, ..)| *count > 0).map(|(count, name, what, action)| {
+                degraded(name, format!("{} {what}", plural(count as u64, "region")), action)
+            });
+        let full = self.full_text().map(|cause| degraded("disks_full", cause, FREE_SPACE));
+        let unknown = (!self.0.gaps().is_empty())
+            .then(|| degraded("unknown_regions", "some regions were not heard of yet", START_NODES));
+        counted.chain(full).chain(unknown).collect()
+    }
+
+    /// All conditions: problems, then warnings, then wrong clocks. None is more severe than [`Severity::Degraded`].
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        let mut all = Vec::new();
+        for store in self.members() {
+            all.extend(self.conditions_of(store).into_iter().map(|one| one.about(store.id()).measured()));
+        }
+        all.extend(self.conditions_of_regions());
+        let sharing = self.ids(|store| store.recent.as_ref().is_some_and(|recent| recent.shares_ca));
+        all.extend((!sharing.is_empty()).then(|| shared_ca_condition(&format!("{}: ", stores(&sharing)))));
+        all.extend(self.backup_warnings());
+        all.sort_by_key(|one| (one.severity == Severity::Warning, one.name == CLOCK));
+        all
+    }
+
+    fn causes(&self, is_listed: impl Fn(&Condition) -> bool) -> Vec<String> {
+        self.conditions().into_iter().filter(is_listed).map(|condition| condition.cause).collect()
+    }
+
+    /// Empty if the cluster is healthy.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        self.causes(|one| one.severity != Severity::Warning)
+    }
+
+    /// What needs an operator soon, although clients notice nothing yet.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.causes(|one| one.severity == Severity::Warning && one.name != CLOCK)
+    }
+
+    pub(super) fn wrong_clocks(&self) -> Vec<String> {
+        self.causes(|one| one.name == CLOCK)
+    }
+
+    /// Why a client of the cluster cannot write some or all keys. One lost region or an election must not take all
+    /// gateways out of service at once.
+    pub(crate) fn outage(&self) -> Option<Condition> {
+        let severity = if self.0.has_majority() { Severity::Unhealthy } else { Severity::Unavailable };
+        Some(Condition::new("outage", severity, self.why_unavailable()?, "run nokv cluster status"))
+    }
+
+    fn backup_warnings(&self) -> Vec<Condition> {
+        let describe = |ms: &u64| {
+            let cause = format!(
+                "a backup --follow has stopped: its last stored change is {} old",
+                whole_seconds(ms / 1000)
+            );
+            Condition::new("backup", Severity::Warning, cause, "start it again").measured()
+        };
+        self.0.stopped_followers_ms.iter().map(describe).collect()
+    }
+
+    /// Replaces the `known` warnings about backups, unless the scheduler has not answered.
+    pub(crate) fn update_backup_warnings(&self, known: &mut Vec<Condition>) {
+        if self.0.has_overview {
+            *known = self.backup_warnings();
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The server's conditions. They come from the same states as its replies to `PING`, `ROLE` and `INFO`.
+
+use nokv_net::conditions::{Condition, Reporter, Severity};
+
+use super::exec::Server;
+use super::state::State;
+use crate::commands::Command;
+use crate::fail::{Answer, Fail};
+use crate::replication::LinkState;
+
+#[derive(Default)]
+pub(crate) struct Health {
+    reporter: Reporter,
+    /// As of the start: a dump that is saved later is no sign that an operator relies on `save`.
+    save_warning: std::cell::OnceCell<Option<String>>,
+}
+
+impl State {
+    fn replication_condition(&self) -> Option<Condition> {
+        // All gateways of a cluster share their role, so no other one would serve.
+        let refuses = (self.loading.is_some() || self.is_stale()) && self.remote.is_none();
+        let severity = if refuses { Severity::Unready } else { Severity::Warning };
+        if self.loading.is_some() {
+            return Some(Condition::new("loading", severity, "the server is loading a dump", "wait"));
+        }
+        let Some((host, port)) = &self.config.replicated.master else {
+            let (cause, action) =
+                ("writes are refused: too few replicas", "start them, or lower min-replicas-to-write");
+            return self
+                .denies_writes()
+                .map(|_| Condition::new("replicas", Severity::Warning, cause, action));
+        };
+        (self.replication.link.state != LinkState::Up).then(|| {
+            let cause = format!("this replica is not in sync with its master at {host}:{port}");
+            Condition::new("master_link", severity, cause, "see INFO replication, and check the master")
+        })
+    }
+
+    pub(super) fn report_conditions(&self) {
+        let warning = |name, cause: &str, action| Condition::new(name, Severity::Warning, cause, action);
+        let save = self.health.save_warning.get_or_init(|| self.config.save_warning());
+        let save = save.as_deref().filter(|_| !self.config.save.is_empty());
+        let all = [
+            self.contact_condition(),
+            self.replication_condition(),
+            save.map(|cause| warning("save", cause, "set up a backup")),
+            self.saver
+                .failure
+                .is_some()
+                .then(|| warning("dump", "the last dump has failed", "see the log, then repeat BGSAVE")),
+            self.eraser
+                .has_failed
+                .then(|| warning("erasure", "the last erasure has failed", "see the log, then repeat it")),
+        ];
+        self.health.reporter.report(all.into_iter().flatten());
+    }
+}
+
+impl Server {
+    /// Fails `PING` while a storage failure stops all writes, as Redis does, so that proxies notice.
+    #[inline]
+    pub(super) fn check_storage(&mut self, command: &Command) -> Answer<()> {
+        if command.name == "ping"
+            && self.state.remote.is_none()
+            && let Some(cause) = self.keys.txn().backend().failure()
+        {
+            return Err(Fail::text(format!(
+                "MISCONF the storage has failed; check the disk and restart the server: {cause}"
+            )));
+        }
+        Ok(())
+    }
+}
