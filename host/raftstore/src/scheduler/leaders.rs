@@ -48,6 +48,11 @@ impl Scheduler {
                 stores.iter().copied().filter(|id| in_service(*id).is_some_and(|store| store.is_healthy));
             let tso = control.filter(|control| by_stores.len() == 1 || control.voter_stores() == *stores);
             let has_tso = |id: u64| tso.is_some_and(|control| control.leader == id);
+            // The control region has stayed there, so the link is back, or these stores have no better one.
+            let is_proven =
+                |id: u64| has_tso(id) && tso.is_some_and(|control| control.voter_stores() == *stores);
+            let able =
+                able.filter(|id| is_proven(*id) || views.get(id).is_some_and(|store| !store.lacks_links));
             if let Some(store) = able.max_by_key(|id| (has_tso(*id), led(*id), Reverse(*id))) {
                 leaders.extend(regions.iter().map(|status| {
                     (status.region.id, if status.has_manual_leader() { status.leader } else { store })

@@ -369,8 +369,8 @@ impl Scheduler {
             let status = self.stores.get(&info.id);
             let silent_ms = now_ms.saturating_sub(status.map_or(since, |status| status.at_ms));
             let is_full = status.is_some_and(|status| status.health >= Sickness::Full);
-            let is_healthy = silent_ms < REPORT_MS
-                && status.is_some_and(|status| status.health == Sickness::Well && !status.lacks_links);
+            let is_healthy =
+                silent_ms < REPORT_MS && status.is_some_and(|status| status.health == Sickness::Well);
             let health = status.map_or(Sickness::Well, |status| status.health);
             let available_bytes = status
                 .filter(|status| status.free_bytes > 0)
@@ -391,6 +391,7 @@ impl Scheduler {
                     zone: info.zone.clone(),
                     no_data: info.no_data,
                     is_healthy,
+                    lacks_links: status.is_some_and(|status| status.lacks_links),
                     health,
                     available_bytes,
                     bytes: 0,
@@ -494,7 +495,12 @@ impl Scheduler {
                 split_key: if may_split { &status.report.cut } else { &Bytes::new() },
                 leader: status.leader,
                 partner: partners.get(&id),
-                wanted_leader: healing.leaders.get(&id).or(colocated.get(&id)).copied(),
+                wanted_leader: healing
+                    .leaders
+                    .get(&id)
+                    .filter(|to| views.get(to).is_some_and(|to| !to.lacks_links))
+                    .or(colocated.get(&id))
+                    .copied(),
                 primary,
             };
             let replicas = if replicas == 0 { odd(members.voters.len()) } else { replicas as usize };

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -48,6 +49,7 @@ struct Link {
     address: Arc<str>,
     batches: mpsc::UnboundedSender<Queued>,
     space: Arc<Semaphore>,
+    is_connected: Arc<AtomicBool>,
 }
 
 impl Link {
@@ -96,14 +98,21 @@ impl Links {
         let is_old = |link: &Link| *link.address != *address || link.batches.is_closed();
         let start = || {
             let (batches, receiver) = mpsc::unbounded_channel();
+            let is_connected = Arc::<AtomicBool>::default();
             self.network.spawn(run(
                 to,
                 address.to_owned(),
                 self.credentials.clone(),
                 receiver,
+                is_connected.clone(),
                 self.inputs.clone(),
             ));
-            Link { address: address.into(), batches, space: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)) }
+            Link {
+                address: address.into(),
+                batches,
+                space: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
+                is_connected,
+            }
         };
         match link {
             std::collections::btree_map::Entry::Vacant(entry) => entry.insert(start()),
@@ -117,6 +126,12 @@ impl Links {
         }
     }
 
+    /// The express lane if it is wanted and connected, and otherwise the log lane.
+    fn lane(&mut self, store: u64, address: &str, is_express: bool) -> Link {
+        let is_express = is_express && self.link((store, true), address).is_connected.load(Ordering::Relaxed);
+        self.link((store, is_express), address).clone()
+    }
+
     /// Queues Raft batches for sending. If a store's queue is full, drops its batches and reports it as unreachable.
     pub fn send<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, raft_batches: Vec<RaftBatch>) {
         self.transfers.cancel_stale(|region| store.term_as_leader(region));
@@ -126,11 +141,11 @@ impl Links {
             let known = store.others().find(|(id, _)| *id == to);
             let Some((_, address)) = known.filter(|_| broken != Some(to) || batch.express) else { continue };
             if batch.beat.is_some() {
-                // The other lane must be open before it is needed.
-                let other = self.link((to, !batch.express), address);
-                other.reserve(&[]).into_iter().for_each(|place| other.send(None, place));
+                // The express lane must be open before it is needed.
+                let express = self.link((to, true), address);
+                express.reserve(&[]).into_iter().for_each(|place| express.send(None, place));
             }
-            let link = self.link((to, batch.express), address).clone();
+            let link = self.lane(to, address, batch.express);
             if let Some(place) = link.reserve(&batch.messages) {
                 // ORDER: count first, because another thread counts the batch as sent.
                 self.inputs.traffic.count(to, Step::Queued);
@@ -177,7 +192,7 @@ impl Links {
             return;
         };
         // Behind a backlog of entries, the message would count as lost.
-        let link = self.link((to.store, true), &address).clone();
+        let link = self.lane(to.store, &address, true);
         let (inputs, batch) = (self.inputs.clone(), store.batch_to(to.store, vec![message], now));
         let (credentials, budget) = (self.credentials.clone(), self.budget.clone());
         let task = self.network.spawn(async move {
@@ -240,18 +255,20 @@ async fn run(
     address: String,
     credentials: Credentials,
     mut batches: mpsc::UnboundedReceiver<Queued>,
+    is_connected: Arc<AtomicBool>,
     inputs: Inputs,
 ) {
     let mut was_denied = false;
     while let Some(first) = batches.recv().await {
         let lent = LentQueue::new(batches);
         let (client, traffic) = (connect(&credentials, &address).await, inputs.traffic.clone());
-        let was_connected = client.is_ok();
-        traffic.count(store, Step::Dialed(was_connected));
+        is_connected.store(client.is_ok(), Ordering::Relaxed);
+        traffic.count(store, Step::Dialed(client.is_ok()));
         let counted = tokio_stream::once(first)
             .chain(lent.clone())
             .filter_map(move |(batch, _)| batch.inspect(|_| traffic.count(store, Step::Sent)));
         let ended = async { client?.raft(counted).await.map_err(ConnectError::from) }.await;
+        is_connected.store(false, Ordering::Relaxed);
         let is_denied = matches!(ended, Err(ConnectError::Denied(_)));
         match ended {
             Err(error) if is_denied && !was_denied && !is_express => {
@@ -261,7 +278,7 @@ async fn run(
         }
         was_denied = is_denied;
         // Both lanes break together, and two reports would be taken for the end of the other process.
-        if !(is_express && was_connected) {
+        if !is_express {
             inputs.send(Input::Event(Event::Unreachable(store), None));
         }
         let Some(returned) = lent.take_back().filter(|batches| !batches.is_closed()) else { return };

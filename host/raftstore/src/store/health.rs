@@ -35,6 +35,7 @@ const STALL_MS: u64 = 3000;
 /// A slow or stalled store stays degraded for this many milliseconds, because without leaders it may look healthier
 /// than it is.
 const RECOVERY_MS: u64 = 30_000;
+const RECOVERY_DOUBLINGS_MAX: u32 = 6;
 
 struct PeerHealth {
     tick: u64,
@@ -55,6 +56,8 @@ pub(super) struct Health {
     pub reads: ReadWatch,
     /// Reads have hung or failed since the store was last healthy.
     pub is_unreadable: bool,
+    /// How often that has happened. A store without leaders hardly reads, so each time doubles its recovery.
+    read_faults: u32,
     /// The start time of the sync in progress.
     pub syncing_ms: Option<u64>,
     /// The times, in milliseconds, of the first and the latest write that the engine rejected in the current stall.
@@ -202,8 +205,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         health.recovering.take_if(|(_, until_ms)| now.mono_ms >= *until_ms);
         health.is_unreadable &= health.recovering.is_some();
         if health.reads.is_faulty_at(self.ticks) && !planted::is(Bug::HangingReadsGoUnseen) {
-            (health.is_unreadable, health.recovering) =
-                (true, Some((Sickness::Stalled, now.mono_ms + RECOVERY_MS)));
+            health.read_faults += u32::from(!std::mem::replace(&mut health.is_unreadable, true));
+            let recovery_ms = RECOVERY_MS << (health.read_faults - 1).min(RECOVERY_DOUBLINGS_MAX);
+            health.recovering = Some((Sickness::Stalled, now.mono_ms + recovery_ms));
         }
         let state = match (health.free_bytes, health.recovering) {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
@@ -240,6 +244,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let (ready, voters) = (group.raft().ready(), &group.raft().members().voters);
             let better = group.region().peers.iter().filter(|peer| {
                 self.health.of(peer.store) == Some(Sickness::Well)
+                    && !self.health.is_stopping(peer.store)
                     && (!is_well || links.is_ahead(peer.store, self.ticks))
                     && ready.contains(&peer.id)
                     && voters.contains(&peer.id)

@@ -53,7 +53,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(());
         }
         let sender = batch.from.as_ref().map_or(0, |from| from.id);
-        self.contacts.lanes.on_batch(sender, &batch);
+        self.contacts.lanes.on_batch(sender, &batch, now.mono_ms);
         if let Some(from) = batch.from {
             if from.level.max(rows::FORM) < self.cluster_version {
                 if batch.beat.is_some() {

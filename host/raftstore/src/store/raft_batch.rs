@@ -86,7 +86,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             batch.messages.push(message);
         }
         full.extend(open.into_iter().filter_map(|(_, batch, _)| batch));
-        self.contacts.lanes.assign(&mut full, empty);
+        self.contacts.lanes.assign(&mut full, now.mono_ms, empty);
         // The sort is stable. Drivers rely on a store's batches being adjacent.
         full.sort_by_key(|batch| batch.to_store);
         full

@@ -18,6 +18,8 @@ struct State {
     /// The number of running reads, by the tick at which they are overdue.
     running: BTreeMap<u64, usize>,
     has_failed: bool,
+    /// Corruption does not pass.
+    is_corrupt: bool,
 }
 
 /// The reads of one store. Any thread may use a clone.
@@ -45,14 +47,17 @@ impl ReadWatch {
 
     /// Records the error of a read, if another replica would not meet it.
     pub fn on_error(&self, error: &Error) {
-        self.state().has_failed |= matches!(error.kind(), ErrorKind::Io | ErrorKind::Corrupt);
+        let mut state = self.state();
+        state.has_failed |= error.kind() == ErrorKind::Io;
+        state.is_corrupt |= error.kind() == ErrorKind::Corrupt;
     }
 
-    /// Returns whether a read hangs, or has failed since the last call.
+    /// Returns whether a read hangs, has failed since the last call, or has ever met corruption.
     pub(super) fn is_faulty_at(&self, tick: u64) -> bool {
         let mut state = self.state();
         state.tick = tick;
         std::mem::take(&mut state.has_failed)
+            || state.is_corrupt
             || state.running.keys().next().is_some_and(|first| *first <= tick)
     }
 }
@@ -83,11 +88,11 @@ mod tests {
     }
 
     #[test]
-    fn corruption_is_a_fault_once_and_a_bad_argument_never() {
+    fn corruption_is_a_fault_for_good_and_a_bad_argument_never() {
         let watch = ReadWatch::default();
         watch.on_error(&Error::InvalidArgument(String::new()));
         assert!(!watch.is_faulty_at(1));
         watch.on_error(&Error::corrupt("table", 0, "a block"));
-        assert!(watch.is_faulty_at(2) && !watch.is_faulty_at(3));
+        assert!(watch.is_faulty_at(2) && watch.is_faulty_at(3));
     }
 }

@@ -128,7 +128,7 @@ fn a_gateway_refuses_commands_only_while_another_one_reaches_more_data() {
 }
 
 #[test]
-fn optin_tracking_takes_the_slow_route_only_for_cached_keys() {
+fn tracking_takes_the_slow_route_only_for_cached_keys() {
     let mut lab = Lab::new();
     let (_, redis) = lab.gateway();
     let steps = [
@@ -139,6 +139,8 @@ fn optin_tracking_takes_the_slow_route_only_for_cached_keys() {
         ("INCR m", 1),
         ("INCR n", 2),
         ("INCR n", 2),
+        ("CLIENT TRACKING OFF;CLIENT TRACKING ON BCAST PREFIX n;GET m", 2),
+        ("GET n", 3),
     ];
     for (command, count) in steps {
         assert!(lab.pipeline(&redis, &Vec::from_iter(command.split(';'))).0.iter().all(Result::is_ok));

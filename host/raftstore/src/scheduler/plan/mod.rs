@@ -40,6 +40,8 @@ pub struct StoreView {
     pub no_data: bool,
     /// The store sends heartbeats and is not degraded, so it may lead regions.
     pub is_healthy: bool,
+    /// One of its links has recently failed, so it gets leaders only if they must move.
+    pub lacks_links: bool,
     /// The disk health that the store reports.
     pub health: Sickness,
     /// Free disk bytes above the store's reserve.
@@ -219,7 +221,7 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     transferee(&voters, ready, leader, stores)
         .filter(|next| {
             let to = voters.iter().find(|peer| peer.id == *next).map_or(0, |peer| peer.store);
-            led(to) + 1 < led(leader.store)
+            led(to) + 1 < led(leader.store) && stores.get(&to).is_some_and(|to| !to.lacks_links)
         })
         .map(Action::Leader)
 }
@@ -261,7 +263,7 @@ fn transferee(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) ->
         stores
             .get(&peer.store)
             .filter(|store| store.state == StoreState::Good && store.is_healthy)
-            .map(|s| s.led)
+            .map(|s| (s.lacks_links, s.led))
     };
     voters.iter().filter(can).filter_map(|peer| Some((led(&peer)?, peer.id))).min().map(|(_, id)| id)
 }

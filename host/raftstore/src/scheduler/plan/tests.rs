@@ -12,6 +12,7 @@ pub fn stores(bytes: &[u64]) -> Stores {
         led: 0,
         no_data: false,
         is_healthy: true,
+        lacks_links: false,
         health: Sickness::Well,
         available_bytes: u64::MAX,
     };

@@ -412,15 +412,14 @@ fn invalidates(state: &State, unit: &Pending) -> bool {
 /// How many of the first units neither register a key for the client's own cache, nor invalidate one.
 fn untracked(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
     let (state, client) = (&server.state, client.borrow());
-    if client.tracks.is_none() {
-        return units.len();
-    }
+    let Some(tracks) = &client.tracks else { return units.len() };
+    let is_broadcast = matches!(tracks.mode, nokv_redis::server::tracking::Mode::Broadcast(_));
     let is_tracked = |unit: &Pending| {
-        let is_script = unit.flags.has(Flags::SCRIPT);
-        client.tracks_reads() && (is_script || unit.flags.has(Flags::READ))
+        let has_prefix = || is_broadcast && unit.keys.iter().any(|(_, key)| state.tracking.has(key));
+        unit.flags.has(Flags::READ) && (client.tracks_reads() || has_prefix())
 || invalidates(state, unit)
-// A script need not declare what it writes.
-|| is_script && unit.writes() && state.tracking.sizes() != [0; 3]
+// A script need not declare its keys.
+|| unit.flags.has(Flags::SCRIPT) && client.uses_tracking()
     };
     // A pipeline with both kinds shares transactions, which takes fewer rounds than changing routes.
     let ahead = &units[..units.len().min(BATCH_MAX)];
