@@ -14,8 +14,10 @@
 //! begin with. A key's block is the first one whose separator is at or above the key.
 //!
 //! In memory, separators are grouped by family. A search compares the eight big-endian bytes after the family's
-//! common prefix, and compares whole separators only on a tie.
+//! common prefix. Many separators with equal bytes there, as under one of several key prefixes, form a nested run with a
+//! prefix of its own. Only the remaining ties compare whole separators.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -190,6 +192,21 @@ struct Run {
     skip: usize,
     /// Eight bytes of each from there on.
     words: Words,
+    /// The long stretches of equal words, in order. Their `common` continues this one.
+    nested: Box<[Self]>,
+}
+
+/// Fewer ties are as quick to search by their separators.
+const NESTED_SEPARATORS_MIN: usize = 32;
+const NESTED_DEPTH_MAX: u32 = 2;
+
+impl Run {
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.common.capacity()
+            + self.words.memory_bytes()
+            + self.nested.iter().map(Self::memory_bytes).sum::<usize>()
+    }
 }
 
 impl Index {
@@ -294,17 +311,40 @@ impl Index {
             let shared = common_prefix(&first, &self.separator(end - 1));
             // All share `self.common`, so it is not longer.
             let skip = shared.saturating_sub(self.common.len());
-            let words = (start..end).map(|i| word(self.rest(i).get(skip..).unwrap_or_default()));
-            runs.push(Run {
-                family: (u32::from_be_bytes(family), head.len()),
-                start,
-                common: first.get(4..shared).unwrap_or_default().to_vec(),
-                skip,
-                words: Words::new(words.collect()),
-            });
+            let common = first.get(4..shared).unwrap_or_default();
+            runs.push(self.run((u32::from_be_bytes(family), head.len()), start..end, (common, skip), 0));
             start = end;
         }
         runs
+    }
+
+    fn run(
+        &self,
+        family: (u32, usize),
+        range: Range<usize>,
+        (common, skip): (&[u8], usize),
+        depth: u32,
+    ) -> Run {
+        let tail = |i: usize| self.rest(i).get(skip..).unwrap_or_default();
+        let words: Vec<u64> = range.clone().map(|i| word(tail(i))).collect();
+        let (mut nested, mut start) = (Vec::new(), range.start);
+        for ties in words.chunk_by(u64::eq).take_while(|_| depth < NESTED_DEPTH_MAX) {
+            let end = start + ties.len();
+            if ties.len() >= NESTED_SEPARATORS_MIN
+                && let shared @ 1.. = common_prefix(tail(start), tail(end - 1))
+            {
+                nested.push(self.run(family, start..end, (&tail(start)[..shared], skip + shared), depth + 1));
+            }
+            start = end;
+        }
+        Run {
+            family,
+            start: range.start,
+            common: common.to_vec(),
+            skip,
+            words: Words::new(words),
+            nested: nested.into(),
+        }
     }
 
     #[inline]
@@ -359,16 +399,32 @@ impl Index {
         if run.family != family {
             return run.start;
         }
-        let rest = match key.user_key.split_at_checked(run.common.len()) {
+        self.find_in(run, key.user_key, near)
+    }
+
+    #[inline(never)]
+    fn find_nested(&self, run: &Run, key: &[u8]) -> usize {
+        self.find_in(run, key, |_| ())
+    }
+
+    /// Searches a run. `key` lacks the prefixes of the runs around it.
+    #[inline]
+    fn find_in(&self, run: &Run, key: &[u8], near: impl FnOnce(Range<usize>)) -> usize {
+        let rest = match key.split_at_checked(run.common.len()) {
             Some((head, rest)) if head == run.common => rest,
-            _ if key.user_key < &run.common[..] => return run.start,
+            _ if key < &run.common[..] => return run.start,
             _ => return run.start + run.words.len(),
         };
         let target = word(rest);
         // Equal words are ambiguous because of zero padding and longer shared prefixes, so compare whole separators.
         let mut from = run.words.lower_bound(target, |at| near(run.start + at..run.start + at + GROUP));
         let mut to = match run.words.get(from) {
-            Some(word) if word == target => run.words.upper_bound(target),
+            Some(word) if word == target => {
+                match run.nested.binary_search_by_key(&(run.start + from), |nested| nested.start) {
+                    Ok(at) => return self.find_nested(&run.nested[at], rest),
+                    Err(_) => run.words.upper_bound(target),
+                }
+            }
             _ => from,
         };
         while from < to {
@@ -384,10 +440,9 @@ impl Index {
 
     /// Bytes of memory it holds.
     pub fn memory_bytes(&self) -> usize {
-        let run = |run: &Run| size_of::<Run>() + run.common.capacity() + run.words.memory_bytes();
         self.common.capacity()
             + self.rests.capacity()
-            + self.runs.iter().map(run).sum::<usize>()
+            + self.runs.iter().map(Run::memory_bytes).sum::<usize>()
             + 8 * (self.offsets.capacity() + self.continues.capacity())
             + 4 * self.ends.capacity()
     }
@@ -482,5 +537,32 @@ mod tests {
         assert_eq!(index.find(KeyRef::new(CfId(7), b"many versionsa")), 2);
         assert_eq!(index.find(KeyRef::new(CfId(8), b"")), 3);
         assert!(!index.continues(0) && index.continues(1) && index.continues(2) && !index.continues(3));
+    }
+
+    #[test]
+    fn find_under_several_long_prefixes_equals_a_linear_search() {
+        let names =
+            ["cart:0000000:", "user:profile:de:0000000", "user:profile:fr:0000000", "z\0\0\0\0\0\0\0\0"];
+        let keys: Vec<Vec<u8>> = names
+            .iter()
+            .flat_map(|name| (100..150).map(move |n| alloc::format!("{name}{n}").into_bytes()))
+            .collect();
+        let (mut builder, mut stored) = (IndexBuilder::default(), Vec::new());
+        for (at, key) in keys.iter().enumerate() {
+            if at > 0 {
+                builder.next_key(KeyRef::new(CfId(0), key));
+            }
+            builder.block(100, false, KeyRef::new(CfId(0), key));
+        }
+        builder.finish(&mut stored);
+        let index = Index::decode(&stored, 100 * keys.len() as u64).unwrap();
+        assert_eq!(Vec::from_iter(index.runs[0].nested.iter().map(|run| run.nested.len())), [0, 2, 0]);
+        let separators = Vec::from_iter((0..index.blocks()).map(|at| index.separator(at)));
+        for head in keys.iter().flat_map(|key| (0..=key.len()).map(|len| &key[..len])) {
+            for probe in [&[][..], &[0], &[255]].map(|tail| [head, tail].concat()) {
+                let expected = separators.iter().take_while(|separator| separator[4..] < probe[..]).count();
+                assert_eq!(index.find(KeyRef::new(CfId(0), &probe)), expected, "{probe:?}");
+            }
+        }
     }
 }
