@@ -134,6 +134,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     signals: Arc<dyn Signals>,
     wal: Wal<V>,
     vlog: ValueLog<V>,
+    cached_values: crate::table::values::CachedValues,
     family_options: family_options::FamilyOptions,
     value_compression: value_compression::ValueCompression,
     install: WatchedMutex<Install<V>>,

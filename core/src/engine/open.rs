@@ -285,6 +285,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             wal: Wal::new(batch_log, wal_floor, (replay.tally, replay.end)),
             vlog,
             family_options: super::family_options::FamilyOptions::new(options.separate_from()),
+            cached_values: crate::table::values::CachedValues::new(),
             value_compression: super::value_compression::ValueCompression::new(manifest.format()),
             install: health.panics.mutex(Install { manifest, busy: BusySet::default(), flushing: None }),
             appending: health.panics.mutex(super::Appending),

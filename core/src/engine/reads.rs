@@ -168,7 +168,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(None);
         };
         if hit.kind == Kind::Pointer {
-            hit.value = self.resolve(key, hit.version, &hit.value, budget)?;
+            hit.value = self.resolve_cached(key, hit.version, &hit.value, budget)?;
         }
         Ok(Some(hit))
     }
@@ -221,6 +221,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         #[cfg(not(feature = "std"))]
         (0..keys.len()).try_for_each(|at| read(at, None))?;
         Ok(hits)
+    }
+
+    /// As [`Engine::resolve`], through the block cache. Scans bypass it.
+    fn resolve_cached(
+        &self,
+        key: KeyRef<'_>,
+        version: Version,
+        pointer: &[u8],
+        budget: Option<&ReadBudget>,
+    ) -> Result<Value> {
+        let ptr = ValuePtr::decode(pointer).map_err(|m| Error::malformed("value pointer", 0, m))?;
+        spend_value(budget, ptr.value_len as usize)?;
+        self.cached_values.get_or_read(self.caches(), (&ptr, key, version), || {
+            let mut record = Vec::new();
+            self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget)).map(|_| record)
+        })
     }
 
     /// Resolves an encoded value pointer.

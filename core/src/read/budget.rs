@@ -43,27 +43,62 @@ impl ReadTier {
     }
 }
 
-/// Keeps a file open.
-pub(crate) trait Handle: Send + Sync + 'static {
-    fn file(&self) -> &dyn VfsFile;
+/// Identifies a file, open or not: the address of its cache of handles, and its key there.
+pub(crate) type FileId = (usize, u64);
+
+/// Gives a fetch access to a file.
+pub(crate) trait Loader: Send + Sync + 'static {
+    /// Opens the file if necessary, and returns the result of `work`. False if it cannot be opened.
+    fn with_file(&self, work: &mut dyn FnMut(&dyn VfsFile) -> bool) -> bool;
 }
 
-impl Handle for Arc<dyn VfsFile> {
-    fn file(&self) -> &dyn VfsFile {
-        &**self
+impl Loader for Arc<dyn VfsFile> {
+    fn with_file(&self, work: &mut dyn FnMut(&dyn VfsFile) -> bool) -> bool {
+        work(&**self)
     }
 }
 
-/// Fills `buf` if that needs no wait.
-pub(crate) fn read_from_memory<H: Handle + Clone>(file: &H, buf: &mut [u8], offset: u64) -> Result<()> {
-    #[cfg(feature = "std")]
-    let is_filled = super::fetch::try_read(file, buf, offset);
-    #[cfg(not(feature = "std"))]
-    let is_filled = file.file().try_read_exact_at(buf, offset);
-    if is_filled { Ok(()) } else { Err(Error::WouldBlock) }
+/// Fills `buf` from an open file, if that needs no wait.
+pub(crate) fn read_from_memory<L: Loader + Clone>(
+    id: FileId,
+    open: &L,
+    buf: &mut [u8],
+    offset: u64,
+) -> Result<()> {
+    if read_loaded(id, buf, offset) || open.with_file(&mut |file| file.try_read_exact_at(buf, offset)) {
+        return Ok(());
+    }
+    // Reads that cannot overlap are faster on threads of their own.
+    Err(miss((id, offset, buf.len()), || {
+        open.with_file(&mut |file| file.start_read(0, 0)).then(|| open.clone())
+    }))
 }
 
-/// The error of a non-blocking read that needs the disk for more than the bytes of an open file.
+/// Fills `buf` from a closed file, if a fetch has loaded those bytes. `loader` returns `None` if it cannot load them.
+#[cold]
+pub(crate) fn read_closed<L: Loader>(
+    id: FileId,
+    buf: &mut [u8],
+    offset: u64,
+    loader: impl FnOnce() -> Option<L>,
+) -> Result<()> {
+    if read_loaded(id, buf, offset) { Ok(()) } else { Err(miss((id, offset, buf.len()), loader)) }
+}
+
+#[cfg(feature = "std")]
+use super::fetch::{miss, read_loaded};
+
+#[cfg(not(feature = "std"))]
+const fn read_loaded(_: FileId, _: &mut [u8], _: u64) -> bool {
+    false
+}
+
+#[cfg(not(feature = "std"))]
+fn miss<L>(_: (FileId, u64, usize), _: impl FnOnce() -> Option<L>) -> Error {
+    Error::WouldBlock
+}
+
+/// The error of a non-blocking read that needs the disk for more than the bytes of a file.
 #[cold]
 pub(crate) fn unnamed_miss() -> Error {
     #[cfg(feature = "std")]

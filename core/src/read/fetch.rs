@@ -15,7 +15,7 @@ use core::cell::RefCell;
 use core::marker::PhantomData;
 use std::collections::BTreeMap;
 
-use super::budget::{Handle, ReadBudget};
+use super::budget::{FileId, Loader, ReadBudget};
 use crate::error::{Error, Result};
 
 /// Limits of the blocks that one load reads for one fetch.
@@ -30,12 +30,8 @@ thread_local! {
     static CURRENT: RefCell<Option<Fetch>> = const { RefCell::new(None) };
 }
 
-/// The address of the open file, which the block's handle keeps unique, with the offset and the length.
-type BlockId = (usize, u64, usize);
-
-fn id_of(file: &dyn Handle, offset: u64, len: usize) -> BlockId {
-    (core::ptr::from_ref(file.file()).addr(), offset, len)
-}
+/// A file, an offset and a length.
+type BlockId = (FileId, u64, usize);
 
 /// What the reads of a scope have missed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,18 +39,18 @@ pub enum Missed {
     /// No read has needed the disk. One may still have exceeded its budget.
     #[default]
     Nothing,
-    /// Only a blocking read can continue, for example because a file is not open.
+    /// Only a blocking read can continue, for example because a table has never been read.
     Unnamed,
     /// A retry after [`Fetch::load`] gets further.
     Blocks,
 }
 
-/// The missed and the loaded blocks of one caller. It keeps their files open.
+/// The missed and the loaded blocks of one caller. It must not outlive their databases.
 #[derive(Default)]
 pub struct Fetch {
-    missed: BTreeMap<BlockId, Box<dyn Handle>>,
+    missed: BTreeMap<BlockId, Box<dyn Loader>>,
     missed_bytes: usize,
-    loaded: BTreeMap<BlockId, (Box<dyn Handle>, Vec<u8>)>,
+    loaded: BTreeMap<BlockId, Vec<u8>>,
     status: Missed,
     has_failed: bool,
 }
@@ -108,7 +104,7 @@ impl Fetch {
     pub fn load(fetches: &mut [Self], kept_bytes_max: usize) {
         let missed = || fetches.iter().flat_map(|fetch| &fetch.missed);
         for ((_, offset, len), file) in missed().skip(1) {
-            file.file().start_read(*offset, *len as u64);
+            file.with_file(&mut |file| file.start_read(*offset, *len as u64));
         }
         fetches.iter_mut().for_each(|fetch| fetch.wait(kept_bytes_max));
     }
@@ -120,28 +116,25 @@ impl Fetch {
         }
         for (id @ (_, offset, len), file) in core::mem::take(&mut self.missed) {
             let mut bytes = vec![0; len];
-            if file.file().read_exact_at(&mut bytes, offset).is_err() {
+            if !file.with_file(&mut |file| file.read_exact_at(&mut bytes, offset).is_ok()) {
                 self.has_failed = true;
                 return;
             }
             if kept + len <= kept_bytes_max {
                 kept += len;
-                self.loaded.insert(id, (file, bytes));
+                self.loaded.insert(id, bytes);
             }
         }
     }
 
-    fn name<H: Handle + Clone>(&mut self, file: &H, id: BlockId) -> Missed {
+    fn name<L: Loader>(&mut self, id: BlockId, loader: impl FnOnce() -> Option<L>) -> Missed {
         if self.missed.contains_key(&id) {
             return Missed::Blocks;
         }
         let is_full = self.missed.len() >= MISSED_MAX || self.missed_bytes + id.2 > MISSED_BYTES_MAX;
-        // Reads that cannot overlap are faster on threads of their own.
-        if is_full || self.has_failed || !file.file().start_read(0, 0) {
-            return Missed::Unnamed;
-        }
+        let Some(file) = loader().filter(|_| !is_full && !self.has_failed) else { return Missed::Unnamed };
         self.missed_bytes += id.2;
-        self.missed.insert(id, Box::new(file.clone()));
+        self.missed.insert(id, Box::new(file));
         Missed::Blocks
     }
 }
@@ -150,15 +143,16 @@ fn with_current<T>(work: impl FnOnce(&mut Fetch) -> T) -> Option<T> {
     CURRENT.try_with(|current| current.borrow_mut().as_mut().map(work)).ok()?
 }
 
-/// Fills `buf` from the loaded blocks or from the file's memory. Otherwise records the miss, and returns false.
-pub(super) fn try_read<H: Handle + Clone>(file: &H, buf: &mut [u8], offset: u64) -> bool {
-    let id = id_of(file, offset, buf.len());
-    let copy = |fetch: &mut Fetch| fetch.loaded.get(&id).map(|(_, bytes)| buf.copy_from_slice(bytes));
-    if with_current(copy).flatten().is_some() || file.file().try_read_exact_at(buf, offset) {
-        return true;
-    }
-    with_current(|fetch| fetch.status = fetch.status.max(fetch.name(file, id)));
-    false
+/// Fills `buf` from the loaded blocks, if they have it.
+pub(super) fn read_loaded(file: FileId, buf: &mut [u8], offset: u64) -> bool {
+    let id = (file, offset, buf.len());
+    with_current(|fetch| fetch.loaded.get(&id).map(|bytes| buf.copy_from_slice(bytes))).flatten().is_some()
+}
+
+/// Records a miss, and returns its error.
+pub(super) fn miss<L: Loader>(id: BlockId, loader: impl FnOnce() -> Option<L>) -> Error {
+    with_current(|fetch| fetch.status = fetch.status.max(fetch.name(id, loader)));
+    Error::WouldBlock
 }
 
 /// Records a miss that names no block.

@@ -41,7 +41,7 @@ impl Value {
 
     /// From an entry of `block`: pinned if it is large, else copied.
     #[inline]
-    pub(super) fn of_block(value: &[u8], block: &Arc<Block>) -> Self {
+    pub(crate) fn of_block(value: &[u8], block: &Arc<Block>) -> Self {
         if value.len() >= PINNED_BYTES_MIN
             && let Some(range) = block.range_of(value)
         {

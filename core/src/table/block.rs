@@ -59,6 +59,11 @@ impl Block {
         Self { bytes, layout, uses: AtomicU8::new(0) }
     }
 
+    /// Holds other bytes for the cache. It must not be searched.
+    pub(super) fn without_entries(bytes: Vec<u8>) -> Self {
+        Self::new(bytes, Layout::NO_ENTRIES)
+    }
+
     /// Counts a cache hit. Skips the write once saturated. Concurrent hits may count as one.
     #[inline]
     pub(super) fn note_use(&self) {

@@ -8,8 +8,10 @@ use alloc::vec::Vec;
 
 use hashbrown::HashTable;
 
-use crate::sync::Mutex;
-use crate::vfs::{IoErrorKind, IoResult, VfsFile};
+use super::TableShared;
+use crate::read::budget::Loader;
+use crate::sync::{AtomicU64, Mutex, Ordering};
+use crate::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile};
 
 struct Slot {
     key: u64,
@@ -29,6 +31,8 @@ struct Inner {
 pub struct FileCache {
     inner: Mutex<Inner>,
     max: usize,
+    /// The number of tables that are gone.
+    removals: AtomicU64,
 }
 
 fn hash(key: u64) -> u64 {
@@ -69,10 +73,45 @@ impl Inner {
     }
 }
 
+/// Opens the file of a table. Cursors read ahead by themselves.
+pub(super) fn open_table<V: Vfs>(fs: &V, path: &str) -> IoResult<V::File> {
+    fs.open(path, OpenMode::Read).inspect(VfsFile::expect_random_reads)
+}
+
+/// A table whose file is not open. It may be deleted at any time.
+pub(super) struct ClosedTable<V> {
+    fs: V,
+    path: alloc::string::String,
+    shared: Arc<TableShared>,
+    key: u64,
+    removals: u64,
+}
+
+impl<V: Vfs> ClosedTable<V> {
+    /// `None` unless an open file shows that reads can overlap.
+    pub fn of(fs: &V, path: &str, shared: &Arc<TableShared>, key: u64) -> Option<Self> {
+        let overlaps = shared.files.inner.lock().slots.first()?.file.start_read(0, 0);
+        let removals = shared.files.removals.load(Ordering::SeqCst);
+        overlaps.then(|| Self { fs: fs.clone(), path: path.into(), shared: shared.clone(), key, removals })
+    }
+}
+
+impl<V: Vfs> Loader for ClosedTable<V> {
+    fn with_file(&self, work: &mut dyn FnMut(&dyn VfsFile) -> bool) -> bool {
+        let files = &self.shared.files;
+        let file = files.get(self.key, || open_table(&self.fs, &self.path));
+        // The handle of a deleted table would keep its disk space.
+        if files.removals.load(Ordering::SeqCst) != self.removals {
+            files.close(self.key);
+        }
+        file.is_ok_and(|file| work(&*file))
+    }
+}
+
 impl FileCache {
     /// Keeps at most `max` handles (at least one).
     pub fn new(max: usize) -> Self {
-        Self { inner: Mutex::new(Inner::default()), max: max.max(1) }
+        Self { inner: Mutex::new(Inner::default()), max: max.max(1), removals: AtomicU64::new(0) }
     }
 
     /// The handle of `key`, if the file is open.
@@ -128,6 +167,12 @@ impl FileCache {
 
     /// Closes the handle of a table that is gone.
     pub(super) fn remove(&self, key: u64) {
+        // ORDER: counted first, so that a loader that adds the handle afterwards sees the count.
+        self.removals.fetch_add(1, Ordering::SeqCst);
+        self.close(key);
+    }
+
+    fn close(&self, key: u64) {
         let file = self.inner.lock().remove(key);
         drop(file);
     }

@@ -13,13 +13,14 @@ use nokv_formats::{EntryRef, Malformed, RangeDelete, TableMeta, TableProps, crc}
 use super::TableShared;
 use super::block::BlockOrigin;
 use super::compress::Compression;
+use super::files::{ClosedTable, open_table};
 use super::filters::TableFilter;
 use super::index::{Open, TableIndex};
 use super::lookups::Lookups;
 use super::ring::Slots;
 use crate::compact::Survey;
 use crate::error::{Error, IoContext, Result};
-use crate::read::budget::{ReadTier, read_from_memory, unnamed_miss};
+use crate::read::budget::{ReadTier, read_closed, read_from_memory};
 use crate::read::range_set::RangeSet;
 use crate::sync::Lazy;
 use crate::sync::{ArcSlot, AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -338,8 +339,7 @@ impl<V: Vfs> Table<V> {
     }
 
     pub(super) fn file(&self) -> Result<Arc<dyn VfsFile>> {
-        // Cursors read ahead by themselves.
-        let open = || self.fs.open(&self.path, OpenMode::Read).inspect(VfsFile::expect_random_reads);
+        let open = || open_table(&self.fs, &self.path);
         self.shared.files.get(self.key, open).at("open", &self.path)
     }
 
@@ -348,8 +348,13 @@ impl<V: Vfs> Table<V> {
         match tier {
             ReadTier::Disk => read(&*self.file()?, &self.path, offset, buf),
             ReadTier::Memory => {
-                let file = self.shared.files.get_open(self.key).ok_or_else(unnamed_miss)?;
-                read_from_memory(&file, buf, offset)
+                let id = (Arc::as_ptr(&self.shared).addr(), self.key);
+                match self.shared.files.get_open(self.key) {
+                    Some(file) => read_from_memory(id, &file, buf, offset),
+                    None => read_closed(id, buf, offset, || {
+                        ClosedTable::of(&self.fs, &self.path, &self.shared, self.key)
+                    }),
+                }
             }
         }
     }

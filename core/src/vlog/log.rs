@@ -16,13 +16,14 @@ use nokv_formats::{CfId, KeyRef, ValuePtr, Version};
 
 use super::bucket::{Bucket, Segment};
 use super::files::{bucket_dir, list_segments, segment_path};
+use super::sealed::{Reader, SealedFiles};
 use super::value::StoredValue;
 use crate::error::{Error, IoContext, Result};
 use crate::manifest::ManifestState;
 use crate::planted::{self, Bug};
-use crate::read::budget::{Handle, ReadTier};
+use crate::read::budget::{Loader, ReadTier};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
-use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
+use crate::vfs::{IoErrorKind, Vfs, VfsFile};
 
 /// Limits on the number and size of pooled encoding buffers.
 const SPARE_BUFFERS: usize = 8;
@@ -99,7 +100,7 @@ pub struct ValueLog<V: Vfs> {
     creation_locks: Vec<Mutex<()>>,
     /// Segments of buckets that the options do not have any more: readable, never appended to.
     retired: Mutex<BTreeMap<(u16, u32), u64>>,
-    readers: Mutex<Readers<V>>,
+    pub(super) sealed: Arc<SealedFiles<V>>,
     buffers: Mutex<heapless::Vec<Vec<u8>, SPARE_BUFFERS>>,
     /// Segments that the previous process may not have synced, with the offset from which to rewrite them before a
     /// sync.
@@ -113,22 +114,6 @@ pub struct ValueLog<V: Vfs> {
     size_limit: AtomicU64,
     /// Serialises syncs: the second finds most of the work done. Appends and reads never take it.
     pub(super) sync_lock: Mutex<()>,
-}
-
-struct Readers<V: Vfs> {
-    /// Open segments with their last-use tick.
-    open: BTreeMap<(u16, u32), Used<V>>,
-    /// Logical clock for LRU eviction.
-    tick: u64,
-}
-
-type Used<V> = (u64, Arc<Reader<V>>);
-
-pub(super) struct Reader<V: Vfs> {
-    file: V::File,
-    path: String,
-    /// Final: a segment is read through this only after its last append.
-    size: u64,
 }
 
 impl<V: Vfs> ValueLog<V> {
@@ -180,6 +165,7 @@ impl<V: Vfs> ValueLog<V> {
             }
         }
         Ok(Self {
+            sealed: Arc::new(SealedFiles::new(fs.clone(), dir, state.db_id, opts.open_files)),
             fs,
             dir: dir.to_string(),
             db_id: state.db_id,
@@ -188,7 +174,7 @@ impl<V: Vfs> ValueLog<V> {
             buckets: buckets.into_iter().map(Mutex::new).collect(),
             creation_locks: (0..opts.buckets).map(|_| Mutex::new(())).collect(),
             retired: Mutex::new(retired),
-            readers: Mutex::new(Readers { open: BTreeMap::new(), tick: 0 }),
+
             buffers: Mutex::new(heapless::Vec::new()),
             not_settled: Mutex::new(not_settled),
             dead: AtomicBool::new(false),
@@ -385,59 +371,21 @@ impl<V: Vfs> ValueLog<V> {
         }))
     }
 
-    pub(super) fn reader(&self, bucket: u16, segment: u32, tier: ReadTier) -> Result<Source<V>> {
-        if let Some(state) = self.buckets.get(usize::from(bucket)) {
+    /// The segment, if its file is open.
+    pub(super) fn open_reader(&self, bucket: u16, segment: u32) -> Option<Source<V>> {
+        let live = self.buckets.get(usize::from(bucket)).and_then(|state| {
             let state = state.lock();
-            let live = state.head.iter().chain(&state.unsynced).find(|s| s.number == segment);
-            if let Some(live) = live {
-                return Ok(Source::Live(live.clone()));
-            }
-        }
-        {
-            let mut readers = self.readers.lock();
-            readers.tick += 1;
-            let tick = readers.tick;
-            if let Some((used, reader)) = readers.open.get_mut(&(bucket, segment)) {
-                *used = tick;
-                return Ok(Source::Sealed(reader.clone()));
-            }
+            state.head.iter().chain(&state.unsynced).find(|s| s.number == segment).cloned()
+        });
+        live.map(Source::Live).or_else(|| self.sealed.get_open((bucket, segment)).map(Source::Sealed))
+    }
+
+    pub(super) fn reader(&self, bucket: u16, segment: u32, tier: ReadTier) -> Result<Source<V>> {
+        if let Some(source) = self.open_reader(bucket, segment) {
+            return Ok(source);
         }
         tier.check_may_wait()?;
-        let path = segment_path(&self.dir, bucket, segment);
-        let file = match self.fs.open(&path, OpenMode::Read) {
-            Ok(file) => file,
-            Err(error) if error.kind == IoErrorKind::NotFound => {
-                return Err(Error::corrupt(
-                    path,
-                    0,
-                    "a value-log segment that a pointer references is missing",
-                ));
-            }
-            Err(error) => return Err(Error::io("open", path, error)),
-        };
-        let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
-        let len = file.read_at(&mut bytes, 0).at("read", &path)?;
-        let header = SegmentHeader::decode(bytes.get(..len).unwrap_or(&[]))
-            .map_err(|m| Error::malformed(&path, 0, m))?;
-        if header != (SegmentHeader { db_id: self.db_id, bucket, segment }) {
-            return Err(Error::corrupt(path, 0, "the header belongs to another segment"));
-        }
-        let size = file.size().at("get size of", &path)?;
-        let reader = Arc::new(Reader { file, path, size });
-        let mut readers = self.readers.lock();
-        readers.tick += 1;
-        let tick = readers.tick;
-        let mut evicted = None;
-        if readers.open.len() >= self.opts.open_files.max(1)
-            && let Some(coldest) = readers.open.iter().min_by_key(|(_, (used, _))| *used).map(|(at, _)| *at)
-        {
-            evicted = readers.open.remove(&coldest);
-        }
-        let replaced = readers.open.insert((bucket, segment), (tick, reader.clone()));
-        // Files are closed outside the lock.
-        drop(readers);
-        drop((evicted, replaced));
-        Ok(Source::Sealed(reader))
+        self.sealed.open((bucket, segment)).map(Source::Sealed)
     }
 
     /// The next append of every bucket starts a new segment. For a checkpoint and before collecting a head.
@@ -543,8 +491,7 @@ impl<V: Vfs> ValueLog<V> {
                 self.retired.lock().remove(&(bucket, segment));
             }
         }
-        let open = self.readers.lock().open.remove(&(bucket, segment));
-        drop(open);
+        self.sealed.remove((bucket, segment));
         let path = segment_path(&self.dir, bucket, segment);
         match self.fs.unlink(&path) {
             Err(error) if error.kind != IoErrorKind::NotFound => Err(Error::io("unlink", path, error)),
@@ -583,9 +530,9 @@ impl<V: Vfs> Clone for Source<V> {
     }
 }
 
-impl<V: Vfs> Handle for Source<V> {
-    fn file(&self) -> &dyn VfsFile {
-        self.parts().0
+impl<V: Vfs> Loader for Source<V> {
+    fn with_file(&self, work: &mut dyn FnMut(&dyn VfsFile) -> bool) -> bool {
+        work(self.parts().0)
     }
 }
 

@@ -31,6 +31,7 @@ mod log;
 mod plan;
 mod read;
 mod sample;
+mod sealed;
 mod sync;
 #[cfg(test)]
 mod tests;

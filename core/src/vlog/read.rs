@@ -6,10 +6,13 @@ use nokv_formats::compressed_value::HEAD_BYTES;
 use nokv_formats::vlog::{RECORD_HEADER_BYTES, Record, SEGMENT_HEADER_BYTES, record_len};
 use nokv_formats::{KeyRef, ValuePtr, Version};
 
+use super::files::segment_path;
 use super::log::{Source, ValueLog};
+use super::sealed::ClosedSegment;
 use super::value::{StoredValue, decode_value, verify};
 use crate::error::{Error, IoContext, Result};
-use crate::read::budget::{ReadTier, read_from_memory};
+use crate::read::budget::{ReadTier, read_closed, read_from_memory};
+use crate::table::values::TAG_BYTES;
 use crate::vfs::{Vfs, VfsFile};
 
 impl<V: Vfs> ValueLog<V> {
@@ -48,7 +51,28 @@ impl<V: Vfs> ValueLog<V> {
         buf: &mut Vec<u8>,
         tier: ReadTier,
     ) -> Result<usize> {
-        let source = self.read_record(ptr, key, buf, tier)?;
+        let id = (ptr.bucket, ptr.segment);
+        let source = match self.open_reader(ptr.bucket, ptr.segment) {
+            Some(source) => source,
+            None if tier == ReadTier::Disk => Source::Sealed(self.sealed.open(id)?),
+            None => {
+                let len =
+                    usize::try_from(record_len(key.user_key.len(), ptr.stored_len())).unwrap_or(usize::MAX);
+                tier.check_len(len)?;
+                buf.resize(len, 0);
+                read_closed(self.sealed.file_id(id), buf, ptr.position(), || {
+                    ClosedSegment::of(&self.sealed, id)
+                })?;
+                return decode_value(
+                    &segment_path(&self.dir, ptr.bucket, ptr.segment),
+                    ptr,
+                    key,
+                    version,
+                    buf,
+                );
+            }
+        };
+        self.read_record(&source, ptr, key, buf, tier)?;
         decode_value(source.parts().1, ptr, key, version, buf)
     }
 
@@ -60,19 +84,20 @@ impl<V: Vfs> ValueLog<V> {
         version: Version,
         buf: &'b mut Vec<u8>,
     ) -> Result<StoredValue<'b>> {
-        let source = self.read_record(ptr, key, buf, ReadTier::Disk)?;
+        let source = self.reader(ptr.bucket, ptr.segment, ReadTier::Disk)?;
+        self.read_record(&source, ptr, key, buf, ReadTier::Disk)?;
         verify(source.parts().1, ptr, key, version, buf)
     }
 
-    /// Fills `buf` with the unverified record, and returns its segment.
+    /// Fills `buf` with the unverified record.
     fn read_record(
         &self,
+        reader: &Source<V>,
         ptr: &ValuePtr,
         key: KeyRef<'_>,
         buf: &mut Vec<u8>,
         tier: ReadTier,
-    ) -> Result<Source<V>> {
-        let reader = self.reader(ptr.bucket, ptr.segment, tier)?;
+    ) -> Result<()> {
         let (file, path, size) = reader.parts();
         let len = record_len(key.user_key.len(), ptr.stored_len());
         let corrupt = |what: &'static str| Error::corrupt(path, ptr.position(), what);
@@ -85,12 +110,16 @@ impl<V: Vfs> ValueLog<V> {
             return Err(corrupt("the value pointer is outside its segment"));
         }
         buf.clear();
-        buf.resize(usize::try_from(len).map_err(|_| corrupt("the record does not fit in memory"))?, 0);
+        let len = usize::try_from(len).map_err(|_| corrupt("the record does not fit in memory"))?;
+        buf.reserve(len.saturating_add(TAG_BYTES));
+        buf.resize(len, 0);
         match tier {
             ReadTier::Disk => file.read_exact_at(buf, ptr.position()).at("read", path)?,
-            ReadTier::Memory => read_from_memory(&reader, buf, ptr.position())?,
+            ReadTier::Memory => {
+                read_from_memory(self.sealed.file_id((ptr.bucket, ptr.segment)), reader, buf, ptr.position())?
+            }
         }
-        Ok(reader)
+        Ok(())
     }
 
     /// Reads up to `len` bytes from the start of the value at `ptr`. Checks the record's length and key, but not its
@@ -116,7 +145,13 @@ impl<V: Vfs> ValueLog<V> {
         if matches!(tier, ReadTier::Disk) {
             file.read_exact_at(&mut buf, ptr.position()).ok()?;
         } else {
-            read_from_memory(&reader, &mut buf, ptr.position()).ok()?;
+            read_from_memory(
+                self.sealed.file_id((ptr.bucket, ptr.segment)),
+                &reader,
+                &mut buf,
+                ptr.position(),
+            )
+            .ok()?;
         }
         let (header, rest) = buf.split_first_chunk::<RECORD_HEADER_BYTES>()?;
         let head = rest.strip_prefix(key.user_key)?;

@@ -39,7 +39,9 @@ pub(super) fn decompress(path: &str, position: u64, stored: &[u8]) -> Result<Vec
     let malformed = |m| Error::malformed(path, position, m);
     let mut decoder = Decoder::new(stored).map_err(malformed)?;
     let codec = compress::codec_of(decoder.codec, path)?;
-    let mut value = Vec::with_capacity(decoder.value_len.min(stored.len().saturating_mul(LZ4_RATIO_MAX)));
+    let mut value = Vec::with_capacity(
+        decoder.value_len.min(stored.len().saturating_mul(LZ4_RATIO_MAX)) + crate::table::values::TAG_BYTES,
+    );
     value.extend_from_slice(&decoder.head);
     while let Some((frame, raw_len)) = decoder.next_frame().map_err(malformed)? {
         if frame.len() == raw_len {

@@ -25,6 +25,11 @@ pub struct Layout {
 }
 
 impl Layout {
+    /// Stands in for the layout of bytes that are no block.
+    #[doc(hidden)]
+    pub const NO_ENTRIES: Self =
+        Self { entries_end: 0, restarts: 0, buckets: 0, seq_width: 0, continues: false, seq_base: 0 };
+
     /// Checks header, tail and the flags of the first entry.
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
         let end = payload.len();

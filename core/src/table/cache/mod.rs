@@ -205,6 +205,33 @@ impl BlockCache {
         block
     }
 
+    /// As [`BlockCache::offer`], for a slot that another block may occupy. That one gives way when its hits are used up.
+    /// Returns a refused block as the error.
+    pub(super) fn offer_shared_slot(
+        &self,
+        slots: &Arc<BlockSlots>,
+        number: usize,
+        block: Block,
+    ) -> Result<Arc<Block>, Block> {
+        let Some(slot) = slots.of(number) else { return Err(block) };
+        // Declared first, so that it is dropped after the lock is released.
+        let mut freed = Vec::new();
+        let mut shard = self.shards.of(slots.table, number);
+        if slot.get().is_some_and(|other| other.spend_use()) || !shard.admit(slot, charge(&block), &mut freed)
+        {
+            return Err(block);
+        }
+        let block = Arc::new(block);
+        if let Some(other) = slot.get() {
+            // The new block takes over the place in the queue.
+            shard.bytes = shard.bytes - charge(&other) + charge(&block);
+            freed.push((slots.clone(), slot.replace(Some(block.clone()))));
+        } else {
+            shard.add(slots, number, slot, block.clone());
+        }
+        Ok(block)
+    }
+
     /// Inserts a block ahead of its first read. Returns false if there is no space for it.
     pub(super) fn add(
         &self,

@@ -1,0 +1,83 @@
+//! Keeps values of the value log in the block cache, verified and decompressed. They compete with blocks for its memory.
+//!
+//! A value has one slot, by the hash of its pointer. The slot holds it as a block without entries:
+//!
+//! ```text
+//! cached := anything, value, tag
+//! tag    := pointer, hash of the key u64, version u64
+//! ```
+//! An engine never reuses a pointer, so a cached value cannot become stale.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use nokv_formats::key::key_hash;
+use nokv_formats::value_ptr::VALUE_PTR_BYTES;
+use nokv_formats::{KeyRef, ValuePtr, Version};
+
+use super::slots::BlockSlots;
+use super::{Block, TableShared};
+use crate::error::Result;
+use crate::read::point::Value;
+use crate::sync::Lazy;
+
+/// Spare capacity of this size saves a cached value a copy.
+pub(crate) const TAG_BYTES: usize = VALUE_PTR_BYTES + 16;
+/// The slots take about 1 % of the cache's capacity.
+const CACHE_BYTES_PER_SLOT: usize = 3 << 10;
+/// Filling more slots would hold up the first read.
+const SLOTS_MAX: usize = 1 << 20;
+/// A larger value would displace a good part of a shard.
+const VALUE_BYTES_MAX: usize = 256 << 10;
+
+/// The slots of one engine. They are allocated at its first read of the value log.
+pub(crate) struct CachedValues(Lazy<Arc<BlockSlots>>);
+
+impl CachedValues {
+    pub fn new() -> Self {
+        Self(Lazy::new())
+    }
+
+    /// The value at `ptr`. On a miss, `read` returns a buffer that ends with it.
+    pub fn get_or_read(
+        &self,
+        shared: &TableShared,
+        (ptr, key, version): (&ValuePtr, KeyRef<'_>, Version),
+        read: impl FnOnce() -> Result<Vec<u8>>,
+    ) -> Result<Value> {
+        let (len, count) =
+            (ptr.value_len as usize, (shared.cache.capacity() / CACHE_BYTES_PER_SLOT).min(SLOTS_MAX));
+        let owned = |bytes: Vec<u8>| {
+            let start = bytes.len() - len;
+            Value::tail(bytes, start)
+        };
+        if count == 0 || len > VALUE_BYTES_MAX {
+            return read().map(owned);
+        }
+        let slots = self.0.get_or_try(|| Ok(shared.cache.slots(shared.new_key(), count)))?;
+        let mut tag = [0; TAG_BYTES];
+        tag[..VALUE_PTR_BYTES].copy_from_slice(&ptr.to_bytes());
+        tag[VALUE_PTR_BYTES..][..8].copy_from_slice(&key_hash(key).to_le_bytes());
+        tag[VALUE_PTR_BYTES + 8..].copy_from_slice(&version.0.to_le_bytes());
+        let number = (key_hash(KeyRef::new(key.cf, &tag)) % count as u64) as usize;
+        let value_of =
+            |block: &Arc<Block>| Value::of_block(&block[block.len() - TAG_BYTES - len..][..len], block);
+        if let Some(block) =
+            slots.of(number).and_then(|slot| slot.get()).filter(|block| block.ends_with(&tag))
+        {
+            block.note_use();
+            return Ok(value_of(&block));
+        }
+        let mut bytes = read()?;
+        bytes.reserve_exact(TAG_BYTES);
+        bytes.extend_from_slice(&tag);
+        Ok(match shared.cache.offer_shared_slot(slots, number, Block::without_entries(bytes)) {
+            Ok(block) => value_of(&block),
+            Err(refused) => {
+                let mut bytes = refused.into_bytes();
+                bytes.truncate(bytes.len() - TAG_BYTES);
+                owned(bytes)
+            }
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! The open files of sealed segments, bounded. The least recently used one is closed first.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+
+use nokv_formats::vlog::{SEGMENT_HEADER_BYTES, SegmentHeader};
+
+use super::files::segment_path;
+use crate::error::{Error, IoContext, Result};
+use crate::read::budget::{FileId, Loader};
+use crate::sync::{Arc, Mutex};
+use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
+
+/// A bucket and a segment number.
+type SegmentId = (u16, u32);
+
+pub(super) struct Reader<V: Vfs> {
+    pub file: V::File,
+    pub path: String,
+    /// Final: a segment is read through this only after its last append.
+    pub size: u64,
+}
+
+struct State<V: Vfs> {
+    /// Each with the tick of its last use.
+    open: BTreeMap<SegmentId, (u64, Arc<Reader<V>>)>,
+    tick: u64,
+    /// The existing segments whose header has been checked. Only they may enter `open`.
+    checked: BTreeSet<SegmentId>,
+    /// Whether the files support [`VfsFile::start_read`].
+    overlaps: bool,
+}
+
+pub(super) struct SealedFiles<V: Vfs> {
+    fs: V,
+    dir: String,
+    db_id: u64,
+    open_max: usize,
+    state: Mutex<State<V>>,
+}
+
+impl<V: Vfs> SealedFiles<V> {
+    pub fn new(fs: V, dir: &str, db_id: u64, open_max: usize) -> Self {
+        let state = State { open: BTreeMap::new(), tick: 0, checked: BTreeSet::new(), overlaps: false };
+        Self { fs, dir: dir.into(), db_id, open_max: open_max.max(1), state: Mutex::new(state) }
+    }
+
+    pub fn file_id(&self, (bucket, segment): SegmentId) -> FileId {
+        (core::ptr::from_ref(self).addr(), u64::from(bucket) << 32 | u64::from(segment))
+    }
+
+    pub fn get_open(&self, id: SegmentId) -> Option<Arc<Reader<V>>> {
+        let state = &mut *self.state.lock();
+        state.tick += 1;
+        let (used, reader) = state.open.get_mut(&id)?;
+        *used = state.tick;
+        Some(reader.clone())
+    }
+
+    /// Opens a segment that the caller keeps from being removed.
+    pub fn open(&self, id @ (bucket, segment): SegmentId) -> Result<Arc<Reader<V>>> {
+        let reader = self.open_file(id)?;
+        if !self.state.lock().checked.contains(&id) {
+            let (mut bytes, path) = ([0; SEGMENT_HEADER_BYTES as usize], &reader.path);
+            let len = reader.file.read_at(&mut bytes, 0).at("read", path)?;
+            let header = SegmentHeader::decode(bytes.get(..len).unwrap_or(&[]))
+                .map_err(|m| Error::malformed(path, 0, m))?;
+            if header != (SegmentHeader { db_id: self.db_id, bucket, segment }) {
+                return Err(Error::corrupt(path, 0, "the header belongs to another segment"));
+            }
+            let overlaps = reader.file.start_read(0, 0);
+            let mut state = self.state.lock();
+            state.checked.insert(id);
+            state.overlaps = overlaps;
+        }
+        Ok(self.keep(id, reader))
+    }
+
+    fn open_file(&self, (bucket, segment): SegmentId) -> Result<Reader<V>> {
+        let path = segment_path(&self.dir, bucket, segment);
+        match self.fs.open(&path, OpenMode::Read) {
+            Ok(file) => Ok(Reader { size: file.size().at("get size of", &path)?, file, path }),
+            Err(error) if error.kind == IoErrorKind::NotFound => {
+                Err(Error::corrupt(path, 0, "a value-log segment that a pointer references is missing"))
+            }
+            Err(error) => Err(Error::io("open", path, error)),
+        }
+    }
+
+    fn keep(&self, id: SegmentId, reader: Reader<V>) -> Arc<Reader<V>> {
+        let reader = Arc::new(reader);
+        // Declared first, so that the files are closed after the lock is released.
+        let (_evicted, _replaced);
+        let state = &mut *self.state.lock();
+        if state.checked.contains(&id) {
+            let coldest = state.open.iter().min_by_key(|(_, (used, _))| *used).map(|(id, _)| *id);
+            _evicted =
+                coldest.filter(|_| state.open.len() >= self.open_max).and_then(|id| state.open.remove(&id));
+            state.tick += 1;
+            _replaced = state.open.insert(id, (state.tick, reader.clone()));
+        }
+        reader
+    }
+
+    /// Closes a segment that is about to be deleted.
+    pub fn remove(&self, id: SegmentId) {
+        let mut state = self.state.lock();
+        state.checked.remove(&id);
+        let open = state.open.remove(&id);
+        drop(state);
+        drop(open);
+    }
+}
+
+/// A segment that was open before. It may be deleted at any time.
+pub(super) struct ClosedSegment<V: Vfs>(Arc<SealedFiles<V>>, SegmentId);
+
+impl<V: Vfs> ClosedSegment<V> {
+    pub fn of(files: &Arc<SealedFiles<V>>, id: SegmentId) -> Option<Self> {
+        let state = files.state.lock();
+        (state.overlaps && state.checked.contains(&id)).then(|| Self(files.clone(), id))
+    }
+}
+
+impl<V: Vfs> Loader for ClosedSegment<V> {
+    fn with_file(&self, work: &mut dyn FnMut(&dyn VfsFile) -> bool) -> bool {
+        let Self(files, id) = self;
+        let reader = files.get_open(*id).or_else(|| Some(files.keep(*id, files.open_file(*id).ok()?)));
+        reader.is_some_and(|reader| work(&reader.file))
+    }
+}
