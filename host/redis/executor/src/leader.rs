@@ -28,9 +28,11 @@ use crate::store::backend;
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
 
-/// Maximum reply size of a read inside a write batch, whose replies are stored with its writes. A read with a longer
-/// reply ends the batch and is resent in a read-only batch.
-const STORED_READ_BYTES_MAX: usize = 128;
+/// The replies of a write batch are stored with its writes, for retries. The reads between two writes may add this many
+/// bytes, which costs about as much as the two rounds that ending the batch would take.
+const STORED_READS_BYTES_MAX: usize = 16 << 10;
+/// After the last write, a read with a longer reply ends the batch, and is resent in a read-only one.
+const LAST_READ_BYTES_MAX: usize = 128;
 /// Initial reply capacity, enough for a typical reply.
 const REPLY_BYTES: usize = 120;
 /// The memory limit of one unit, including its scripts.
@@ -53,6 +55,8 @@ pub struct Runner {
     report_bytes: usize,
     /// The size of the replies of the current batch.
     reply_bytes: usize,
+    /// The size of its replies since the last write.
+    read_bytes: usize,
 }
 
 impl Runner {
@@ -64,6 +68,7 @@ impl Runner {
             slices: 0,
             report_bytes: 0,
             reply_bytes: 0,
+            read_bytes: 0,
         }
     }
 
@@ -85,7 +90,7 @@ impl Runner {
         let Ok(user) = self.runtime.prepare(&batch.caller) else {
             return UnitReport { stop: Stop::NeedsTransaction, ..report };
         };
-        self.reply_bytes = 0;
+        (self.reply_bytes, self.read_bytes) = (0, 0);
         keys.reset_transient(batch.caller.spaces, numbers);
         keys.effects().listened = batch.caller.events;
         keys.txn().leave_traces(true);
@@ -183,7 +188,20 @@ impl Runner {
         let mut encoded = Vec::with_capacity(REPLY_BYTES);
         reply.write(caller.protocol, &mut encoded);
         let writes = !has_failed && !keys.txn().changes().is_empty();
-        if batch.writes && !writes && !report.replies.is_empty() && encoded.len() > STORED_READ_BYTES_MAX {
+        self.read_bytes = if writes { 0 } else { self.read_bytes + encoded.len() };
+        let may_write = |unit: &Unit| {
+            unit.multi.is_some()
+                || catalog
+                    .resolve(&borrowed(&unit.args))
+                    .is_ok_and(|spec| spec.flags.has(Flags::WRITE) || spec.flags.has(Flags::SCRIPT))
+        };
+        if batch.writes
+            && !writes
+            && !report.replies.is_empty()
+            && encoded.len() > LAST_READ_BYTES_MAX
+            && (self.read_bytes > STORED_READS_BYTES_MAX
+                || !batch.units.iter().skip(report.replies.len() + 1).any(may_write))
+        {
             return Err(Stop::Resend);
         }
         let effects = effects_of(keys, journal);

@@ -261,3 +261,23 @@ fn assert_table(meter: &Meter, expected: &str) {
     let rows = |table: &str| Vec::from_iter(table.trim().lines().map(|row| row.trim().to_owned()));
     assert!(rows(&meter.table) == rows(expected), "measured:{}", meter.table);
 }
+
+#[test]
+fn a_mixed_pipeline_takes_one_request_and_its_retry_gives_the_same_replies() {
+    let mut lab = Lab::new();
+    let ((_, other), (gateway, redis)) = (lab.gateway(), lab.gateway());
+    let value = "v".repeat(1000);
+    lab.ask(&redis, &format!("SET read {value}")).expect("a write");
+    let commands = Vec::from_iter(["INCR n", "GET read"].into_iter().cycle().take(41));
+    gateway.start_trace();
+    gateway.set_lag(60_000);
+    let sent = lab.start(&redis, &commands);
+    lab.clients.run(500);
+    gateway.set_lag(0);
+    lab.ask(&other, "SET read changed").expect("a write");
+    for (at, reply) in (0..).zip(lab.wait(sent).expect("answers").0) {
+        let reply = reply.expect("a reply");
+        assert!(if at % 2 == 0 { reply.number() == at / 2 + 1 } else { reply.word() == value }, "{at}");
+    }
+    assert_eq!(gateway.trace().requests["Run"], 2, "the lost attempt and its retry");
+}
