@@ -526,6 +526,16 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         self.read(&keys.map(|key| key_of(table, key)).collect::<Result<Vec<_>>>()?).map(drop)
     }
 
+    fn read_ahead(&self, count: usize, read: &dyn Fn(&dyn Backend, usize) -> Result<()>) -> Result<()> {
+        if !self.reads_ahead() || self.reader.is_speculating() {
+            return Ok(());
+        }
+        // Only the last trial has guessed nothing.
+        let mut result = Ok(());
+        self.reader.speculate(&mut || result = (0..count).try_for_each(|at| read(self, at)))?;
+        result
+    }
+
     fn scan(
         &self,
         table: Table,

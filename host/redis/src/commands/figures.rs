@@ -154,7 +154,19 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("mem_aof_buffer:0"));
     line(out, format_args!("mem_allocator:libc"));
     line(out, format_args!("active_defrag_running:0"));
-    line(out, format_args!("lazyfree_pending_objects:0"));
+    line(
+        out,
+        format_args!(
+            "lazyfree_pending_objects:{}",
+            call.keys.leftovers() + call.state.health.swept_collections
+        ),
+    );
+    // A scan that starts over is at time 0 until it has found its first key.
+    let due = Some(call.keys.next_due()).filter(|due| *due != 0);
+    line(
+        out,
+        format_args!("nokv_expiry_lag_ms:{}", due.map_or(0, |due| call.keys.now().saturating_sub(due))),
+    );
     line(out, format_args!("lazyfreed_objects:{}", call.state.counters.freed_lazily));
     budget(call, out);
     Ok(())

@@ -11,6 +11,8 @@ use crate::replication::LinkState;
 #[derive(Default)]
 pub(crate) struct Health {
     reporter: Reporter,
+    /// The deleted collections that the running cleanup has taken over.
+    pub swept_collections: usize,
     /// As of the start: a dump that is saved later is no sign that an operator relies on `save`.
     save_warning: std::cell::OnceCell<Option<String>>,
 }

@@ -69,7 +69,7 @@ pub struct State {
     pub remote: Option<Rc<dyn Remote>>,
     #[doc(hidden)]
     pub remote_status: RemoteStatus,
-    pub(super) health: super::health::Health,
+    pub(crate) health: super::health::Health,
     /// Runs the units that cannot finish on the connection thread. Without it they all run there.
     #[doc(hidden)]
     pub scheduler: Option<Rc<Scheduler>>,

@@ -74,3 +74,20 @@ fn a_step_reaches_all_its_regions_in_one_wave() {
     });
     assert_eq!(first_requests, Some(4));
 }
+
+#[test]
+fn expired_collections_share_their_rounds_and_their_commit() {
+    let mut lab = Lab::new();
+    let (process, redis) = lab.gateway();
+    let at = lab.ask(&redis, "TIME").expect("the time").parts()[0].number() + 5;
+    let fields: String = (0..40).map(|field| format!(" {field} $")).collect();
+    lab.for_each(&redis, &format!("HSET cart:#{fields}"), 0..50);
+    lab.for_each(&redis, &format!("EXPIREAT cart:# {at}"), 0..50);
+    process.start_trace();
+    lab.clients.run(8_000);
+    let trace = process.trace();
+    let commits: u64 = ["Write", "Prewrite"].iter().filter_map(|kind| trace.requests.get(*kind)).sum();
+    assert!(commits <= 6 && trace.rounds <= 40, "{trace:?}");
+    let info = format!("{:?}", lab.ask(&redis, "INFO memory stats"));
+    assert!(info.contains("expired_keys:50") && info.contains("lazyfree_pending_objects:0"), "{info}");
+}

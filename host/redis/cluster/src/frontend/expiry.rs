@@ -5,9 +5,11 @@
 //!    a stale index entry or a second gateway does no harm.
 //! 2. The position of the expiry scan stays. The cleanup transactions that follow delete what the leaders could not,
 //!    such as large collections.
-//! 3. The work is paced, so that clients keep most of their speed.
+//! 3. The work is paced, so that clients keep most of their speed. But for each write that adds expiring keys
+//!    meanwhile, one deletion is *owed*, and made without a pause. If that falls behind too, those writers are slowed.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,6 +20,7 @@ use nokv_redis::resp::reply::Protocol;
 use nokv_redis::server::exec::Server;
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::unit::{Audience, Caller, Unit};
+use tokio::sync::Notify;
 
 use super::{Frontend, Task};
 use crate::services::Target;
@@ -39,6 +42,38 @@ const LAG_MS_MAX: u64 = 300_000;
 /// The pause after a failure.
 const RETRY_MS: u64 = 1000;
 
+/// Writers are slowed while more deletions are owed, and deletion lags by more than `THROTTLE_LAG_MS`.
+const OWED_MAX: usize = 4 * SCAN_KEYS;
+const THROTTLE_LAG_MS: u64 = 10_000;
+/// The longest delay of one batch.
+const THROTTLE_MS_MAX: u64 = 500;
+
+/// The state of a running cleanup.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// `None` while no cleanup runs.
+    owed: Cell<Option<usize>>,
+    lag_ms: Cell<u64>,
+    progress: Notify,
+}
+
+impl Backlog {
+    /// Records a batch of writes that has set an expiry.
+    pub(super) fn add(&self, writes: usize) {
+        self.owed.set(self.owed.get().map(|owed| (owed + writes).min(4 * OWED_MAX)));
+    }
+
+    fn set(&self, owed: Option<usize>, lag_ms: u64) {
+        self.owed.set(owed);
+        self.lag_ms.set(lag_ms);
+        self.progress.notify_waiters();
+    }
+
+    pub(super) fn slows_writers(&self) -> bool {
+        self.owed.get() > Some(OWED_MAX) && self.lag_ms.get() > THROTTLE_LAG_MS
+    }
+}
+
 /// The expiry time and the name of a key.
 type DueKey = (u64, Vec<u8>);
 
@@ -54,7 +89,23 @@ fn due_keys(snapshot: &dyn Backend, space: u8, from: &[u8], now_ms: u64) -> Answ
 }
 
 impl Task {
+    /// Delays a writer of expiring keys until deletion has caught up, but only briefly.
+    pub(super) async fn yield_to_expiry(&self) {
+        let caught_up = async {
+            while self.backlog.slows_writers() {
+                self.backlog.progress.notified().await;
+            }
+        };
+        self.router.within(THROTTLE_MS_MAX, caught_up).await;
+    }
+
     pub(super) async fn clean(&self) {
+        self.backlog.set(Some(0), 0);
+        self.clean_while_urgent().await;
+        self.backlog.set(None, 0);
+    }
+
+    async fn clean_while_urgent(&self) {
         while self.host.has_garbage().await {
             let began_ms = self.router.now_ms();
             let mut result = match self.cleanup_snapshot().await {
@@ -91,7 +142,9 @@ impl Task {
     /// Pauses after a step that began at `began_ms`, and deleted keys that expired at `due_ms`.
     pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64) {
         let lag_ms = self.server().clock.unix_ms().saturating_sub(due_ms);
-        if lag_ms <= LAG_MS_MAX {
+        let owed = self.backlog.owed.get().unwrap_or(0);
+        self.backlog.set(Some(owed.saturating_sub(STEP_KEYS)), lag_ms);
+        if lag_ms <= LAG_MS_MAX && owed < STEP_KEYS / 2 {
             let spent_ms = self.router.now_ms().saturating_sub(began_ms).max(1);
             self.router.sleep((PAUSE_FACTOR * spent_ms).min(PAUSE_MS_MAX)).await;
         }

@@ -30,6 +30,25 @@ impl Task {
         let started = Instant::now();
         let (target, batch) = batch(&self.server(), client, &units[..count], region, deadline_ms);
         let result = self.router.evaluate(target, batch).await;
+        let sets_expiry = result.as_ref().is_ok_and(|report| !report.expiries.is_empty());
+        if sets_expiry {
+            self.backlog.add(units[..count].iter().filter(|unit| unit.writes()).count());
+        }
+        let next = self.conclude_batch(client, (units, count), (region, deadline_ms), result, started);
+        if sets_expiry && self.backlog.slows_writers() {
+            Box::pin(self.yield_to_expiry()).await;
+        }
+        next
+    }
+
+    fn conclude_batch(
+        &self,
+        client: &ClientRef,
+        (units, count): (&mut Vec<Pending>, usize),
+        (region, deadline_ms): (u64, u64),
+        result: Result<UnitReport, Error>,
+        started: Instant,
+    ) -> Next {
         let server = &mut *self.server();
         server.refresh_clock();
         match result {

@@ -82,6 +82,7 @@ struct Frontend {
     shared: RefCell<shared::SharedState>,
     detours: RefCell<route::Detours>,
     slow_routes: slow_routes::Counts,
+    backlog: expiry::Backlog,
     waiters: RefCell<waiters::Waiters>,
     /// See [`group::SLOTS`]. It is never closed.
     slots: Semaphore,
@@ -171,6 +172,7 @@ impl Connector for Unattached {
                 shared: shared::SharedState::new(state).into(),
                 detours: RefCell::default(),
                 slow_routes: Default::default(),
+                backlog: Default::default(),
                 waiters: RefCell::default(),
                 slots: Semaphore::new(group::SLOTS),
                 contention: RefCell::default(),

@@ -72,6 +72,11 @@ impl<N: BlockingNet> Reader<N> {
         self.is_blocking() && !self.cache.lock().trial.has_guessed()
     }
 
+    pub(crate) fn is_speculating(&self) -> bool {
+        let trial = &self.cache.lock().trial;
+        trial.is_on || trial.has_guessed()
+    }
+
     /// Makes the current trial the last one, because it has effects that cannot be discarded.
     pub(crate) fn stop_guessing(&self) {
         self.cache.lock().trial.is_on = false;

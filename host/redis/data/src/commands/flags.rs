@@ -68,6 +68,15 @@ impl Flags {
     /// Depends on per-key state in the memory of the client's server, such as idle time, so it cannot be forwarded to a
     /// region leader.
     pub const LOCAL: Self = Self(1 << 21);
+    /// The arguments after its key are members.
+    #[doc(hidden)]
+    pub const MEMBERS: Self = Self(1 << 22);
+    /// They are members, each followed by a value.
+    #[doc(hidden)]
+    pub const MEMBERS_WITH_VALUES: Self = Self(1 << 23);
+    /// They are scores, each followed by a member.
+    #[doc(hidden)]
+    pub const SCORES_WITH_MEMBERS: Self = Self(1 << 24);
     /// Keyless, but shows or depends on the state that gateways share, so a gateway synchronizes first.
     #[doc(hidden)]
     pub const READS_SHARED: Self = Self(1 << 27);

@@ -53,6 +53,8 @@ mod hash_expiry;
 mod help;
 mod increx;
 mod key_positions;
+#[doc(hidden)]
+pub mod reads;
 mod session;
 mod stream_deletes;
 mod stream_effects;

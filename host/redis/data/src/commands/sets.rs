@@ -18,7 +18,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "sadd",
         arity: -3,
-        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: sadd,
         group: GROUP,
@@ -96,7 +96,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "sismember",
         arity: 3,
-        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: sismember,
         group: GROUP,
@@ -118,7 +118,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "smismember",
         arity: -3,
-        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: smismember,
         group: GROUP,
@@ -163,7 +163,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "srem",
         arity: -3,
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: srem,
         group: GROUP,

@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zadd",
         arity: -4,
-        flags: ADD.and(Flags::CHEAP),
+        flags: ADD.and(Flags::CHEAP).and(Flags::SCORES_WITH_MEMBERS),
         handler: zadd,
         summary: "Adds one or more members to a sorted set, or updates their scores. Creates the key if it doesn't \
                   exist.",
@@ -30,7 +30,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zincrby",
         arity: 4,
-        flags: ADD.and(Flags::CHEAP),
+        flags: ADD.and(Flags::CHEAP).and(Flags::SCORES_WITH_MEMBERS),
         handler: zincrby,
         summary: "Increments the score of a member in a sorted set.",
         usage: "key increment member",
@@ -39,7 +39,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrem",
         arity: -3,
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         handler: zrem,
         summary: "Removes one or more members from a sorted set. Deletes the sorted set if all members were removed.",
         usage: "key member [member ...]",
@@ -57,7 +57,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zscore",
         arity: 3,
-        flags: READ.and(Flags::CHEAP),
+        flags: READ.and(Flags::CHEAP).and(Flags::MEMBERS),
         handler: zscore,
         summary: "Returns the score of a member in a sorted set.",
         usage: "key member",
@@ -66,7 +66,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zmscore",
         arity: -3,
-        flags: READ.and(Flags::CHEAP),
+        flags: READ.and(Flags::CHEAP).and(Flags::MEMBERS),
         handler: zmscore,
         since: "6.2.0",
         summary: "Returns the score of one or more members in a sorted set.",

@@ -268,7 +268,15 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
-    fn read_expiries_ahead(&self, _table: Table, _keys: &mut dyn Iterator<Item = &[u8]>) -> Result<()> {
+    fn read_expiries_ahead(&self, table: Table, keys: &mut dyn Iterator<Item = &[u8]>) -> Result<()> {
+        let keys: Vec<_> = keys.collect();
+        self.read_ahead(keys.len(), &|backend, at| backend.expiry_of(table, keys[at]).map(drop))
+    }
+
+    /// Hints that the reads of `read` will be made for each of `0..count`, so that the backend can overlap their waits.
+    /// `read` must have no effect: it may run several times or not at all, and may see rows that are outdated or missing.
+    #[doc(hidden)]
+    fn read_ahead(&self, _count: usize, _read: &dyn Fn(&dyn Backend, usize) -> Result<()>) -> Result<()> {
         Ok(())
     }
 

@@ -74,6 +74,12 @@ impl Server {
             .filter(|due| self.state.config.active_expire && *due <= self.clock.unix_ms())
     }
 
+    /// Returns whether a worker or a master deletes the keys that are due, so that no command would do it first.
+    pub(in crate::server) fn leaves_expiry_to_others(&self) -> bool {
+        self.state.is_replica() && self.keys.next_own().is_none()
+            || self.state.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_cleaning.get())
+    }
+
     fn has_garbage(&mut self, scheduler: &Scheduler) -> bool {
         let is_due = self.overdue_since().is_some();
         self.may_expire() && (is_due || self.keys.has_leftovers() || !scheduler.met.borrow().is_empty())
@@ -128,6 +134,7 @@ impl Task {
         let (mut keys, is_active) = {
             let server = &mut *self.server();
             let mut keys = server.keys.fork_for_cleanup(snapshot, server.clock.unix_ms());
+            server.state.health.swept_collections = keys.leftovers();
             server.state.prepare(&mut keys);
             keys.effects().is_watched = true;
             (keys, server.state.config.active_expire)
@@ -158,6 +165,7 @@ impl Task {
             }
         });
         server.keys.absorb(&mut keys);
+        server.state.health.swept_collections = 0;
         drop(turn);
         server.serve_waiting();
         Some(result.map(|is_full| is_full || !self.scheduler.met.borrow().is_empty()))

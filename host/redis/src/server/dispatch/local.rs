@@ -152,8 +152,11 @@ impl Task {
     async fn warm_cache(&self, keys: &[SpaceKey]) -> Option<()> {
         let (backend, keys) = (self.server().keys.txn().backend().clone(), keys.to_vec());
         // The command reports any error itself.
-        let read =
-            move || keys.iter().for_each(|(space, key)| drop(backend.measure(Table::Keys(*space), key)));
+        let read = move || {
+            drop(backend.read_ahead(keys.len(), &|backend, at| {
+                backend.measure(Table::Keys(keys[at].0), &keys[at].1).map(drop)
+            }))
+        };
         self.scheduler.worker(false).await?.run(read).await
     }
 

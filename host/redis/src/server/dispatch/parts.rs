@@ -1,8 +1,8 @@
 //! Divides requests into commands that each read one key or one member, so that no cache miss hides another.
 
-use nokv_redis_executor::prefetch::members_of;
+use nokv_redis_data::commands::reads::Reads;
 
-use crate::commands::{Flags, Keys, Table};
+use crate::commands::{Flags, Table};
 use crate::resp::request::{Limits, Parser};
 
 /// The most commands of one rehearsal. On the connection thread, they share the budget of one tentative attempt.
@@ -29,13 +29,13 @@ impl<'a> Parts<'a> {
     pub fn add(&mut self, args: &[&'a [u8]], has_run: bool) {
         let Ok(entry) = self.table.resolve(args) else { return };
         let (command, room) = (entry.command, COMMANDS_MAX - self.all.len());
-        let split = match (command.keys, members_of(command.name)) {
-            (_, Some((_, step))) => Some((2, step)),
-            (Keys::Range { last: ..0, step, .. }, _) => Some((1, step.max(1) as usize)),
-            _ => None,
+        let (split, has_one_key) = match Reads::of(command.keys, command.flags) {
+            Reads::Key => (None, true),
+            Reads::Members(members) => (Some((2, members.step)), true),
+            Reads::Keys(keys) => (Some((1, keys.step)), false),
+            Reads::Other => (None, false),
         };
-        let has_one_key =
-            matches!(command.keys, Keys::Range { last: 1, .. }) && self.table.data(entry).is_some();
+        let has_one_key = has_one_key && self.table.data(entry).is_some();
         // What a local command changes in the server's memory outlives its transaction.
         if (!entry.is_plain && !has_one_key) || command.flags.has(Flags::LOCAL) {
             let read: &[u8] = if command.runs_script() { b"get" } else { b"exists" };

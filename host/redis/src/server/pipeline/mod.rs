@@ -13,12 +13,13 @@
 //! 3. A command joins only if it touches nothing but keys, is deterministic, and uses only point lookups or
 //!    one range of a collection ([`Flags::CHEAP`]). A long range exceeds the read budget, which counts as a failure.
 //!    `SPOP` is excluded: it would scan all pending changes for each member.
-//! 4. Batching is off while anything must happen between two commands: a client is blocked, `MONITOR` is
-//!    active, this client is subscribed, `SLOWLOG` records every command, or keys are due to expire.
+//! 4. Batching is off while anything must happen between two commands: a client is blocked on the key, `MONITOR` is
+//!    active, this client is subscribed, `SLOWLOG` records every command, or this thread has keys to expire.
 
 use std::time::Duration;
 
 use nokv_core::Error;
+use nokv_redis_data::commands::reads::Reads;
 
 use super::client::{ClientRef, ReplyMode};
 use super::dispatch::{Mode, is_large};
@@ -130,8 +131,19 @@ impl Server {
             && !self.state.is_sync_broken()
             && self.state.monitors == 0
             && self.state.config.slow_micros != 0
-            && self.state.common.waiting.is_empty()
-            && self.keys.next_due() > self.clock.unix_ms()
+            && (self.state.common.waiting.is_empty() || !self.may_wake(client, entry, args))
+            && (self.keys.next_due() > self.clock.unix_ms() || self.leaves_expiry_to_others())
+    }
+
+    /// Returns whether a command may write a key that a client is blocked on.
+    fn may_wake(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
+        let is_awaited = |key: &&[u8]| self.state.common.waiting.is_for(client.borrow().db, key);
+        entry.command.flags.has(Flags::WRITE)
+            && match Reads::of(entry.command.keys, entry.command.flags) {
+                Reads::Key | Reads::Members(_) => args.get(1).is_some_and(is_awaited),
+                Reads::Keys(keys) => keys.of(args).any(is_awaited),
+                Reads::Other => args.iter().any(is_awaited),
+            }
     }
 
     /// Returns whether the command may run now and the client is in plain request-reply mode.
@@ -144,7 +156,7 @@ impl Server {
             && !client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked)
             && client.user.as_ref().is_some_and(|user| user.check(entry, args).is_ok())
             && self.state.pause.is_none()
-            && (client.is_master || self.state.takes_all())
+            && if client.is_master { self.state.loading.is_none() } else { self.state.takes_all() }
     }
 
     /// Commits the pipeline. Returns false if nothing was written; call [`Server::undo`] then.

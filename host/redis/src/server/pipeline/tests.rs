@@ -73,6 +73,24 @@ fn a_pipeline_is_one_commit() {
 }
 
 #[test]
+fn a_pipeline_is_one_commit_beside_idle_clients() {
+    for idle in
+        ["blpop jobs 0", "xread block 0 streams log $", "subscribe news", "watch other", "client tracking on"]
+    {
+        let mut bench = Bench::new();
+        let other = bench.connect();
+        let pipes = Pipes::on(bench);
+        let mut link = Link::new(&pipes.shared, &other);
+        link.input = format!("{idle}\r\n").into_bytes();
+        link.take_requests();
+        assert!(!replies(&other).starts_with('-'), "{idle}");
+        let before = pipes.seq();
+        pipes.send(&["incr a"; 20]);
+        assert_eq!(pipes.seq(), before + 1 + ROWS_PER_COMMIT, "{idle}");
+    }
+}
+
+#[test]
 fn reads_of_small_collections_and_xadd_share_the_commit() {
     let pipes = Pipes::new();
     pipes.send(&["hset h f v", "sadd s m", "rpush l e", "zadd z 1 m"]);

@@ -5,9 +5,8 @@
 use std::ops::Range;
 
 use nokv_core::prefetch::KEYS_MAX;
-use nokv_redis_executor::prefetch::members_of;
+use nokv_redis_data::commands::reads::{Every, Reads};
 
-use crate::commands::Keys;
 use crate::resp::request::{Limits, Parser};
 use crate::server::exec::Server;
 
@@ -93,21 +92,18 @@ impl Ahead {
         let args = parser.places();
         let entry = args.first().and_then(|name| server.state.table.named(&[&request[name.clone()]]));
         let Some(entry) = entry.filter(|entry| entry.is_plain) else { return Some(len) };
-        let every = |first, step| {
-            args.iter().skip(first).step_by(step).take(NAMES_MAX).map(|arg| at + arg.start..at + arg.end)
-        };
-        if let Keys::Range { last: ..0, step, .. } = entry.command.keys {
+        let every = |every: Every| every.of(args).take(NAMES_MAX).map(|arg| at + arg.start..at + arg.end);
+        let reads = Reads::of(entry.command.keys, entry.command.flags);
+        if let Reads::Keys(keys) = reads {
             self.members.clear();
-            self.keys.extend(every(1, step.max(1) as usize));
+            self.keys.extend(every(keys));
         } else if let Some(key) = args.get(1).map(|arg| at + arg.start..at + arg.end) {
             if self.keys.last().is_none_or(|last| bytes[last.clone()] != bytes[key.clone()]) {
                 self.members.clear();
                 self.keys.push(key);
             }
-            if args.len() > 2
-                && let Some((first, step)) = members_of(entry.command.name)
-            {
-                self.members.extend(every(first, step));
+            if let Reads::Members(members) = reads {
+                self.members.extend(every(members));
             }
         }
         Some(len)

@@ -23,16 +23,30 @@ struct Cold {
     fs: ColdFs<MemFs>,
 }
 
+impl Cold {
+    fn with(settings: &str, options: Options) -> Self {
+        let disk = MemFs::new();
+        let fs = ColdFs::new(disk.clone());
+        let server = Server::start_on(fs.clone(), settings, Options { background_threads: false, ..options });
+        Self { client: server.client(), server, disk, fs }
+    }
+}
+
+fn uncached() -> Options {
+    Options { block_cache_bytes: 0, ..Options::new("db") }
+}
+
+/// Text that hardly compresses.
+fn noise(seed: u64, bytes: u64) -> String {
+    (0..bytes / 16).map(|at| format!("{:016x}", nokv_db::core::splitmix::nth(seed, at))).collect()
+}
+
 impl Target for Cold {
     const NAME: &'static str = "embedded";
     const CONSTANT: [u64; 2] = [0; 2];
 
     fn open() -> Self {
-        let disk = MemFs::new();
-        let fs = ColdFs::new(disk.clone());
-        let options = Options { block_cache_bytes: 0, background_threads: false, ..Options::new("db") };
-        let server = Server::start_on(fs.clone(), "", options);
-        Self { client: server.client(), server, disk, fs }
+        Self::with("", uncached())
     }
 
     fn run(&mut self, command: &str) {
@@ -73,4 +87,58 @@ fn each_command_waits_for_the_disk_only_a_few_times_in_a_row() {
     }
     assert!(total > all.len() as u64, "the waits are not counted");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn mget_overlaps_its_reads_of_closed_tables_and_segments() {
+    for bytes in [3000, 40_000] {
+        let mut cold = Cold::with(
+            "",
+            Options {
+                table_bytes: 16 << 10,
+                value_log_segment_bytes: 64 << 10,
+                open_files_max: 4,
+                ..uncached()
+            },
+        );
+        (0..300).for_each(|n| cold.run(&format!("SET k{n:03} {}", noise(n, bytes))));
+        cold.flush();
+        (0..300).for_each(|n| cold.run(&format!("GET k{n:03}")));
+        let keys: String = (0..20).map(|n| format!(" k{:03}", n * 7)).collect();
+        let waits = cold.fs.clone().waits_of(|| cold.run(&format!("MGET{keys}")));
+        assert!((1..=WAITS_MAX).contains(&waits), "{waits} waits for values of {bytes} bytes");
+    }
+}
+
+#[test]
+fn expiry_overlaps_its_reads_of_cold_collections() {
+    let mut cold = Cold::with("enable-debug-command yes", uncached());
+    cold.run("DEBUG SET-ACTIVE-EXPIRE 0");
+    for n in 0..500 {
+        cold.run(&format!("HSET h{n:03} a {} b {}", noise(n, 3000), noise(!n, 3000)));
+    }
+    (0..100).for_each(|n| cold.run(&format!("PEXPIRE h{:03} 1", n * 5)));
+    cold.flush();
+    let waits = cold.fs.clone().waits_of(|| {
+        cold.run("DEBUG SET-ACTIVE-EXPIRE 1");
+        while !cold.client.ask("INFO stats").contains("expired_keys:100") {
+            std::thread::yield_now();
+        }
+    });
+    assert!((1..=25).contains(&waits), "{waits} waits");
+}
+
+#[test]
+fn get_of_a_large_value_reads_its_file_once_for_each_version() {
+    let mut cold = Cold::with("", Options::new("db"));
+    for seed in 0..3 {
+        let value = noise(seed, 15_000).repeat(2);
+        cold.run(&format!("SET large {value}"));
+        let reads = [(); 2].map(|()| {
+            let before = cold.bytes()[0];
+            assert_eq!(cold.client.ask("GET large"), value);
+            cold.bytes()[0] > before
+        });
+        assert_eq!(reads, [true, false]);
+    }
 }

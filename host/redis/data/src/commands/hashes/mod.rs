@@ -22,7 +22,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hdel",
         arity: -3,
-        flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: hdel,
         group: GROUP,
@@ -34,7 +34,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hexists",
         arity: 3,
-        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: hexists,
         group: GROUP,
@@ -46,7 +46,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hget",
         arity: 3,
-        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: hget,
         group: GROUP,
@@ -70,7 +70,11 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hincrby",
         arity: 4,
-        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::WRITE
+            .and(Flags::GROWS)
+            .and(Flags::FAST)
+            .and(Flags::CHEAP)
+            .and(Flags::MEMBERS_WITH_VALUES),
         keys: Keys::ONE,
         handler: hincrby,
         group: GROUP,
@@ -118,7 +122,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hmget",
         arity: -3,
-        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: hmget,
         group: GROUP,
@@ -130,7 +134,11 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hmset",
         arity: -4,
-        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::WRITE
+            .and(Flags::GROWS)
+            .and(Flags::FAST)
+            .and(Flags::CHEAP)
+            .and(Flags::MEMBERS_WITH_VALUES),
         keys: Keys::ONE,
         handler: hmset,
         group: GROUP,
@@ -166,7 +174,11 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hset",
         arity: -4,
-        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::WRITE
+            .and(Flags::GROWS)
+            .and(Flags::FAST)
+            .and(Flags::CHEAP)
+            .and(Flags::MEMBERS_WITH_VALUES),
         keys: Keys::ONE,
         handler: hset,
         group: GROUP,
@@ -178,7 +190,11 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hsetnx",
         arity: 4,
-        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::WRITE
+            .and(Flags::GROWS)
+            .and(Flags::FAST)
+            .and(Flags::CHEAP)
+            .and(Flags::MEMBERS_WITH_VALUES),
         keys: Keys::ONE,
         handler: hsetnx,
         group: GROUP,
@@ -190,7 +206,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hstrlen",
         arity: 3,
-        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         keys: Keys::ONE,
         handler: hstrlen,
         group: GROUP,

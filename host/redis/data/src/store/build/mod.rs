@@ -381,6 +381,12 @@ impl Keyspace {
         !self.builds().left.is_empty()
     }
 
+    /// The deleted collections whose elements are still stored, besides those of a running cleanup.
+    #[doc(hidden)]
+    pub const fn leftovers(&mut self) -> usize {
+        self.builds().left.len()
+    }
+
     /// Begins a new collection for `key`; see [`Build::finish`].
     pub fn build<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Build<'k> {
         Build::of(self.new_collection(db, key, kind))

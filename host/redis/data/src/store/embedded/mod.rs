@@ -209,21 +209,13 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.read(|mode| self.db.expiry_of_in(mode, location.cf, location.key(key, &mut Vec::new())))
     }
 
-    /// On Linux, a non-blocking read that misses the page cache starts the disk read that it does not wait for.
-    fn read_expiries_ahead(&self, table: Table, keys: &mut dyn Iterator<Item = &[u8]>) -> Result<()> {
-        if matches!(self.reads, Reads::NonBlocking(_)) {
-            return Ok(());
-        }
-        let (location, mut scratch) = (self.location_of(table), Vec::new());
-        let unlimited = Arc::new(ReadBudget::new(u64::MAX, u64::MAX));
-        for key in keys {
-            let key = location.key(key, &mut scratch);
-            match self.db.expiry_of_in(ReadMode::NonBlocking(&unlimited), location.cf, key) {
-                Ok(_) | Err(Error::WouldBlock) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
+    fn read_ahead(&self, count: usize, read: &dyn Fn(&dyn Backend, usize) -> Result<()>) -> Result<()> {
+        let may_wait = !matches!(self.reads, Reads::NonBlocking(_));
+        let Some(quick) = may_wait.then(|| self.nonblocking()).flatten() else { return Ok(()) };
+        nokv_core::read::fetch::overlapped(count, &mut |at, budget| {
+            quick.begin();
+            read(if budget.is_some() { &*quick } else { self }, at)
+        })
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {

@@ -16,7 +16,11 @@ use crate::store::changes::Put;
 use crate::store::field_expiry;
 
 /// Collections with up to this many elements are removed by point deletes, and larger ones by a range delete.
-const SINGLE_DELETES_MAX: usize = 32;
+pub(super) const SINGLE_DELETES_MAX: usize = 32;
+/// Without range deletes, a collection that is left for later takes a transaction of its own. So point deletes go on up to
+/// this many elements, while the writes of the transaction and the rows of the collection are each within `STEP_BYTES_MAX`.
+const STEP_DELETES_MAX: usize = 1024;
+pub(super) const STEP_BYTES_MAX: usize = 512 << 10;
 
 impl Keyspace {
     /// Looks up a collection. Returns `None` if the key does not exist.
@@ -146,22 +150,29 @@ impl Keyspace {
         let tables: &[Table] =
             if has_scores { &[Table::Elements, Table::Scores] } else { &[Table::Elements] };
         let mut is_large = false;
+        let has_ranges = self.txn.backend().has_range_deletes();
+        let takes_more = !has_ranges && self.txn.changes().bytes() <= STEP_BYTES_MAX;
         for table in tables {
             let mut cursor = self.txn.scan(*table, &lower, Some(&upper), false)?;
-            let mut keys = Vec::new();
-            while keys.len() <= SINGLE_DELETES_MAX && cursor.advance()? {
+            let (mut keys, mut bytes, mut fits) = (Vec::new(), 0, true);
+            while fits && cursor.advance()? {
                 keys.push(cursor.key().to_vec());
+                if takes_more {
+                    bytes += cursor.key().len() + cursor.entry()?.value.len();
+                }
+                fits = keys.len() <= SINGLE_DELETES_MAX
+                    || takes_more && keys.len() <= STEP_DELETES_MAX && bytes <= STEP_BYTES_MAX;
             }
             drop(cursor);
             if keys.len() > SINGLE_DELETES_MAX && !std::mem::replace(&mut is_large, true) {
                 self.effects.freed_lazily += 1;
             }
-            if keys.len() > SINGLE_DELETES_MAX && !self.txn.backend().has_range_deletes() {
+            if !fits && !has_ranges {
                 self.txn.set(Table::System, &record_name(collection), vec![space]);
                 self.builds.dropped(space, collection);
                 return Ok(());
             }
-            if keys.len() > SINGLE_DELETES_MAX {
+            if !fits {
                 self.txn.delete_range(*table, &lower, Some(&upper));
             } else {
                 keys.iter().for_each(|key| self.txn.delete(*table, key));

@@ -21,10 +21,11 @@ use std::collections::BTreeSet;
 use nokv_core::formats::redis::counters::Totals;
 use nokv_core::formats::redis::{self, Kind, SPACES};
 
-use super::super::backend::Table;
+use super::super::backend::{Backend, Table};
 use super::super::effects::Class;
 use super::super::field_expiry::INDEX_VALUE;
 use super::Keyspace;
+use super::collections::{SINGLE_DELETES_MAX, STEP_BYTES_MAX};
 use crate::fail::Answer;
 
 /// Maximum number of expired keys that reads record for deletion. Active expiry handles the rest.
@@ -135,6 +136,24 @@ impl Due {
     }
 }
 
+/// Makes the first reads that deleting an expired collection takes.
+fn read_collection(backend: &dyn Backend, space: u8, (key, number): (&[u8], u64)) -> nokv_core::Result<()> {
+    let (lower, upper) =
+        (redis::collection_prefix(space, number), redis::collection_prefix(space, number.saturating_add(1)));
+    let scan = |table| {
+        let (mut cursor, mut rows) = (backend.scan(table, &lower, Some(&upper), false)?, 0);
+        while rows <= SINGLE_DELETES_MAX && cursor.advance()? {
+            rows += 1;
+        }
+        Ok(())
+    };
+    if backend.get(Table::Keys(space), key)?.is_none() || number == redis::packed::NUMBER {
+        return Ok(());
+    }
+    // Both are tried, so that a miss in one does not hide a miss in the other.
+    scan(Table::Elements).and(scan(Table::Scores))
+}
+
 impl Keyspace {
     /// The expiry time of a key (0 = never), or `None` if it is missing or expired.
     ///
@@ -193,12 +212,21 @@ impl Keyspace {
             due.push((time, key.to_vec(), cursor.entry()?.value));
         }
         drop(cursor);
-        self.txn
-            .backend()
-            .read_expiries_ahead(Table::Keys(space), &mut due.iter().map(|(_, key, _)| &key[..]))?;
+        let backend = self.txn.backend();
+        backend.read_expiries_ahead(Table::Keys(space), &mut due.iter().map(|(_, key, _)| &key[..]))?;
+        let collection =
+            |row: &[u8]| redis::split_expiry_value(row).ok().filter(|(kind, _)| !kind.is_single());
+        let collections: Vec<_> =
+            due.iter().filter_map(|(_, key, row)| Some((&key[..], collection(row)?.1))).collect();
+        backend
+            .read_ahead(collections.len(), &|backend, at| read_collection(backend, space, collections[at]))?;
         // ORDER: advance first. Expiring hash fields adds the hash's next row, which may sort before this position.
         self.due.move_to(space, next);
         for (time, key, row) in &due {
+            if self.is_remote && self.txn.changes().bytes() > STEP_BYTES_MAX {
+                self.due.add(space, *time, key);
+                break;
+            }
             if row[..] == *INDEX_VALUE {
                 self.take_field_row(space, *time, key)?;
             } else {
