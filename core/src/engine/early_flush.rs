@@ -10,7 +10,7 @@
 //! | scans often switch between it and the tables | a switch for each entry that the merge would rewrite |
 //! | range tombstones are numerous enough to slow inserts | [`RANGE_FRAGMENTS_MAX`] fragments per flush |
 //! | writes paused after a burst of deletes | one flush per burst |
-//! | its writes hide much data in tables | the gain that a compaction needs |
+//! | its writes hide much data in tables, and will not fill it soon | the gain that a compaction needs |
 //! | it references many large values, all of which a recovery reads | [`VALUES_PER_MEMTABLE`] times its limit; half of it in a pause |
 //!
 //! Flushing one entry costs about as much as scanning a few, so the cost is proportional to the saving.
@@ -33,6 +33,9 @@ const RANGE_FRAGMENTS_MAX: usize = 8 << 10;
 const IDLE_DELETES_MIN: u64 = 4 << 10;
 /// An idle flush also needs one delete per this many table entries, since compaction must merge the two.
 const IDLE_ENTRIES_PER_DELETE: u64 = 256;
+
+/// Writers are busy if they fill a memtable within this many idle checks.
+const BUSY_CHECKS: u64 = 60;
 
 /// A memtable may reference this many times its size limit in the value log, and at least [`VALUE_BYTES_MIN`].
 const VALUES_PER_MEMTABLE: u64 = 4;
@@ -123,6 +126,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return;
         }
         self.poll_free_space();
+        self.schedule
+            .note_written(self.counters.written_bytes(), self.options.memtable_bytes as u64 / BUSY_CHECKS);
         if let Err(error) = self.trim_log_if_quiet() {
             self.health.poison_if_fatal(&error);
         }

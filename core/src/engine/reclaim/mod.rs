@@ -1,5 +1,8 @@
 //! Finds garbage, so that its space comes back without further writes. `compact::pick::reclaim` decides what is worth a
 //! compaction.
+//!
+//! While writers are busy, the flushes and compactions that they cause free most garbage anyway. The memtable and level 0
+//! then wait for those, and other tables need a higher gain.
 
 use alloc::vec::Vec;
 
@@ -26,6 +29,8 @@ use sample::Sampler;
 const SHORT_FREE_SHARE: u64 = 4;
 /// A compaction then needs only this fraction of the usual gain.
 const SHORT_GAIN_SHARE: u64 = 4;
+/// While writers are busy, a compaction needs this many times the usual gain.
+const BUSY_GAIN_FACTOR: u64 = 2;
 /// The tables that one step of a close may survey.
 const SURVEYS_AT_CLOSE: usize = 32;
 /// A flush costs at least as much as writing this fraction of a full memtable.
@@ -74,6 +79,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.last_free_bytes() < tables.file_bytes() / SHORT_FREE_SHARE
     }
 
+    fn leaves_garbage_to_writers(&self, tables: &Tables<V>) -> bool {
+        self.schedule.is_busy()
+            && !self.is_short_of_space()
+            && self.space.last_free_bytes() > self.space.last_stored_bytes().max(tables.file_bytes())
+    }
+
     /// The share of its cost that a compaction or an early flush must gain.
     fn gain_percent(&self, tables: &Tables<V>) -> u64 {
         self.options.pick.dead_percent / if self.is_disk_short(tables) { SHORT_GAIN_SHARE } else { 1 }
@@ -98,7 +109,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         pressure: &Pressure,
     ) -> Option<(Choice, Task)> {
         let estimates = self.estimates(tables, pressure.now_ms, !self.is_disk_short(tables));
-        let choice = picker.reclaim(pressure, self.gain_percent(tables), &|table| estimates.of(table))?;
+        let (factor, waiting) = match self.leaves_garbage_to_writers(tables) {
+            true => (BUSY_GAIN_FACTOR, &tables.levels()[0].tables[..]),
+            false => (1, &[][..]),
+        };
+        let garbage = |table: &Arc<Table<V>>| match waiting.iter().any(|other| Arc::ptr_eq(other, table)) {
+            true => Garbage::default(),
+            false => estimates.of(table),
+        };
+        let choice = picker.reclaim(pressure, self.gain_percent(tables).saturating_mul(factor), &garbage)?;
         let mut inputs = choice.tables().into_iter().filter_map(|id| tables.find(id));
         let unknown = inputs.find(|source| estimates.needs_survey(source.table));
         Some((choice, unknown.map_or(Task::Compact, |source| Task::Survey(source.table.meta().id))))
@@ -129,7 +148,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let full = (self.options.memtable_bytes as u64).min(self.space_share());
         let cost = (view.active.memory_bytes() as u64).max(full / FLUSH_SHARE);
         let needed = (cost / 100).saturating_mul(self.gain_percent(tables)).max(1);
-        if sum(tables.tables().map(stored_bytes)) < needed {
+        if sum(tables.tables().map(stored_bytes)) < needed || self.leaves_garbage_to_writers(tables) {
             return Ok(false);
         }
         let (sampler, largest) = (Sampler { tables, source: None }, EntryBytes::max_of(tables, 0).mean);

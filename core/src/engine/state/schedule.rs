@@ -50,6 +50,9 @@ pub(crate) struct Schedule {
     flush_waits_for: AtomicU64,
     /// The published seq at the last idle check.
     idle_at: AtomicU64,
+    /// The count of written bytes at the last idle check, and the number of checks in a row that found much written.
+    written_at_check: AtomicU64,
+    busy_checks: AtomicU64,
     /// The count of point reads at the last flush.
     reads_at_flush: AtomicU64,
 }
@@ -66,6 +69,8 @@ impl Schedule {
             flushing: RunFlag::new(),
             flush_waits_for: AtomicU64::new(0),
             idle_at: AtomicU64::new(0),
+            written_at_check: AtomicU64::new(0),
+            busy_checks: AtomicU64::new(0),
             reads_at_flush: AtomicU64::new(0),
         }
     }
@@ -92,6 +97,20 @@ impl Schedule {
         waited_for != 0
             && publisher.published().0 >= waited_for
             && self.flush_waits_for.swap(0, Ordering::SeqCst) != 0
+    }
+
+    /// Called by each idle check, with the count of all written bytes so far.
+    pub(crate) fn note_written(&self, bytes: u64, busy_from: u64) {
+        if bytes.saturating_sub(self.written_at_check.swap(bytes, Ordering::Relaxed)) >= busy_from {
+            self.busy_checks.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.busy_checks.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether writers keep filling memtables. One burst can span two checks.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.busy_checks.load(Ordering::Relaxed) > 2
     }
 
     /// Whether the published seq is the same as at the previous call.

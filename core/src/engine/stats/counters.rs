@@ -274,6 +274,10 @@ impl Counters {
         counts.map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.written_bytes.load(Ordering::Relaxed)).sum()
+    }
+
     /// Counts the operations of a batch as they are applied.
     #[inline]
     pub(crate) fn tally(&self) -> Tally<'_> {

@@ -183,6 +183,24 @@ fn deletes_go_when_no_more_writes_come() {
     assert_eq!(scan(&db, ""), (vec!["k00000000".to_string()], 0));
 }
 
+#[test]
+fn garbage_causes_no_flush_while_writers_are_busy_and_goes_when_they_slow_down() {
+    let clock = Arc::new(ManualClock::new(1_000_000));
+    let db = open(&MemFs::new(), Options { mem_table_bytes: 4 << 20, ..large_memtable(&clock) });
+    let mut rng = Rng::new(1);
+    (0..2000_u32).for_each(|n| db.set(&n.to_be_bytes(), &rng.bytes(1000)).unwrap());
+    db.compact().unwrap();
+    let second = |writes| {
+        (0..writes).for_each(|_| db.set(b"busy", &[0; 1000]).unwrap());
+        db.engine().look_when_idle();
+        db.run_background_work().unwrap();
+        db.engine().view().tables.file_bytes() / 1_000_000
+    };
+    assert_eq!([100; 3].map(second), [2; 3]);
+    (0..2000_u32).for_each(|n| db.del(&n.to_be_bytes()).unwrap());
+    assert_eq!([100, 100, 1].map(second), [2, 2, 0]);
+}
+
 /// Early flushes, and the tombstones that they drop, change no result at any snapshot.
 #[test]
 fn answers_are_those_of_a_map() {
