@@ -1,6 +1,6 @@
 //! Keeps values of the value log in the block cache, verified and decompressed. They compete with blocks for its memory.
 //!
-//! A value has one slot, by the hash of its pointer. The slot holds it as a block without entries:
+//! A value may use a few adjacent slots, by the hash of its pointer. A slot holds it as a block without entries:
 //!
 //! ```text
 //! cached := anything, value, tag
@@ -23,15 +23,18 @@ use crate::sync::Lazy;
 
 /// Spare capacity of this size saves a cached value a copy.
 pub(crate) const TAG_BYTES: usize = VALUE_PTR_BYTES + 16;
-/// The slots take about 1 % of the cache's capacity.
-const CACHE_BYTES_PER_SLOT: usize = 3 << 10;
-/// Filling more slots would hold up the first read.
-const SLOTS_MAX: usize = 1 << 20;
+/// The slots take up to 3 % of the cache's capacity, beside it.
+const CACHE_BYTES_PER_SLOT: usize = 1 << 10;
+/// The slots that are allocated together, at their first use.
+const CHUNK_SLOTS: usize = 256;
+const CHUNKS_MAX: usize = 1 << 16;
+/// The slots among which a value may choose.
+const WAYS: usize = 2;
 /// A larger value would displace a good part of a shard.
 const VALUE_BYTES_MAX: usize = 256 << 10;
 
-/// The slots of one engine. They are allocated at its first read of the value log.
-pub(crate) struct CachedValues(Lazy<Arc<BlockSlots>>);
+/// The slots of one engine. Its first read of the value log fixes their number.
+pub(crate) struct CachedValues(Lazy<Vec<Lazy<Arc<BlockSlots>>>>);
 
 impl CachedValues {
     pub fn new() -> Self {
@@ -45,8 +48,7 @@ impl CachedValues {
         (ptr, key, version): (&ValuePtr, KeyRef<'_>, Version),
         read: impl FnOnce() -> Result<Vec<u8>>,
     ) -> Result<Value> {
-        let (len, count) =
-            (ptr.value_len as usize, (shared.cache.capacity() / CACHE_BYTES_PER_SLOT).min(SLOTS_MAX));
+        let (len, count) = (ptr.value_len as usize, shared.cache.capacity() / CACHE_BYTES_PER_SLOT);
         let owned = |bytes: Vec<u8>| {
             let start = bytes.len() - len;
             Value::tail(bytes, start)
@@ -54,20 +56,27 @@ impl CachedValues {
         if count == 0 || len > VALUE_BYTES_MAX {
             return read().map(owned);
         }
-        let slots = self.0.get_or_try(|| Ok(shared.cache.slots(shared.new_key(), count)))?;
+        let chunks = self.0.get_or_try(|| {
+            Ok((0..count.div_ceil(CHUNK_SLOTS).min(CHUNKS_MAX)).map(|_| Lazy::new()).collect())
+        })?;
         let mut tag = [0; TAG_BYTES];
         tag[..VALUE_PTR_BYTES].copy_from_slice(&ptr.to_bytes());
         tag[VALUE_PTR_BYTES..][..8].copy_from_slice(&key_hash(key).to_le_bytes());
         tag[VALUE_PTR_BYTES + 8..].copy_from_slice(&version.0.to_le_bytes());
-        let number = (key_hash(KeyRef::new(key.cf, &tag)) % count as u64) as usize;
+        let hash = key_hash(KeyRef::new(key.cf, &tag));
+        let slots = chunks[(hash >> 32) as usize % chunks.len()]
+            .get_or_try(|| Ok(shared.cache.slots(shared.new_key(), CHUNK_SLOTS)))?;
+        let numbers: [usize; WAYS] = core::array::from_fn(|way| (hash as usize % CHUNK_SLOTS) ^ way);
         let value_of =
             |block: &Arc<Block>| Value::of_block(&block[block.len() - TAG_BYTES - len..][..len], block);
         if let Some(block) =
-            slots.of(number).and_then(|slot| slot.get()).filter(|block| block.ends_with(&tag))
+            numbers.iter().find_map(|number| slots.of(*number)?.get().filter(|block| block.ends_with(&tag)))
         {
             block.note_use();
             return Ok(value_of(&block));
         }
+        let is_free = |number: &usize| slots.of(*number).is_some_and(|slot| !slot.seems_occupied());
+        let number = numbers.into_iter().find(is_free).unwrap_or(numbers[0]);
         let mut bytes = read()?;
         bytes.reserve_exact(TAG_BYTES);
         bytes.extend_from_slice(&tag);
