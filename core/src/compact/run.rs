@@ -45,6 +45,18 @@ pub struct Job<'a> {
 pub trait Relocate {
     /// Returns the value's new pointer, or `None` to keep the old one.
     fn relocate(&mut self, key: KeyRef<'_>, version: Version, ptr: &ValuePtr) -> Result<Option<ValuePtr>>;
+
+    /// The shortest value that is offered to [`Relocate::separate`].
+    #[doc(hidden)]
+    fn separates_from(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Returns the pointer that replaces an inline value, or `None` to keep the value.
+    #[doc(hidden)]
+    fn separate(&mut self, _: KeyRef<'_>, _: &EntryRef<'_>) -> Result<Option<ValuePtr>> {
+        Ok(None)
+    }
 }
 
 /// Moves nothing.
@@ -182,6 +194,7 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
         metadata_bytes_max: cuts.metadata_bytes_max.unwrap_or(usize::MAX),
     };
     entries.seek_first()?;
+    let separates_from = relocate.separates_from();
     let mut new_key = true;
     let mut covering: &[Seq] = &[];
     let mut held: Option<(Version, Seq)> = None;
@@ -220,6 +233,12 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
                     None => out.add(key, &entry)?,
                 }
             }
+            Fate::Keep if entry.value.len() >= separates_from => match relocate.separate(key, &entry)? {
+                Some(ptr) => {
+                    out.add(key, &EntryRef { kind: Kind::Pointer, value: &ptr.to_bytes(), ..entry })?
+                }
+                None => out.add(key, &entry)?,
+            },
             Fate::Keep => out.add(key, &entry)?,
             Fate::KeepAsDelete => out.add(key, &without_value(Kind::Delete, entry.version, entry.seq))?,
         }

@@ -1,5 +1,6 @@
 //! The options of single column families. They affect only how new data is written, so they are not stored.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 
 use nokv_formats::CfId;
@@ -15,6 +16,8 @@ use crate::vfs::Vfs;
 pub(super) struct FamilyOptions {
     /// A leaf lock.
     all: Mutex<Arc<ByFamily>>,
+    /// See [`Engine::separate_at_flush`]. A leaf lock.
+    flush_thresholds: Mutex<BTreeMap<CfId, usize>>,
     /// The lowest and the highest value threshold since the open.
     threshold_min: AtomicUsize,
     threshold_max: AtomicUsize,
@@ -23,11 +26,20 @@ pub(super) struct FamilyOptions {
 impl FamilyOptions {
     pub(super) fn new(threshold: usize) -> Self {
         let all = Mutex::new(Arc::new(ByFamily::default()));
-        Self { all, threshold_min: AtomicUsize::new(threshold), threshold_max: AtomicUsize::new(threshold) }
+        Self {
+            all,
+            flush_thresholds: Mutex::new(BTreeMap::new()),
+            threshold_min: AtomicUsize::new(threshold),
+            threshold_max: AtomicUsize::new(threshold),
+        }
     }
 
     pub(super) fn all(&self) -> Arc<ByFamily> {
         self.all.lock().clone()
+    }
+
+    pub(super) fn flush_thresholds(&self) -> BTreeMap<CfId, usize> {
+        self.flush_thresholds.lock().clone()
     }
 
     pub(super) fn threshold_max(&self) -> usize {
@@ -60,7 +72,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// No shorter value goes to the value log.
+    /// From now until the close, flushes move the values of `cf` that have at least `bytes` and no metadata byte to the
+    /// value log.
+    #[doc(hidden)]
+    pub fn separate_at_flush(&self, cf: CfId, bytes: usize) {
+        self.family_options.flush_thresholds.lock().insert(cf, bytes.max(1));
+    }
+
+    /// No shorter value goes to the value log when it is written.
     #[doc(hidden)]
     #[inline]
     pub fn value_threshold_min(&self) -> usize {

@@ -6,7 +6,7 @@
 //! | step | crash after it leaves |
 //! |---|---|
 //! | a. value log synced, and the WAL if it holds typed records | no manifest change |
-//! | b. table bytes, then its directory entry | an orphan table, deleted at open |
+//! | b. table bytes, then its directory entry, and the [values that it separates](super::flush_values) | an orphan table, deleted at open; garbage in the value log |
 //! | c. manifest edit {add table, log floor, flushed seq, value-log segments} | replay skips what the table holds |
 //! | d. log segments below the floor unlinked, if no raft group has records (else by the watchdog) | segments below the floor, ignored and swept |
 //!
@@ -19,9 +19,10 @@ use nokv_formats::{Seq, Version};
 
 use crate::clock::Clock;
 use crate::compact::cuts::Cuts;
-use crate::compact::run::{self, Job, OlderTables, Stay};
+use crate::compact::run::{self, Job, OlderTables};
 use crate::engine::appends::Append;
 use crate::engine::background::Work;
+use crate::engine::flush_values::FlushValues;
 use crate::engine::outputs::{Finished, NewTables};
 use crate::engine::state::Horizon;
 use crate::engine::stats::FlushTimes;
@@ -31,7 +32,6 @@ use crate::error::Result;
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
-use crate::read::range_set::RangeSet;
 use crate::read::view::{Tables, View};
 use crate::sync::Arc;
 use crate::vfs::Vfs;
@@ -102,12 +102,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut watch = StopWatch::start(&*self.clock);
         let wait = watch.at.saturating_sub(memtable.sealed_at_ns());
         // ORDER: sync values before the table that points to them.
-        let segments = self.sync_values()?;
+        let mut segments = self.sync_values()?;
         let value_sync = watch.lap();
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
-        let ranges = memtable.ranges().unwrap_or_default();
-        let (tables, opened) = self.build_from_memtable(memtable, &ranges, &horizon, &view, appends)?;
+        let mut values = FlushValues::new(self);
+        let (tables, opened) = self.build_from_memtable(memtable, &mut values, &horizon, &view, appends)?;
+        if values.has_appended() {
+            segments = self.sync_values().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
+        }
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         let reads = self.schedule.reads_since_last_flush(self.counters.point_reads());
         if !self.health.is_stopping() {
@@ -149,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn build_from_memtable(
         &self,
         memtable: &Arc<Memtable<I>>,
-        ranges: &RangeSet,
+        values: &mut FlushValues<'_, V, I>,
         horizon: &Horizon<'_>,
         view: &View<V, I>,
         appends: &[Append],
@@ -176,7 +179,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             separate_bytes: self.table_bytes(),
             ..Cuts::default()
         };
-        let stats = run::run_with_cuts(&job, &cuts, sources, ranges, &mut older, &mut Stay, &mut outputs)?;
+        let ranges = memtable.ranges().unwrap_or_default();
+        let stats = run::run_with_cuts(&job, &cuts, sources, &ranges, &mut older, values, &mut outputs)?;
         self.watermarks.note_dropped(stats.dropped);
         outputs.commit_and_open()
     }

@@ -48,6 +48,7 @@ mod erase;
 mod families;
 mod family_options;
 mod flush;
+mod flush_values;
 mod full_compaction;
 mod gc;
 mod ingest;

@@ -294,6 +294,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(value[..len.min(value.len())].to_vec())
     }
 
+    /// Starts to load the scan's value, if it is in the value log. May wait to open its file.
+    #[doc(hidden)]
+    pub fn start_value_read(&self, scan: &Scan<V, I>) {
+        if let (Some(key), Some(entry)) = (scan.key(), scan.entry())
+            && entry.kind == Kind::Pointer
+            && let Ok(ptr) = ValuePtr::decode(entry.value)
+        {
+            self.vlog.start_read(&ptr, key);
+        }
+    }
+
     /// Up to `len` unverified bytes from the start of the value behind `pointer`, and the length of the rest. With a
     /// `budget`, it does not wait for the disk. `None` after any failure: a full read then reports it.
     #[doc(hidden)]

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use nokv_formats::batch::Op;
 use nokv_formats::value_ptr::VALUE_PTR_BYTES;
 use nokv_formats::vlog::record_len;
-use nokv_formats::{Kind, varint};
+use nokv_formats::{KeyRef, Kind, ValuePtr, Version, varint};
 
 use crate::engine::{Engine, Separated};
 use crate::error::{Error, Result};
@@ -78,15 +78,20 @@ impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
         if !self.is_large(op) {
             return Ok(store(op));
         }
-        let engine = self.engine;
-        let codec = self.families.of(op.key.cf).compression.unwrap_or(engine.options.table.compression);
-        let compressed = engine.compress_value(codec, op.value)?;
-        let value =
-            StoredValue { bytes: compressed.as_deref().unwrap_or(op.value), value_len: op.value.len() };
-        let appended = engine.vlog.append_stored(op.key, op.version, value, engine.heat.is_hot(op.key));
-        let ptr = appended.inspect_err(|error| engine.note_value_log_error(error))?;
-        self.appended_bytes += record_len(op.key.user_key.len(), ptr.stored_len());
+        let ptr = self.append(op.key, op.version, op.value)?;
+        self.engine.vlog.note_logged();
         Ok(store(&Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..*op }))
+    }
+
+    pub(super) fn append(&mut self, key: KeyRef<'_>, version: Version, value: &[u8]) -> Result<ValuePtr> {
+        let engine = self.engine;
+        let codec = self.families.of(key.cf).compression.unwrap_or(engine.options.table.compression);
+        let compressed = engine.compress_value(codec, value)?;
+        let value = StoredValue { bytes: compressed.as_deref().unwrap_or(value), value_len: value.len() };
+        let appended = engine.vlog.append_stored(key, version, value, engine.heat.is_hot(key));
+        let ptr = appended.inspect_err(|error| engine.note_value_log_error(error))?;
+        self.appended_bytes += record_len(key.user_key.len(), ptr.stored_len());
+        Ok(ptr)
     }
 
     /// Accounts for the appended values.

@@ -485,8 +485,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // ORDER: sync values before their pointers. Pointers logged after the value sync must not be marked
         // durable.
         let started = self.clock.monotonic_ns();
-        let result = batch_log
-            .sync_after(|| if planted::is(Bug::PointerBeforeValue) { Ok(()) } else { self.vlog.sync() });
+        let result = batch_log.sync_after(|| {
+            if planted::is(Bug::PointerBeforeValue) { Ok(()) } else { self.vlog.sync_logged() }
+        });
         self.counters.synced(self.clock.monotonic_ns().saturating_sub(started));
         result.map(|_| ()).map_err(|error| {
             self.health.poison(&error);

@@ -106,6 +106,10 @@ pub struct ValueLog<V: Vfs> {
     /// sync.
     pub(super) not_settled: Mutex<BTreeMap<(u16, u32), u64>>,
     pub(super) dead: AtomicBool,
+    /// The number of appends whose pointers may enter the WAL, and of those that are durable. The values of the previous
+    /// process count as one.
+    pub(super) logged: AtomicU64,
+    pub(super) logged_durable: AtomicU64,
     /// Unreported rotation events, and a lock-free flag for their presence.
     rotations: Mutex<Vec<Rotation>>,
     has_rotations: AtomicBool,
@@ -178,6 +182,8 @@ impl<V: Vfs> ValueLog<V> {
             buffers: Mutex::new(heapless::Vec::new()),
             not_settled: Mutex::new(not_settled),
             dead: AtomicBool::new(false),
+            logged: AtomicU64::new(1),
+            logged_durable: AtomicU64::new(0),
             rotations: Mutex::new(Vec::new()),
             has_rotations: AtomicBool::new(false),
             head_updates: AtomicU64::new(0),
@@ -222,6 +228,12 @@ impl<V: Vfs> ValueLog<V> {
             StoredValue { bytes: value, value_len: value.len() },
             hot,
         )
+        .inspect(|_| self.note_logged())
+    }
+
+    /// Call after [`ValueLog::append_stored`], before its pointer enters the WAL.
+    pub(crate) fn note_logged(&self) {
+        self.logged.fetch_add(1, Ordering::AcqRel);
     }
 
     /// As [`ValueLog::append`], for a value that may be compressed.

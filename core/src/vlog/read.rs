@@ -122,6 +122,15 @@ impl<V: Vfs> ValueLog<V> {
         Ok(())
     }
 
+    /// Starts to load the record at `ptr`, or its beginning. The read that follows reports any failure.
+    pub(crate) fn start_read(&self, ptr: &ValuePtr, key: KeyRef<'_>) {
+        const BYTES_MAX: u64 = 64 << 10;
+        if let Ok(reader) = self.reader(ptr.bucket, ptr.segment, ReadTier::Disk) {
+            let len = record_len(key.user_key.len(), ptr.stored_len());
+            reader.parts().0.start_read(ptr.position(), len.min(BYTES_MAX));
+        }
+    }
+
     /// Reads up to `len` bytes from the start of the value at `ptr`. Checks the record's length and key, but not its
     /// checksum, which covers the whole value. Returns `None` on any failure, or if the bytes are compressed.
     pub(crate) fn read_head(

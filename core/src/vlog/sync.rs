@@ -33,9 +33,18 @@ impl<V: Vfs> ValueLog<V> {
         let _turn = self.sync_lock.lock();
         self.check_alive()?;
         let unfinished = Unfinished(&self.dead);
+        let logged = self.logged.load(Ordering::Acquire);
         self.sync_all()?;
+        self.logged_durable.store(logged, Ordering::Release);
         core::mem::forget(unfinished);
         Ok(())
+    }
+
+    /// Makes the records durable that the WAL points to. Flushes and collections sync their own, so a writer of small
+    /// values does not wait for those.
+    pub(crate) fn sync_logged(&self) -> Result<()> {
+        let is_durable = self.logged.load(Ordering::Acquire) <= self.logged_durable.load(Ordering::Acquire);
+        if is_durable { self.check_alive() } else { self.sync() }
     }
 
     fn sync_all(&self) -> Result<()> {

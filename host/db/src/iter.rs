@@ -256,6 +256,12 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         self.engine.scan_value_head(self.read_row(), len)
     }
 
+    /// See [`Engine::start_value_read`].
+    #[doc(hidden)]
+    pub fn start_value_read(&self) {
+        self.engine.start_value_read(&self.scan);
+    }
+
     /// The current value with its metadata.
     ///
     /// # Errors

@@ -36,6 +36,8 @@ struct GcState {
     /// Verified victims of all jobs.
     moving: Arc<BTreeSet<SegmentId>>,
     refused: BTreeMap<SegmentId, Refusal>,
+    /// See [`Collector::limit_automatic`].
+    candidates: Option<Vec<SegmentId>>,
     /// Sample counter, used to vary the start offset.
     samples: u64,
     last_sample: Option<(SegmentId, Sampled)>,
@@ -65,6 +67,16 @@ impl GcState {
 }
 
 impl Collector {
+    /// Limits automatic GC to `segments`, which are in order. A flush does that while no table references the values that
+    /// it appends, because they would pass for garbage.
+    pub(crate) fn limit_automatic(&self, segments: Option<Vec<SegmentId>>) {
+        self.state.lock().candidates = segments;
+    }
+
+    pub(super) fn candidates(&self) -> Option<Vec<SegmentId>> {
+        self.state.lock().candidates.clone()
+    }
+
     /// Records the victims of a new job, whose buckets are reserved.
     pub(super) fn note_picked(&self, victims: impl Iterator<Item = SegmentId>) {
         Arc::make_mut(&mut self.state.lock().picked).extend(victims);

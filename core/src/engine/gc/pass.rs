@@ -69,7 +69,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let segment_bytes = self.gc_segment_bytes();
         // When space is low, head segments of any size are candidates.
         let worth_bytes = if self.is_short_of_space() { 0 } else { segment_bytes };
-        let stats = self.collectable_segments();
+        // A flush may begin or end while the segments are listed.
+        let (before, mut stats, after) =
+            (self.gc.candidates(), self.collectable_segments(), self.gc.candidates());
         let log_bytes: u64 = stats.iter().map(|s| s.bytes).sum();
         if flush_first(
             self.values_hidden_by_memtable(log_bytes),
@@ -84,6 +86,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         } else {
             self.gc.growth.reset(log_bytes, segment_bytes);
+        }
+        if let Some(candidates) = before.or(after) {
+            stats.retain(|s| candidates.binary_search(&(s.bucket, s.segment)).is_ok());
         }
         let mut picked = pick_automatic(&stats, options.discard_ratio, worth_bytes);
         if self.is_short_of_space() || self.is_disk_small() {

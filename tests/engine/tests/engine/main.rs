@@ -18,6 +18,7 @@ mod error_kinds;
 mod family_options;
 mod fault;
 mod fault_found;
+mod flush_values;
 mod full_volume;
 mod glimpse;
 mod golden;

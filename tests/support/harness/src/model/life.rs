@@ -111,6 +111,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         let kept_from = [0, self.now_ms(), u64::MAX, u64::MAX][self.options_course.below(4) as usize];
         self.note(|_| format!("family {cf} gets {options:?}; expired entries stay from {kept_from}"));
         self.db().set_cf_options(cf, options).expect("set_cf_options");
+        self.db().engine().separate_at_flush(cf, if kept_from == 0 { usize::MAX } else { 10 });
         self.db().keep_expired_from(kept_from);
     }
 
