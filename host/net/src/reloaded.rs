@@ -39,6 +39,8 @@ pub struct Reloaded<T> {
     /// `value`.
     seen: Mutex<Seen>,
     value: Mutex<Arc<T>>,
+    /// Held by the task that repeats a failed reload.
+    retrying: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct Seen {
@@ -64,7 +66,7 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
         // the next check.
         let seen = Mutex::new(Seen { digests: digests(&paths), reporter: Reporter::default() });
         let value = Mutex::new(Arc::new(load()?));
-        Ok(Arc::new(Self { paths, load: Box::new(load), seen, value }))
+        Ok(Arc::new(Self { paths, load: Box::new(load), seen, value, retrying: Arc::default() }))
     }
 
     /// Returns the current value without checking the files.
@@ -74,17 +76,37 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
 
     /// Reloads the value if the files have changed, and returns it.
     pub async fn fresh(self: &Arc<Self>) -> Arc<T> {
-        let this = self.clone();
-        // Ignore a join error: the reload task fails only when the runtime is shutting down.
-        let _ = tokio::task::spawn_blocking(move || this.reload()).await;
+        if !self.clone().is_valid_after_reload().await
+            && let Ok(turn) = self.retrying.clone().try_lock_owned()
+        {
+            // A client asks only when it connects, but the warning must end when the files are corrected.
+            let this = Arc::downgrade(self);
+            tokio::spawn(async move {
+                let _turn = turn;
+                loop {
+                    next_check().await;
+                    let Some(this) = this.upgrade() else { break };
+                    if this.is_valid_after_reload().await {
+                        break;
+                    }
+                }
+            });
+        }
         self.get()
     }
 
-    fn reload(&self) {
+    async fn is_valid_after_reload(self: Arc<Self>) -> bool {
+        // The task fails only when the runtime is shutting down.
+        tokio::task::spawn_blocking(move || self.reload()).await.unwrap_or(true)
+    }
+
+    /// Returns whether the files are valid.
+    fn reload(&self) -> bool {
         let mut seen = self.seen.lock();
         let digests = digests(&self.paths);
         if digests == seen.digests {
-            return seen.reporter.report([]);
+            seen.reporter.report([]);
+            return true;
         }
         match (self.load)() {
             Ok(value) => {
@@ -92,6 +114,7 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
                 seen.digests = digests;
                 seen.reporter.report([]);
                 tracing::info!(files = ?self.paths, "reloaded changed credential files");
+                true
             }
             Err(error) => {
                 let cause = format!(
@@ -99,7 +122,29 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
                 );
                 let action = "correct the file: the process would not start with it";
                 seen.reporter.report([Condition::new("reload", Severity::Warning, cause, action)]);
+                false
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_warning_of_a_failed_reload_ends_without_another_call() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_owned();
+        let load =
+            move || std::fs::read(&path)?.is_empty().then_some(()).ok_or(io::Error::other("not empty"));
+        let reloaded = Reloaded::new(vec![file.path().to_owned()], load).unwrap();
+        let warns = || crate::conditions::of_process().iter().any(|one| one.cause.ends_with("not empty"));
+        std::fs::write(&file, "junk").unwrap();
+        reloaded.fresh().await;
+        assert!(warns());
+        std::fs::write(&file, "").unwrap();
+        drop(reloaded.retrying.lock().await);
+        assert!(!warns());
     }
 }

@@ -84,6 +84,12 @@ impl RegionView {
         self.leader.is_some() && replica.is_up && !replica.is_caught_up
     }
 
+    /// Whether a replica is behind for more than a failed link to another follower.
+    #[doc(hidden)]
+    pub const fn lags(&self, replica: &ReplicaView) -> bool {
+        self.is_behind(replica) && !(replica.has_log && replica.lag == 0)
+    }
+
     /// The number of voters, not counting those that a joint configuration is about to remove.
     pub fn voters(&self) -> usize {
         self.replicas.iter().filter(|replica| replica.votes[0]).count()
@@ -263,7 +269,7 @@ impl Survey {
                 store.may_hold(view) && view.is_reachable() && voters < self.wanted(view)
             };
             let why = match own {
-                Some(own) if (votes || is_starting) && view.is_behind(own) => {
+                Some(own) if (votes && view.lags(own)) || (is_starting && view.is_behind(own)) => {
                     "has a replica here that is catching up"
                 }
                 _ if votes && !view.is_reachable() => "has no majority",

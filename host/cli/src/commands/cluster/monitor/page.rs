@@ -250,7 +250,13 @@ impl Source for ClusterSource {
         let of_cluster = report
             .conditions()
             .into_iter()
-            .filter(|one| !["node_behind", "backup"].contains(&one.name.as_str()));
+            .filter(|one| !["node_behind", "backup"].contains(&one.name.as_str()))
+            .map(|mut one| {
+                if one.name == "node_down" {
+                    one.action.insert_str(0, "check this process's network; if that works, ");
+                }
+                one
+            });
         let own = report.outage().into_iter().chain(self.view.unfinished_restore());
         own.chain(of_cluster).chain(self.view.backup_warnings()).collect()
     }

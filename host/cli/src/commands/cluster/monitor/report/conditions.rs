@@ -66,7 +66,14 @@ impl Report {
         if !unheard.is_empty() {
             all.push(heartbeat_condition(&node, &stores(&unheard)));
         }
-        if store.totals.voters_behind > 0 {
+        let lags = self
+            .0
+            .regions
+            .iter()
+            .any(|view| view.replicas.iter().any(|own| own.store == store.id() && view.lags(own)));
+        let lacks_link =
+            !unheard.is_empty() || self.0.stores.iter().any(|other| other.unheard.contains(&store.id()));
+        if store.totals.voters_behind > 0 && (lags || !lacks_link) {
             let lag = match store.totals.lag {
                 0 => String::new(),
                 lag => format!(", with a lag of up to {lag} in the Raft log"),
