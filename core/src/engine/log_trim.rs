@@ -9,6 +9,7 @@
 
 use alloc::vec::Vec;
 
+use crate::compact::garbage::{stored_bytes, sum};
 use crate::engine::Engine;
 use crate::engine::state::is_transient;
 use crate::error::Result;
@@ -19,7 +20,7 @@ use crate::vfs::Vfs;
 /// The database is *quiet* if it wrote less than [`QUIET_BYTES`] in this many idle checks.
 const QUIET_CHECKS: u64 = 5;
 const QUIET_BYTES: u64 = 256 << 10;
-/// The WAL of a quiet database may keep this much, plus a quarter of the tables' size, unless less is free.
+/// The WAL of a quiet database may keep this much, plus a quarter of the flushed data, unless less is free.
 const KEPT_BYTES: u64 = 8 << 20;
 /// A smaller WAL is never trimmed.
 const KEPT_BYTES_MIN: u64 = 2 << 20;
@@ -40,7 +41,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let written = self.written_bytes();
         let is_quiet = written < trim.written_bytes.swap(written, Ordering::Relaxed) + QUIET_BYTES;
-        let kept = KEPT_BYTES + self.view.load().tables.file_bytes() / 4;
+        let kept = KEPT_BYTES + sum(self.view.load().tables.tables().map(stored_bytes)) / 4;
         let kept = kept.min(self.space.last_free_bytes()).max(KEPT_BYTES_MIN);
         if !is_quiet || log.file_bytes() <= kept || !self.restart_log()? {
             return Ok(());

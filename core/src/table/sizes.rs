@@ -60,6 +60,16 @@ impl<V: Vfs> Table<V> {
         Ok(from.min(to)..to)
     }
 
+    /// Starts to load a data block without waiting for it.
+    pub(crate) fn start_read(&self, block: usize) -> Result<()> {
+        let open = self.open(ReadTier::Disk)?;
+        let extent = IndexReader::new(ReadTier::Disk, true).of_block(&open, block)?.extent(block);
+        if let Some((offset, len)) = extent {
+            self.file()?.start_read(offset, len);
+        }
+        Ok(())
+    }
+
     /// The separator between data block `block` and the next one.
     pub(crate) fn key_behind(&self, block: usize) -> Result<Option<nokv_formats::KeyBuf>> {
         let open = self.open(ReadTier::Disk)?;

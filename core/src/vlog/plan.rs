@@ -112,6 +112,9 @@ pub fn goal_of(discard_ratio: f64) -> u64 {
     (discard_ratio.clamp(0.0, 1.0) * GOAL_OF_RATIO * 1000.0) as u64
 }
 
+/// A head without live values needs no rewrite, so this fraction of a segment is enough.
+const DEAD_HEAD_SHARE: u64 = 1024;
+
 /// Picks victims for automatic GC, highest garbage ratio first. A head qualifies from a sixteenth of
 /// `segment_bytes`; the caller must seal it.
 pub fn pick_automatic(stats: &[SegmentUse], discard_ratio: f64, segment_bytes: u64) -> Vec<SegmentUse> {
@@ -121,7 +124,9 @@ pub fn pick_automatic(stats: &[SegmentUse], discard_ratio: f64, segment_bytes: u
     let mut dead: u64 = stats.iter().map(SegmentUse::dead).sum();
     let mut order: Vec<SegmentUse> = stats.to_vec();
     order.retain(|s| s.dead() > 0 || s.bytes == 0);
-    order.retain(|s| !s.head || s.bytes >= segment_bytes / HEAD_SHARE);
+    order.retain(|s| {
+        !s.head || s.bytes >= segment_bytes / if s.live == 0 { DEAD_HEAD_SHARE } else { HEAD_SHARE }
+    });
     order.sort_by_key(dead_order);
     let mut taken = Vec::new();
     for s in order {
@@ -220,10 +225,11 @@ mod tests {
     }
 
     #[test]
-    fn a_small_head_is_left_alone() {
-        let head = |bytes| SegmentUse { head: true, ..segment(0, 1, bytes, 0) };
+    fn a_small_head_is_left_alone_unless_it_is_wholly_dead() {
+        let head = |bytes| SegmentUse { head: true, ..segment(0, 1, bytes, 1) };
         assert_eq!(numbers(&pick_automatic(&[head(99)], 0.5, 1600)), [0u32; 0]);
         assert_eq!(numbers(&pick_automatic(&[head(100)], 0.5, 1600)), [1]);
+        assert_eq!(numbers(&pick_automatic(&[SegmentUse { live: 0, ..head(99) }], 0.5, 1600)), [1]);
     }
 
     #[test]

@@ -33,6 +33,8 @@ const SHORT_GAIN_SHARE: u64 = 4;
 const BUSY_GAIN_FACTOR: u64 = 2;
 /// The tables that one step of a close may survey.
 const SURVEYS_AT_CLOSE: usize = 32;
+/// The sampled writes of a memtable whose reads start together.
+const OVERLAPPED_LOOKUPS: usize = 32;
 /// A flush costs at least as much as writing this fraction of a full memtable.
 const FLUSH_SHARE: u64 = 4;
 
@@ -162,11 +164,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 .collect()
         });
         let mut hidden = sample.add_hidden(sampler.hidden_by_ranges(&new_ranges)?);
-        for write in &writes {
+        let may_hide = writes.iter().filter(|write| {
             let may_shrink = write.version == Version::MAX && shrinkage(largest, write.bytes) > 0;
-            if hidden < needed && (may_shrink || matches!(write.kind, Kind::Delete | Kind::Purge)) {
-                hidden = sample.add_hidden(sampler.hidden_by_write(write)?);
+            may_shrink || matches!(write.kind, Kind::Delete | Kind::Purge)
+        });
+        for (n, write) in may_hide.clone().enumerate() {
+            if hidden >= needed {
+                break;
             }
+            if n.is_multiple_of(OVERLAPPED_LOOKUPS) {
+                may_hide
+                    .clone()
+                    .skip(n)
+                    .take(OVERLAPPED_LOOKUPS)
+                    .try_for_each(|write| sampler.start_reads(write))?;
+            }
+            hidden = sample.add_hidden(sampler.hidden_by_write(write)?);
         }
         Ok(hidden >= needed)
     }

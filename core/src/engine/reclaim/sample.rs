@@ -86,6 +86,16 @@ impl<V: Vfs> Sampler<'_, V> {
         self.source.is_none_or(|source| other.may_be_older_than(source))
     }
 
+    /// Starts the reads of [`Sampler::hidden_by_write`], so that those of several writes overlap.
+    pub(super) fn start_reads(&self, write: &SampledWrite) -> Result<()> {
+        let key = write.key.as_ref();
+        let after = [key.user_key, &[0]].concat();
+        for Source { table, .. } in self.tables.sources_for_key(key).filter(|s| self.is_older(s)) {
+            table.blocks_in(key, Some(&after))?.take(1).try_for_each(|block| table.start_read(block))?;
+        }
+        Ok(())
+    }
+
     /// The bytes that `write` hides, times its weight.
     pub(super) fn hidden_by_write(&self, write: &SampledWrite) -> Result<u64> {
         let (key, mut old) = (write.key.as_ref(), 0u64);
@@ -153,6 +163,7 @@ pub(super) fn survey<V: Vfs>(
     let (table, sampler) = (source.table, Sampler { tables, source: Some(source) });
     let (mut expiries, mut deletes, mut puts) = (Vec::new(), Vec::new(), Vec::new());
     let (mut cursor, mut hidden) = (table.cursor(UNCACHED), 0u64);
+    strata(0..table.blocks()?, TABLE_BLOCKS).try_for_each(|(block, _)| table.start_read(block))?;
     for (block, weight) in strata(0..table.blocks()?, TABLE_BLOCKS) {
         cursor.visit_block(block, &mut |key, entry| {
             let bytes = entry_bytes(table, key, &entry);
@@ -174,9 +185,10 @@ pub(super) fn survey<V: Vfs>(
     let has_values = tables.tables().any(|table| table.value_bytes() > 0);
     let is_small = props.entries() <= LOOKUPS_WITH_VALUE_LOG as u64;
     for writes in [deletes, puts] {
-        for (n, weight) in
-            strata(0..writes.len(), if has_values && is_small { LOOKUPS_WITH_VALUE_LOG } else { LOOKUPS })
-        {
+        let picked =
+            || strata(0..writes.len(), if has_values && is_small { LOOKUPS_WITH_VALUE_LOG } else { LOOKUPS });
+        picked().try_for_each(|(n, _)| sampler.start_reads(&writes[n]))?;
+        for (n, weight) in picked() {
             hidden = hidden.saturating_add(sampler.hidden_by_write(&writes[n])?.saturating_mul(weight));
         }
     }
