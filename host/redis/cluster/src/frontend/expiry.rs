@@ -54,6 +54,8 @@ pub(super) struct Backlog {
     /// `None` while no cleanup runs.
     owed: Cell<Option<usize>>,
     lag_ms: Cell<u64>,
+    /// The number of transactions that have added expiries.
+    pub(super) transactions: Cell<u64>,
     progress: Notify,
 }
 
@@ -61,6 +63,15 @@ impl Backlog {
     /// Records a batch of writes that has set an expiry.
     pub(super) fn add(&self, writes: usize) {
         self.owed.set(self.owed.get().map(|owed| (owed + writes).min(4 * OWED_MAX)));
+    }
+
+    /// Records the expiries that a committed transaction has set, less those that it has removed.
+    pub(super) fn add_rows(&self, changes: &nokv_redis_data::store::changes::Changes) {
+        for (_, rows) in changes.tables().filter(|(table, _)| *table == Table::Expiries) {
+            let added: isize = rows.iter().map(|(_, put)| if put.is_some() { 1 } else { -1 }).sum();
+            self.add(usize::try_from(added).unwrap_or(0));
+            self.transactions.set(self.transactions.get() + u64::from(added > 0));
+        }
     }
 
     fn set(&self, owed: Option<usize>, lag_ms: u64) {
@@ -108,6 +119,7 @@ impl Task {
     async fn clean_while_urgent(&self) {
         while self.host.has_garbage().await {
             let began_ms = self.router.now_ms();
+            let expired = self.server().state.counters.expired;
             let mut result = match self.cleanup_snapshot().await {
                 Ok(snapshot) => self.host.clean_once(snapshot).await,
                 Err(fail) => Some(Err(fail)),
@@ -115,7 +127,8 @@ impl Task {
             let due_ms = self.server().overdue_since();
             // More keys are due than one transaction deletes.
             if let (Some(Ok(true)), Some(due_ms)) = (&result, due_ms) {
-                self.pace_expiry(began_ms, due_ms).await;
+                let deleted = self.server().state.counters.expired.saturating_sub(expired);
+                self.pace_expiry(began_ms, due_ms, (deleted as usize).max(1)).await;
                 result = self.expire_at_leaders().await.map(|done| done.map(|()| true));
             }
             match result {
@@ -139,11 +152,11 @@ impl Task {
         Ok(transaction)
     }
 
-    /// Pauses after a step that began at `began_ms`, and deleted keys that expired at `due_ms`.
-    pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64) {
+    /// Pauses after a step that began at `began_ms`, and `deleted` keys that expired at `due_ms`.
+    pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64, deleted: usize) {
         let lag_ms = self.server().clock.unix_ms().saturating_sub(due_ms);
         let owed = self.backlog.owed.get().unwrap_or(0);
-        self.backlog.set(Some(owed.saturating_sub(STEP_KEYS)), lag_ms);
+        self.backlog.set(Some(owed.saturating_sub(deleted)), lag_ms);
         if lag_ms <= LAG_MS_MAX && owed < STEP_KEYS / 2 {
             let spent_ms = self.router.now_ms().saturating_sub(began_ms).max(1);
             self.router.sleep((PAUSE_FACTOR * spent_ms).min(PAUSE_MS_MAX)).await;
@@ -183,8 +196,9 @@ impl Task {
                 if !may_expire_actively(&self.server()) {
                     return Some(Ok(()));
                 }
-                done += self.expire_step(space, step).await;
-                self.pace_expiry(began_ms, step[0].0).await;
+                let deleted = self.expire_step(space, step).await;
+                done += deleted;
+                self.pace_expiry(began_ms, step[0].0, deleted).await;
                 began_ms = self.router.now_ms();
             }
             // A failure is reported by the transaction that follows.

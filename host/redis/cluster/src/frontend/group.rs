@@ -234,6 +234,7 @@ impl Task {
         };
         let all = all.unwrap_or_else(|| jobs.iter().map(|_| None).collect());
         if let Some(Ok(commit)) = committed {
+            self.backlog.add_rows(fork.txn_ref().changes());
             if !gathered.is_mixed {
                 let units = Vec::from_iter(jobs.iter().flat_map(|job| &job.units));
                 self.note_commit(fork.read_keys().chain(fork.written_keys()), &gathered.keys, &units, true);

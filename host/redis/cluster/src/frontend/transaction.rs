@@ -92,6 +92,7 @@ impl Task {
         let regions = if joins { self.mixable_regions(&self.server(), &units, &keys) } else { None };
         let member =
             Member { client: client.clone(), units, keys, regions, is_pipeline, deadline_ms, started };
+        let with_expiries = self.backlog.transactions.get();
         let again = match &ticket {
             Some(ticket) if joins => self.share(member, ticket).await?,
             Some(ticket) => {
@@ -101,6 +102,11 @@ impl Task {
             None => self.run_alone(member, None).await?,
         };
         all.splice(..0, again);
+        let may_have_added = ticket.is_some() && self.backlog.transactions.get() != with_expiries;
+        drop(ticket);
+        if may_have_added && self.backlog.slows_writers() {
+            Box::pin(self.yield_to_expiry()).await;
+        }
         Some(Next::Any)
     }
 
@@ -154,6 +160,9 @@ impl Task {
                 restore_login(&self.server().state, client, user.as_ref());
             } else if !ended.ran.responses.iter().flatten().any(is_unavailable) {
                 self.waiters.borrow_mut().note_commit(regions.as_ref());
+            }
+            if ended.committed.is_ok() {
+                self.backlog.add_rows(ended.ran.keys.txn_ref().changes());
             }
             self.announce_changes(&mut ended.ran.keys, &mut ended.committed).await;
             let (Ran { keys: fork, units: ran, .. }, mut contended) = (&ended.ran, Vec::new());
