@@ -156,7 +156,16 @@ impl Server {
             && !client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked)
             && client.user.as_ref().is_some_and(|user| user.check(entry, args).is_ok())
             && self.state.pause.is_none()
-            && if client.is_master { self.state.loading.is_none() } else { self.state.takes_all() }
+            && (self.state.takes_all()
+                || self.state.loading.is_none() && (client.is_master || self.role_allows(entry)))
+    }
+
+    /// Returns whether a replica, or a master that needs replicas, runs a client's command as any other server does.
+    fn role_allows(&self, entry: &Entry) -> bool {
+        let state = &self.state;
+        !state.is_stale()
+            && (!entry.command.flags.has(Flags::WRITE)
+                || !state.is_replica() && state.denies_writes().is_none())
     }
 
     /// Commits the pipeline. Returns false if nothing was written; call [`Server::undo`] then.

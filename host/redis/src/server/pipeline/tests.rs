@@ -91,6 +91,20 @@ fn a_pipeline_is_one_commit_beside_idle_clients() {
 }
 
 #[test]
+fn a_replica_batches_reads_unless_it_is_stale_and_refuses_writes() {
+    let pipes = Pipes::new();
+    let server = &mut *pipes.shared.server.borrow_mut();
+    server.state.config.replicated.master = Some(("m".to_owned(), 1));
+    for (serves_stale, command, joins) in [(true, "get", true), (true, "incr", false), (false, "get", false)]
+    {
+        server.state.config.replicated.serves_stale = serves_stale;
+        let mut pipeline = Pipeline::default();
+        assert_eq!(server.join(&mut pipeline, &pipes.client, &[command.as_bytes(), b"a"]).is_ok(), joins);
+        assert!(server.commit(&mut pipeline, &pipes.client));
+    }
+}
+
+#[test]
 fn reads_of_small_collections_and_xadd_share_the_commit() {
     let pipes = Pipes::new();
     pipes.send(&["hset h f v", "sadd s m", "rpush l e", "zadd z 1 m"]);

@@ -88,7 +88,8 @@ impl Call<'_> {
 impl State {
     /// Clears `has_watches` once no client watches a key. Called periodically.
     pub fn look_for_watches(&mut self) {
-        self.has_watches &= self.clients.values().any(|client| !client.borrow().watched.is_empty());
+        self.has_watches =
+            self.has_watches && self.clients.values().any(|client| !client.borrow().watched.is_empty());
     }
 
     /// Applies the recorded watch updates after `changes` committed at `seq`.
