@@ -73,6 +73,7 @@ impl Fixture {
             mem_table_bytes: 128 << 10,
             wal_segment_bytes: 256 << 10,
             table_bytes: 64 << 10,
+            value_log_segment_bytes: 256 << 10,
             level_base_bytes: 256 << 10,
             block_bytes: 1 << 10,
             block_cache_bytes: 256 << 10,
@@ -133,7 +134,8 @@ impl Fixture {
     }
 
     fn stored_bytes(&self) -> u64 {
-        self.db.stats().engine.space.table_bytes
+        let space = self.db.stats().engine.space;
+        space.table_bytes + space.value_log_bytes
     }
 }
 

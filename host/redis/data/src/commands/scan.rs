@@ -130,6 +130,9 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
         let key = cursor.key();
         let is_wanted = wanted.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, key, false))?
             && match wanted.kind {
+                Some(name) if cursor.measure()?.kind == nokv_core::formats::redis::Kind::String as u8 => {
+                    is(name, "string")
+                }
                 Some(name) => {
                     let stored = cursor.entry()?;
                     chunked::type_of(stored.kind, &stored.value).is_some_and(|kind| is(name, kind_name(kind)))

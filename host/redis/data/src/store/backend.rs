@@ -16,7 +16,7 @@ use super::ranks::RankIndex;
 use crate::compat::cluster::Cluster;
 
 /// [`Backend::get_metadata`] returns every value up to this length.
-pub(super) const READ_BYTES_MAX: u64 = 1024;
+pub(super) const READ_BYTES_MAX: u64 = 511;
 
 /// A logical table of the Redis layer. `nokv_core::formats::redis` defines the row formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,6 +5,7 @@
 mod check;
 
 use nokv_db::Options;
+use nokv_redis::store::backend::{Backend, Table};
 use nokv_testkit::ColdFs;
 use nokv_testkit::resp::Client;
 use nokv_vfs_mem::MemFs;
@@ -91,13 +92,14 @@ fn each_command_waits_for_the_disk_only_a_few_times_in_a_row() {
 
 #[test]
 fn mget_overlaps_its_reads_of_closed_tables_and_segments() {
-    for bytes in [3000, 40_000] {
+    for (bytes, value_threshold_bytes) in [(3000, 0), (3000, 4096), (40_000, 4096)] {
         let mut cold = Cold::with(
             "",
             Options {
                 table_bytes: 16 << 10,
                 value_log_segment_bytes: 64 << 10,
                 open_files_max: 4,
+                value_threshold_bytes,
                 ..uncached()
             },
         );
@@ -141,4 +143,43 @@ fn get_of_a_large_value_reads_its_file_once_for_each_version() {
         });
         assert_eq!(reads, [true, false]);
     }
+}
+
+#[test]
+fn commands_on_strings_that_a_flush_has_separated_reply_as_on_inline_ones() {
+    const COMMANDS: &str = "STRLEN k;EXPIRE k 9999;PERSIST k;APPEND k x;SETRANGE k 3 y;GETEX k EX 9999;COPY k c;RENAME c k;\
+        SETBIT k 7 0;INCR k;SET k v NX;MOVE k 1;SELECT 1;GETRANGE k 5 20;SET k v GET;FLUSHALL;SELECT 0";
+    let [separated, inline] = [4096, 0].map(|value_threshold_bytes| {
+        let mut cold = Cold::with("", Options { value_threshold_bytes, ..Options::new("db") });
+        let mut replies = Vec::new();
+        for bytes in [496, 512, 1024, 4000] {
+            cold.run(&format!("SET k {}", noise(bytes, bytes)));
+            for command in COMMANDS.split(';') {
+                cold.flush();
+                replies.extend([command, "GET k", "DBSIZE"].map(|command| cold.client.ask(command)));
+            }
+            let is_separated = cold.server.db.engine().stats().counters.value_log_bytes > 0;
+            assert_eq!(is_separated, value_threshold_bytes > 0 && bytes >= 512);
+        }
+        replies
+    });
+    assert_eq!(separated, inline);
+}
+
+#[test]
+fn a_dump_and_a_scan_by_type_wait_only_a_few_times_for_separated_strings() {
+    let mut cold = Cold::with("", uncached());
+    (0..500).for_each(|n| cold.run(&format!("SET k{n:03} {}", noise(n, 4000))));
+    cold.flush();
+    let backend = nokv_redis::store::embedded::Embedded::new(cold.server.db.clone()).expect("a backend");
+    let view = backend.view().expect("a snapshot").expect("a view");
+    let dump = cold.fs.waits_of(|| {
+        let mut rows = view.scan(Table::Keys(0), &[], None).expect("a cursor");
+        for n in 0..500 {
+            assert!(rows.advance().expect("a row"));
+            assert_eq!(rows.entry().expect("a value").value, noise(n, 4000));
+        }
+    });
+    let scan = cold.fs.clone().waits_of(|| cold.run("SCAN 0 TYPE hash COUNT 1000"));
+    assert!([dump, scan].iter().all(|waits| (1..=25).contains(waits)), "{dump} and {scan} waits");
 }

@@ -99,6 +99,14 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
             return Err(Error::corrupt(db.engine().dir(), 0, inspect::NO_SYSTEM_FAMILY));
         }
         let places = ColumnFamilies::open(&db)?;
+        // Only strings: collections are read in ranges. A user who raises the threshold wants values in tables.
+        if (1..=nokv_db::Options::default().value_threshold_bytes)
+            .contains(&db.options().value_threshold_bytes)
+        {
+            for table in [Table::Keys(0), Table::Keys(1)] {
+                db.engine().separate_at_flush(places.of(table).cf, READ_BYTES_MAX as usize + 1);
+            }
+        }
         Ok(Self::over(db, places))
     }
 
@@ -395,8 +403,11 @@ impl<V: Vfs, I: MemIndex> View for Frozen<V, I> {
     fn scan(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
         let location = self.places.of(table);
         // A one-time full scan should not pollute the block cache.
-        let options = IterOptions { no_cache: true, ..location.range(lower, upper) };
-        let iter = self.db.iter_at(&self.at, options)?.with_expired();
-        Ok(Walk::boxed(iter, location, false))
+        let options = || IterOptions { no_cache: true, ..location.range(lower, upper) };
+        let iter = || self.db.iter_at(&self.at, options()).map(nokv_db::Iter::with_expired);
+        Ok(match table {
+            Table::Keys(_) => Walk::scouted([iter()?, iter()?], location),
+            _ => Walk::boxed(iter()?, location, false),
+        })
     }
 }

@@ -158,7 +158,7 @@ impl Keyspace {
             while fits && cursor.advance()? {
                 keys.push(cursor.key().to_vec());
                 if takes_more {
-                    bytes += cursor.key().len() + cursor.entry()?.value.len();
+                    bytes += cursor.key().len() + cursor.measure()?.len as usize;
                 }
                 fits = keys.len() <= SINGLE_DELETES_MAX
                     || takes_more && keys.len() <= STEP_DELETES_MAX && bytes <= STEP_BYTES_MAX;

@@ -152,7 +152,9 @@ impl Keyspace {
 
     /// Unpacks a collection whose row is too large to rewrite, and returns its new entry.
     fn unpack_oversized(&mut self, db: u8, key: &[u8], found: Found) -> Answer<Found> {
-        if !matches!(found.kind, Kind::Hash | Kind::Set) || found.value.len() as u64 <= READ_BYTES_MAX {
+        if !matches!(found.kind, Kind::Hash | Kind::Set)
+            || found.value.len() <= super::packed::bytes_max(found.kind) / 2
+        {
             return Ok(found);
         }
         let mut of = self.collection_of(db, key, &found)?;

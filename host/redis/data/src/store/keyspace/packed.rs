@@ -27,7 +27,7 @@ const DELETE_BYTES: u64 = 32;
 
 /// Maximum bytes of packed elements. Every write rewrites them all, so the limit is lower for the types that are
 /// mostly written.
-const fn bytes_max(kind: Kind) -> usize {
+pub(super) const fn bytes_max(kind: Kind) -> usize {
     match kind {
         Kind::Hash | Kind::Set => 2048,
         Kind::SortedSet => 1024,
