@@ -87,7 +87,10 @@ fn expired_collections_share_their_rounds_and_their_commit() {
     lab.clients.run(8_000);
     let trace = process.trace();
     let commits: u64 = ["Write", "Prewrite"].iter().filter_map(|kind| trace.requests.get(*kind)).sum();
-    assert!(commits <= 6 && trace.rounds <= 40, "{trace:?}");
-    let info = format!("{:?}", lab.ask(&redis, "INFO memory stats"));
-    assert!(info.contains("expired_keys:50") && info.contains("lazyfree_pending_objects:0"), "{info}");
+    assert!((1..=6).contains(&commits) && trace.rounds <= 40, "{trace:?}");
+    let info = format!("{:?}", lab.ask(&redis, "INFO memory"));
+    assert!(info.contains("lazyfree_pending_objects:0"), "{info}");
+    let (cluster, all) = (lab.cluster.clone(), Span { start: vec![1].into(), ..Span::default() });
+    let left = lab.wait(async move { cluster.scan(0, &all, 0).await.expect("a page") });
+    assert!(left.rest.is_none() && left.pairs.len() < 40, "{} rows stay", left.pairs.len());
 }

@@ -36,6 +36,8 @@ pub fn key(name: &str) -> Bytes {
 
 /// Runs a simulation run with gateways and backups.
 pub fn run(plan: &Plan, kinds: &[Kind]) -> Result<Report, Failure> {
+    // For commands such as `SPOP`. All gateways and leaders run on this thread.
+    nokv::redis::types::random::seed(plan.seed);
     let workload = RedisWorkload { archive: Arc::new(Archive::new()), kinds: kinds.to_vec() };
     let report = plan.run_with(&workload)?;
     workload.archive.check(plan.seed).map_err(|(symptom, details)| Failure {
