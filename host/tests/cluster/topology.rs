@@ -213,6 +213,8 @@ fn dashboard_and_alerts_name_what_is_served(node: &Running, gateway: &Running) {
         served.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
     // No key is busy here. The test in `diagnostics` checks this metric.
     served.insert("nokv_cluster_key_accesses_per_second");
+    // No condition holds here.
+    served.insert("nokv_conditions");
     // No backup runs here.
     served.insert("nokv_backup_age_seconds");
     // Only a process with TLS serves this one.

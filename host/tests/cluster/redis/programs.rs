@@ -112,8 +112,10 @@ fn only_the_client_that_meets_a_lock_waits() {
 
 #[test]
 fn the_long_reply_of_a_read_is_not_stored() {
-    let (world, page) = (World::for_redis(1), "x".repeat(1000));
+    let (world, page) = (World::for_redis(1), "x".repeat(17_000));
     let run = new_run(&world, &format!("set page {page}\nstrlen page\nget page\nincr a"));
-    assert_eq!(send(&world, &run), "+OK :1000 ");
+    assert_eq!(send(&world, &run), "+OK :17000 ");
+    // A shorter one is stored only to keep a later write in the batch.
+    assert_eq!(send(&world, &new_run(&world, "set b 1\ngetrange page 0 999")), "+OK ");
     assert_eq!(world.server().connect().pipeline("INCR a\nGET page\nINCR a"), [":1", page.as_str(), ":2"]);
 }
