@@ -8,6 +8,7 @@
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::panic::AssertUnwindSafe;
 
 use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX, key_hash};
 use nokv_formats::value_ptr::COMPRESSED_POSITION_END;
@@ -100,7 +101,8 @@ pub struct ValueLog<V: Vfs> {
     creation_locks: Vec<Mutex<()>>,
     /// Segments of buckets that the options do not have any more: readable, never appended to.
     retired: Mutex<BTreeMap<(u16, u32), u64>>,
-    pub(super) sealed: Arc<SealedFiles<V>>,
+    /// Shared with loaders. A panic leaves at most a file closed.
+    pub(super) sealed: AssertUnwindSafe<Arc<SealedFiles<V>>>,
     buffers: Mutex<heapless::Vec<Vec<u8>, SPARE_BUFFERS>>,
     /// Segments that the previous process may not have synced, with the offset from which to rewrite them before a
     /// sync.
@@ -169,7 +171,12 @@ impl<V: Vfs> ValueLog<V> {
             }
         }
         Ok(Self {
-            sealed: Arc::new(SealedFiles::new(fs.clone(), dir, state.db_id, opts.open_files)),
+            sealed: AssertUnwindSafe(Arc::new(SealedFiles::new(
+                fs.clone(),
+                dir,
+                state.db_id,
+                opts.open_files,
+            ))),
             fs,
             dir: dir.to_string(),
             db_id: state.db_id,
