@@ -3,7 +3,9 @@
 DOCS is a directory with rustdoc's JSON files and `metadata.json`, as `.ci/api` writes it.
 
     check.py check DOCS              fail if a stored fact no longer holds, unless accepted.txt lists the break
-    check.py list DOCS               print the API without hidden items, to store it for a new release
+    check.py store DOCS NAME         if the check passes, store the list of a new release as stored/NAME.txt
+    check.py show NAME               print the whole list of a release
+    check.py list DOCS               print the API without hidden items
     check.py list DOCS --not-in NEW  print only the facts that the API in the directory NEW does not imply
 
 Not checked: behaviour, values of constants, macro rules, which feature enables an item, and the members of
@@ -18,6 +20,7 @@ import textwrap
 from pathlib import Path
 
 import listing
+import releases
 from compare import Api, Break
 from crates import UnreadableError, Workspace
 
@@ -44,12 +47,10 @@ def missing_from(newer: Api, facts: set[listing.Fact]) -> set[listing.Fact]:
     return {fact for fact in facts if fact.kind not in ("all-fields", "all-variants") and newer.breaks([fact])}
 
 
-def check(api: Api) -> bool:
-    stored = [fact for file in sorted((HERE / "stored").glob("*.txt")) for fact in listing.load(file)]
-    if not stored:
-        raise UnreadableError(f"no API lists in {HERE / 'stored'}")
+def check(api: Api, home: Path = HERE) -> bool:
+    stored = {fact for facts in releases.load(home / "stored").values() for fact in facts}
     breaks = api.breaks(stored)
-    left, unused = unaccepted(breaks, listing.lines_of(HERE / "accepted.txt"))
+    left, unused = unaccepted(breaks, listing.lines_of(home / "accepted.txt"))
     for found in left:
         print(f"{found.title}\n{textwrap.indent(found.explanation, '    ')}".rstrip())
     for line in unused:
@@ -60,14 +61,38 @@ def check(api: Api) -> bool:
     return not left and not unused
 
 
+def store(docs: Path, name: str, home: Path = HERE) -> bool:
+    """Stores the list of a new release, unless the check fails."""
+    lists = releases.load(home / "stored")
+    if name in lists:
+        print(f"the list {name} exists already", file=sys.stderr)
+        return False
+    api = read_api(docs)
+    if not check(api, home):
+        return False
+    since, old = lists.popitem()
+    new = api.restricted_to(read_api(docs, with_hidden=False))
+    (home / "stored" / f"{name}.txt").write_text(releases.difference(since, old, new), encoding="utf-8")
+    return True
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("command", choices=["check", "list"])
-    parser.add_argument("docs", type=Path, metavar="DOCS")
-    parser.add_argument("--not-in", type=Path, metavar="NEW")
+    subparsers = parser.add_subparsers(dest="command", required=True)
+    commands = {name: subparsers.add_parser(name) for name in ("check", "store", "show", "list")}
+    for name in ("check", "store", "list"):
+        commands[name].add_argument("docs", type=Path, metavar="DOCS")
+    commands["store"].add_argument("name", metavar="NAME")
+    commands["show"].add_argument("name", choices=sorted(file.stem for file in HERE.glob("stored/*.txt")))
+    commands["list"].add_argument("--not-in", type=Path, metavar="NEW")
     args = parser.parse_args()
     gc.disable()  # Collections would take most of the time that is spent on parsing the JSON.
     try:
+        if args.command == "show":
+            print(listing.dump(releases.load(HERE / "stored")[args.name]), end="")
+            return 0
+        if args.command == "store":
+            return 0 if store(args.docs, args.name) else 1
         api = read_api(args.docs)
         if args.command == "check":
             return 0 if check(api) else 1

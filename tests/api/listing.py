@@ -41,7 +41,11 @@ def lines_of(file: Path) -> list[str]:
 
 
 def load(file: Path) -> Iterator[Fact]:
-    for line in lines_of(file):
+    return parse(lines_of(file))
+
+
+def parse(lines: Iterable[str]) -> Iterator[Fact]:
+    for line in lines:
         head, _, detail = line.partition(" :: ")
         kind, _, subject = head.partition(" ")
         if kind == "impls":

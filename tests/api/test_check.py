@@ -1,5 +1,7 @@
 """Tests of the API check: each edits the crates in fixture/ and expects a set of breaks."""
 
+import contextlib
+import io
 import json
 import re
 import subprocess
@@ -8,7 +10,8 @@ import unittest
 from pathlib import Path
 
 import listing
-from check import read_api, unaccepted
+import releases
+from check import check, read_api, store, unaccepted
 from compare import Break
 from crates import UnreadableError
 
@@ -149,3 +152,58 @@ class ApiCheck(unittest.TestCase):
         breaks = {Break("new-field wire::A.b"), Break("gone fn a::b")}
         found = unaccepted(breaks, ["new-field wire::*", "gone fn a::c"])
         self.assertEqual(found, ([Break("gone fn a::b")], ["gone fn a::c"]))
+
+
+class Releases(unittest.TestCase):
+    """Each test starts with the fixture as the release `one`."""
+
+    def setUp(self) -> None:
+        self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.stored = self.home / "stored"
+        self.stored.mkdir()
+        self.output = self.enterContext(contextlib.redirect_stdout(io.StringIO()))
+        self.enterContext(contextlib.redirect_stderr(self.output))
+        self.accept("")
+        document(self.home)
+        (self.stored / "one.txt").write_text(listing.dump(read_api(self.home).facts))
+
+    def accept(self, lines: str) -> None:
+        (self.home / "accepted.txt").write_text(lines)
+
+    def release(self, name: str, base: str) -> bool:
+        document(self.home, base)
+        return store(self.home, name, self.home)
+
+    def assert_breaks(self, base: str, title: str) -> None:
+        document(self.home, base)
+        start = self.output.tell()
+        self.assertFalse(check(read_api(self.home), self.home))
+        self.assertIn(title, self.output.getvalue()[start:].splitlines())
+
+    def test_differences_give_the_whole_lists_in_order(self) -> None:
+        expected = [("one", read_api(self.home).facts)]
+        base = edited(("#[doc(hidden)]", ""))
+        for name, text in (("two", "pub fn new() {}"), ("three", "pub const fn new() {} impl Copy for Key<'_> {}")):
+            self.assertTrue(self.release(name, base + text))
+            expected.append((name, read_api(self.home).facts))
+        self.assertEqual(list(releases.load(self.stored).items()), expected)
+        self.assertNotIn("base::open", (self.stored / "three.txt").read_text())
+
+    def test_a_fact_that_a_later_list_drops_stays_binding(self) -> None:
+        self.assertTrue(self.release("two", BASE))
+        self.assertIn("- fn base::hidden", (self.stored / "two.txt").read_text())
+        self.assert_breaks(edited(("pub fn hidden", "fn hidden")), "gone fn base::hidden")
+
+    def test_an_edited_or_missing_list_stops_the_check(self) -> None:
+        self.assertTrue(self.release("two", BASE))
+        first = self.stored / "one.txt"
+        first.write_text(first.read_text().replace("fn base::open", "# fn base::open"))
+        self.assertRaisesRegex(UnreadableError, "checksum", releases.load, self.stored)
+        first.unlink()
+        self.assertRaisesRegex(UnreadableError, "chain", releases.load, self.stored)
+
+    def test_store_refuses_a_break_and_an_existing_name(self) -> None:
+        before = releases.load(self.stored)
+        self.assertFalse(self.release("one", BASE))
+        self.assertFalse(self.release("two", edited(("pub fn open", "fn open"))))
+        self.assertEqual(releases.load(self.stored), before)
