@@ -21,10 +21,13 @@ from pathlib import Path
 
 import listing
 import releases
-from compare import Api, Break
+from compare import CLOSED_KINDS, Api, Break
 from crates import UnreadableError, Workspace
 
 HERE = Path(__file__).parent
+
+# The crate that applications depend on.
+FACADE = "nokv"
 
 
 def read_api(directory: Path, with_hidden: bool = True) -> Api:
@@ -34,11 +37,39 @@ def read_api(directory: Path, with_hidden: bool = True) -> Api:
         raise UnreadableError(f"cannot read rustdoc's output in {directory}: {error!r}") from error
 
 
-def unaccepted(breaks: set[Break], accepted: list[str]) -> tuple[list[Break], list[str]]:
-    """Returns the breaks that are not accepted, and the patterns that match no break. `*` matches any text."""
-    patterns = {line: re.compile(re.escape(line).replace(r"\*", ".*")) for line in accepted}
-    left = [found for found in breaks if not any(p.fullmatch(found.title) for p in patterns.values())]
-    unused = [line for line, p in patterns.items() if not any(p.fullmatch(found.title) for found in breaks)]
+def unreleased_members(api: Api, breaks: set[Break], stored: set[listing.Fact]) -> dict[Break, str]:
+    """Finds the members that types of the facade gained and that no release has. Maps each to its type.
+
+    A released member is left out: removing it again would break the programs of that release.
+    """
+    exported = {name for path, name in api.renamed.items() if path.startswith(f"{FACADE}::")}
+    released = {
+        f"{api.translate(fact.subject)}.{name}"
+        for fact in stored
+        if fact.kind in CLOSED_KINDS
+        for name in fact.detail.split(", ")
+    }
+    owners = {}
+    for found in breaks:
+        kind, _, member = found.title.partition(" ")
+        owner = member.partition(".")[0]
+        if kind in CLOSED_KINDS.values() and api.translate(owner) in exported and api.translate(member) not in released:
+            owners[found] = owner
+    return owners
+
+
+def unaccepted(breaks: set[Break], accepted: list[str], owners: dict[Break, str]) -> tuple[list[Break], list[str]]:
+    """Returns the breaks that are not accepted, and the patterns that match no break.
+
+    `*` matches any text, but a break in `owners` needs a line that spells out its type.
+    """
+    left, unused = set(breaks), []
+    for line in accepted:
+        pattern = re.compile(re.escape(line).replace(r"\*", ".*"))
+        matched = [found for found in breaks if pattern.fullmatch(found.title)]
+        left -= {found for found in matched if found not in owners or f" {owners[found]}." in line}
+        if not matched:
+            unused.append(line)
     return sorted(left), unused
 
 
@@ -50,9 +81,12 @@ def missing_from(newer: Api, facts: set[listing.Fact]) -> set[listing.Fact]:
 def check(api: Api, home: Path = HERE) -> bool:
     stored = {fact for facts in releases.load(home / "stored").values() for fact in facts}
     breaks = api.breaks(stored)
-    left, unused = unaccepted(breaks, listing.lines_of(home / "accepted.txt"))
+    owners = unreleased_members(api, breaks, stored)
+    left, unused = unaccepted(breaks, listing.lines_of(home / "accepted.txt"), owners)
     for found in left:
         print(f"{found.title}\n{textwrap.indent(found.explanation, '    ')}".rstrip())
+        if found in owners:
+            print(f"    `{FACADE}` exports this type, so a wildcard for its module does not cover it")
     for line in unused:
         print(f"tests/api/accepted.txt: this line matches no break; remove it: {line}")
     print(f"public API: {len(stored)} facts checked, {len(left)} breaks, {len(breaks) - len(left)} accepted")
@@ -62,7 +96,7 @@ def check(api: Api, home: Path = HERE) -> bool:
 
 
 def store(docs: Path, name: str, home: Path = HERE) -> bool:
-    """Stores the list of a new release, unless the check fails."""
+    """Stores the list of a new release, unless the check fails: a stored member counts as released."""
     lists = releases.load(home / "stored")
     if name in lists:
         print(f"the list {name} exists already", file=sys.stderr)

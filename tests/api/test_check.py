@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import listing
 import releases
@@ -150,7 +151,7 @@ class ApiCheck(unittest.TestCase):
 
     def test_accepted_breaks(self):
         breaks = {Break("new-field wire::A.b"), Break("gone fn a::b")}
-        found = unaccepted(breaks, ["new-field wire::*", "gone fn a::c"])
+        found = unaccepted(breaks, ["new-field wire::*", "gone fn a::c"], {})
         self.assertEqual(found, ([Break("gone fn a::b")], ["gone fn a::c"]))
 
 
@@ -207,3 +208,25 @@ class Releases(unittest.TestCase):
         self.assertFalse(self.release("one", BASE))
         self.assertFalse(self.release("two", edited(("pub fn open", "fn open"))))
         self.assertEqual(releases.load(self.stored), before)
+
+    def test_a_wildcard_does_not_cover_reexported_types(self) -> None:
+        base = edited(("sync: bool", "sync: bool, pub more: u8"), ("Read,", "Read, Append,"))
+        self.accept("new-field base::*\nnew-variant base::*")
+        with mock.patch("check.FACADE", "facade"):
+            self.assert_breaks(base, "new-field base::Options.more")
+            self.assert_breaks(base, "new-variant base::Mode.Append")
+            self.assertFalse(self.release("two", base))
+        self.assertTrue(self.release("two", base))
+
+    @mock.patch("check.FACADE", "facade")
+    def test_a_wildcard_covers_only_the_released_members_of_a_reexported_type(self) -> None:
+        base = edited(("sync: bool", "sync: bool, pub more: u8"))
+        self.accept("new-field base::Options.*")
+        self.assertTrue(self.release("two", base))
+        self.accept("new-field base::*")
+        self.assertTrue(check(read_api(self.home), self.home))
+        self.assert_breaks(base.replace("more: u8", "more: u8, pub next: u8"), "new-field base::Options.next")
+        self.assert_breaks(BASE, "gone field base::Options.more")
+        # A release alone accepts nothing.
+        self.accept("")
+        self.assert_breaks(base, "new-field base::Options.more")
