@@ -29,6 +29,9 @@ HERE = Path(__file__).parent
 # The crate that applications depend on.
 FACADE = "nokv"
 
+# Paths that only this repository's tests use. The manual offers nokv_conformance and nokv_vfs_mem to porters.
+TEST_HELPERS = re.compile(r"\b(nokv_testkit|nokv_sim|planted)\b")
+
 
 def read_api(directory: Path, with_hidden: bool = True) -> Api:
     try:
@@ -106,6 +109,7 @@ def store(docs: Path, name: str, home: Path = HERE) -> bool:
         return False
     since, old = lists.popitem()
     new = api.restricted_to(read_api(docs, with_hidden=False))
+    new = {fact for fact in new if fact in old or not TEST_HELPERS.search(fact.subject)}
     (home / "stored" / f"{name}.txt").write_text(releases.difference(since, old, new), encoding="utf-8")
     return True
 

@@ -230,3 +230,13 @@ class Releases(unittest.TestCase):
         # A release alone accepts nothing.
         self.accept("")
         self.assert_breaks(base, "new-field base::Options.more")
+
+    def test_only_released_test_helpers_are_binding(self) -> None:
+        old = BASE + "pub mod planted { pub fn old() {} }"
+        document(self.home, old)
+        (self.stored / "one.txt").write_text(listing.dump(read_api(self.home).facts))
+        new = old.replace("pub fn old", "pub struct New; pub fn old")
+        self.assertTrue(self.release("two", new + "pub fn product() {}"))
+        self.assertNotIn("planted", (self.stored / "two.txt").read_text())
+        self.assert_breaks(new, "gone fn base::product")
+        self.assert_breaks(BASE, "gone fn base::planted::old")
