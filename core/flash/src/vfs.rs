@@ -34,6 +34,28 @@ fn boxed<F: NorFlash + Send + 'static>(driver: F, is_multiwrite: bool) -> Result
 /// It uses the driver's whole capacity. Paths are relative to the root of the chip, and have up to 96 bytes. A sync of any
 /// file or directory makes all changes durable; dropping the value does not. After a driver error during a change, all
 /// changes fail with that error until the chip is mounted again.
+///
+/// Files and other stores leave free what a store's deletes need. Until a store is opened, they assume batches of at
+/// most 8 KiB.
+///
+/// A write that finds its key range's block full merges or splits it. That erases up to 3 blocks, or 5 in a full store;
+/// more if an entry is larger than a third of a block, or the chip has files too. A batch can do that for each range
+/// that it touches.
+///
+/// # Wrappers and `Db`
+///
+/// A `Store` on a wrapper of `FlashVfs`, such as `FaultFs`, opens the same store with the same wear. It takes heap
+/// beyond `ram_bytes`, for two copies of a batch.
+///
+/// A wrapper that encrypts, compresses or caches WAL segments is detected, and its store uses files. So does one that
+/// finds files in the directory. Files wear the chip two to four times as much; `Store::writes_files` tells which you
+/// have.
+///
+/// A read-only `Db` opens a closed store without converting it, and holds all its keys in RAM. Open one at a time.
+/// After a power cut, that open may write to finish the recovery. A writable `Db`, or a caching wrapper, first converts
+/// the store to files. That survives power cuts, and needs free space for a copy: keys and values may fill about a
+/// third of the chip. Otherwise the open fails with `is_no_space()`, and the store stays. The next write of an
+/// unwrapped `Store` converts the files back.
 #[derive(Clone)]
 pub struct FlashVfs {
     pub(crate) files: Files,

@@ -59,6 +59,12 @@ impl<V: Vfs> Store<V> {
     /// Storage above 1 MiB needs more RAM: 12 times the square root of its size, which is 24 KiB for 4 MiB. Both numbers may
     /// differ at the next open.
     ///
+    /// `Store` refuses a database once the engine has stored expiry times, other column families or a value log in it,
+    /// or has moved tables to intermediate levels.
+    ///
+    /// Avoid lowering `ram_bytes`: a 4 KiB value written with 64 KiB of RAM may not fit in 16 KiB, and calls that must
+    /// read it then fail with `TooLarge`.
+    ///
     /// # Errors
     /// [`InvalidArgument`](crate::Error::InvalidArgument) for numbers that are too small,
     /// [`Corrupt`](crate::Error::Corrupt), [`Locked`](crate::Error::Locked), [`Io`](crate::Error::Io).

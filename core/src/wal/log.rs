@@ -63,6 +63,8 @@ pub(crate) enum Mode<V: Vfs> {
 ///     Ok(records)
 /// }
 /// ```
+///
+/// A foreign file with the name of a segment is refused, or kept as `NAME.damaged`.
 pub struct Log<V: Vfs> {
     pub(crate) fs: V,
     pub(crate) dir: String,

@@ -11,6 +11,9 @@ use crate::sync::atomic::Ordering;
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Creates a column family. The change is durable on return.
     ///
+    /// Creating a column family takes time linear in their number. Column family names have up to 128 letters, digits,
+    /// `_`, `-` and `.`, and cannot start with `.`.
+    ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the name is invalid or already in use.
     pub fn create_cf(&self, name: &str) -> Result<CfId> {
@@ -133,6 +136,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     /// Runs value-log GC on the segments in which at least `discard_ratio` (between 0 and 1) of the bytes are dead.
     ///
+    /// Value-log garbage collection may move long-lived values repeatedly, because it stores them among new ones.
+    ///
     /// # Errors
     /// [`Error::NothingToCollect`] if no segment qualifies; [`Error::GcRejected`] if GC is already running.
     pub fn run_value_log_gc(&self, discard_ratio: f64) -> Result<GcReport> {
@@ -251,6 +256,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// each open: until then, a close or a pause in the writes may empty the WAL. Afterwards a quarter of
     /// `wal_segment_bytes` is retained, or what [`Db::retain_log`] says.
     ///
+    /// Writes that bypassed the WAL are omitted, unless [`Db::retain_log`] was called. A transaction is too large for
+    /// the WAL if it exceeds `mem_table_bytes` without its large values.
+    ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`, or if an ingest or a transaction that
     /// was too large for it came later. Start again from a snapshot or a checkpoint.
@@ -308,6 +316,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     /// Flushes, syncs and closes the database. Idempotent. Afterwards, calls on any clone return [`Error::Closed`].
     /// If small files or dead space have accumulated, it first does a bounded amount of compaction.
+    ///
+    /// A close rewrites at most about 1 GiB, or 128 MiB if the database was open for over a minute.
     ///
     /// # Errors
     /// The error of the final flush, compaction or sync. The database is closed regardless, and the next open recovers it.

@@ -244,6 +244,20 @@ impl<V: Vfs, I: MemIndex> std::fmt::Debug for Db<V, I> {
 impl Db {
     /// Opens the database in `options.work_dir` on the local file system, creating it if necessary.
     ///
+    /// A read-only open starts over if a concurrent writer overtakes it, and reports corruption if that happens 65
+    /// times in a row.
+    ///
+    /// A handle stays with its directory after a rename, and stops writing within about a second if the directory or
+    /// its `LOCK` file is deleted.
+    ///
+    /// On Unix, a tree of symbolic links to a database, as Bazel and Nix make, opens with `read_only` and is refused
+    /// without it. The parent directory need not be readable, but only Linux and Windows can then sync a new database's
+    /// entry in it.
+    ///
+    /// If a disk loses synced data from the end of the manifest, NoKV may not notice: a dropped column family can
+    /// reappear, and flushed `disable_wal` writes can vanish. The open does report a lost ingest or large transaction,
+    /// unless version 0.4.0 committed it, or a crash or a full disk kept its confirmation out of the WAL.
+    ///
     /// # Errors
     /// [`Error::InvalidArgument`] for invalid options. [`Error::Locked`] if another process has the database open.
     /// [`Error::Corrupt`] or [`Error::Io`] if its files cannot be read; they are left unchanged.

@@ -120,6 +120,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     /// Reads the newest version of `key` at or below `version`. [`Entry::version`] is the version found.
     ///
+    /// Reading an old version of a key steps over its newer versions, and in SSTables over those that other snapshots
+    /// retain.
+    ///
     /// # Errors
     /// As [`Db::get_cf`].
     pub fn get_versioned_entry(&self, cf: CfId, key: &[u8], version: Version) -> Result<Option<Entry>> {

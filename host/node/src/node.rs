@@ -23,6 +23,17 @@ use super::{resolver, tokens};
 const LOG_TARGET: &str = "nokv::cluster::node";
 
 /// The configuration of a [`Node`].
+///
+/// These limits have no option:
+///
+/// | Item | Limit |
+/// |---|---|
+/// | Connections from other nodes | 512 |
+/// | Connections without credentials | closed after 5 seconds, except for 64 that call the health service |
+/// | Concurrent calls per connection | 256 |
+/// | Reply to a keepalive ping, sent every 10 seconds | 20 seconds |
+/// | Unanswered commands per stream | 8,192 or 64 MiB; the client waits |
+/// | Message | 32 MiB |
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
     /// The node's store id. A data directory is permanently bound to one id. With 0, the node uses the id in its

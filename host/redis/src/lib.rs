@@ -16,6 +16,90 @@
 //!
 //! Start a server with a [`Config`] and [`Bound`]. Modules hidden from the documentation are public only for
 //! use within this project.
+//!
+//! # Limits
+//!
+//! These add to the limits in `docs/guarantees.md`.
+//!
+//! | Item | Limit |
+//! |---|---|
+//! | TLS handshake | 10 seconds |
+//! | Inline command | 64 KiB |
+//! | Cached scan cursors | 65,536, within 64 MiB; others cost a search |
+//! | Negative count of `SRANDMEMBER` and similar | 4,194,304 |
+//! | JSONPath | 1 MiB |
+//! | Regular expression in JSONPath | 16 KiB (compiled: 64 KiB) |
+//! | `LCS`: product of the lengths | a quarter of `proto-max-bulk-len` |
+//! | Elements in `RESTORE` | 1,048,576 plus 8 per payload byte |
+//! | Stream in a dump | expands to 512 MiB plus 64 times its size |
+//! | String in an RDB file | 512 MiB |
+//! | Function library in an RDB file | 64 MiB |
+//! | Bloom filter layer | 1 TiB |
+//! | Bloom filter in `DUMP`, or compressed layer in an RDB file | 512 MiB |
+//! | `redis.conf` with includes | 16 MiB in 1,000 files |
+//! | Line of `redis.conf` | 1 MiB |
+//!
+//! Matching a glob may take about 33 million steps, and a JSONPath 2 million; more for long input. Beyond that, an ACL
+//! pattern grants nothing, and a keyspace event or another gateway's message disconnects the subscriber.
+//!
+//! Lua allows 1,000,000 results per call, 20,000 nested calls, 100,000 quantifiers per pattern and about 3 million
+//! tokens of source. `cjson.encode` and `cmsgpack.pack` expand shared or sparse tables to at most 16,777,216 values.
+//!
+//! # Memory
+//!
+//! Requests and replies above 40 KiB share a pool. An upload reserves its announced size. Each client may take half of
+//! what is free, which leaves room for smaller ones. One request and one reply at a time may take more, up to
+//! `maxmemory-clients`; the others wait.
+//!
+//! The rest of `maxmemory-clients` is for subscribers, replicas, small buffers and *stuck* clients, which have moved
+//! less than 4 KiB in a second in the middle of a request, a `MULTI` or a reply. Apart from
+//! `client-output-buffer-limit`, clients are disconnected in two cases:
+//!
+//! - Stuck clients hold more than a quarter of the limit, one has been stuck for three seconds, and another client
+//!   waits for its memory. The reply to a write, script or transaction gets 20 seconds, since TCP can hide 100 KB or
+//!   more of a reader's progress. Each stuck client in a queue has its own time.
+//! - All clients exceed the limit. The largest one goes: a subscriber or a stuck client if those hold more than a
+//!   quarter.
+//!
+//! Tables that only some workloads fill can each add a share of the memory budget:
+//!
+//! | Table | Share | When it is full |
+//! |---|---|---|
+//! | Rank indexes, scan cursors, LRU and LFU statistics, `CLIENT TRACKING` | 1/8 | Entries are evicted |
+//! | Scripts of `SCRIPT LOAD`, function libraries | 1/8 | Loading fails |
+//! | A gateway's queues of messages (at least 16 MiB) and of expiries; its copy of other gateways' subscriptions | 1/8 | New entries are dropped |
+//! | Compiled scripts | 1/16, and 1/256 per worker | Scripts are compiled again |
+//! | Scripts of `EVAL`, `SLOWLOG`, `ACL LOG` | 1/32 | The oldest are evicted |
+//!
+//! # Cancellation
+//!
+//! | The client closes its side | Its request is cancelled |
+//! |---|---|
+//! | after 0.2 seconds or more in which it waited and sent nothing | at once |
+//! | right after sending, as `nc` does | once it has waited a second for memory, `CLIENT PAUSE` or the cluster; five seconds for a bulk load, which has had a reply and has 16 KiB or more to go. Each reply restarts that time. |
+//! | after a large request whose upload waited a second for memory | when the upload is complete. If over 8 MiB arrived after the wait, the client was still there, and the request runs. |
+//! | in a blocking command that has found nothing | at once |
+//!
+//! After a pause of a second or more, a gateway cancels the requests that it finds on closed connections, and a
+//! standalone server runs them before all others.
+//!
+//! # Costs
+//!
+//! - A `PFADD` right after `PFCOUNT` writes two chunks of 2 KiB, and `BF.ADD` about 280 bytes for each hash function.
+//! - Rank queries in `MULTI` or a script take a step per earlier change in that request. After large changes or a
+//!   rename, they scan the collection.
+//!
+//! # Other behavior
+//!
+//! Outside scripts and transactions, a standalone server streams `LRANGE`, `SMEMBERS`, `HGETALL`, `HKEYS` and `HVALS`
+//! without a size limit, and holds a snapshot until the client has read the reply.
+//!
+//! After a failed sync with `appendfsync always`, the server sends one `MISCONF` error to each client that was waiting,
+//! and closes its connection. It then answers commands without keys, and reads of keys whose last write is durable.
+//! Writes, scans, scripts, `EXEC` and other reads get `MISCONF`. `CONFIG SET appendfsync no` allows all reads.
+//!
+//! After another program has written to its database, an embedded server counts its keys again at startup. `DBSIZE`,
+//! `INFO keyspace` and eviction wait for that. Every start counts while that program's expiring keys remain.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

@@ -148,6 +148,12 @@ Examples:
     /// blanks around cells are dropped, except inside quotes. In other tables they are kept, and a key that starts or
     /// ends with a blank must be in quotes. In tsv, a first line of key, TAB, value is a header, unless you pass
     /// --escapes yes.
+    ///
+    /// A table may have 16,384 columns, with 1 MiB of names. Consecutive blank lines are limited to about 4 million, or
+    /// 128 MiB. --max-record-bytes does not apply to rdb.
+    ///
+    /// Compressed input may expand to 500 times its size plus 1 GiB (rdb: 64 MiB), hold 100 records per byte plus
+    /// 1,048,576, and use an xz or zstd window of 128 MiB. To avoid these three limits, decompress the file in a pipe.
     #[command(after_help = "\
 Examples:
   nokv import --workdir db --key id customers.csv
@@ -310,6 +316,15 @@ Example:
     ///
     /// Prints the steps needed to open the database again, and the data that each step loses. Copy the directory before
     /// you use --apply. Redis keys that have lost elements are named and deleted.
+    ///
+    /// Without the manifest, repair merges overlapping tables by sequence number. That needs free space of about their
+    /// size until the next open deletes them. Deleted keys can reappear from tables that a crash has left behind. The
+    /// plan names those tables, and any that version 0.4.0 ingested, whose order it can only estimate. A column family
+    /// whose name is unreadable becomes recovered-N, unless it is the Redis server's.
+    ///
+    /// After an interrupted repair, or one through the library, the Redis server finishes the Redis part at startup and
+    /// logs the keys. A missing chunk of a string reads as zeros, as in a sparse bitmap, so only repair can detect one
+    /// that is lost.
     Repair(Repair),
 
     /// Run a full compaction and reclaim disk space

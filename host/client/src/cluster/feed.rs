@@ -85,6 +85,11 @@ impl<N: Net> Cluster<N> {
     /// Opens a change feed over `span.start..span.end`, starting at `from`. While the feed exists, it holds back
     /// garbage collection at its position, like [`Cluster::pin_snapshot`].
     ///
+    /// A feed polls the leader of every region in its range, and buffers about 64 MiB. A new export is faster than
+    /// catching up on many GiB.
+    ///
+    /// For a Redis collection or chunked string, `Span::with_attached` delivers the stored rows.
+    ///
     /// # Errors
     /// [`ClusterError::Invalid`] if the position is in the future. [`ClusterError::HistoryGone`] if it belongs to
     /// another cluster, or has no cluster id and precedes a restore. A position older than the GC safe point fails

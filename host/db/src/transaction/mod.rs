@@ -40,6 +40,12 @@ const WRITTEN_BYTES_MAX: u64 = u32::MAX as u64;
 /// It holds the latest write of each key in memory, up to 4 GiB, plus about 70 bytes for each key. If the writes
 /// exceed `mem_table_bytes` without the values that go to the value log, the commit stores them as SSTables. That is
 /// atomic too, and other writers wait for it.
+///
+/// # Limits
+/// - A transaction's expiry check runs just before its writes become visible. A reader in between can see the expiry
+///   without the writes.
+/// - A transaction remembers up to 1,024 separate ranges. Beyond that, a write between two of them can conflict too.
+/// - Other writers wait while its conflict check reads keys from disk, or walks its ranges in the active memtable.
 pub struct Transaction<'db, V: Vfs, I: MemIndex> {
     snapshot: Snapshot<V, I>,
     /// The preconditions of the commit, without operations.

@@ -101,6 +101,8 @@ Examples:
     /// A transaction is unchecked if one key of each of its regions exceeds 96 KiB in all. Redis data is named by its
     /// key, with the database number before any SWAPDB; elements of a renamed collection may have its former name.
     /// Without a replica of the control region, expiry times are not corrected for past steps of the wall clocks.
+    ///
+    /// The command needs scratch space in TMPDIR, about the size of the directories' wal and snapshots folders.
     #[command(after_help = "\
 Example:
   nokv cluster recover /var/lib/nokv --backup /backups/recovered")]

@@ -81,6 +81,17 @@ Example:
     /// once. A certificate with CA:TRUE or of X.509 version 1 (not for a node) must be signed directly by a trusted CA
     /// without name constraints. Refused are P-521, Ed448, keys restricted to RSA-PSS, SHA-1, MD5, passphrases, PKCS#7,
     /// PKCS#12, and a key usage without digitalSignature.
+    ///
+    /// --revoke NAME includes the certificates that renewals replaced, which the directory keeps in NAME.old. --revoke
+    /// FILE takes those in a file, and all known ones with the same key. A revoked key gets no new certificate. Delete
+    /// the .key file to reuse the name.
+    ///
+    /// A revocation list from another tool goes into the CA file, in PEM, and a CA in that file must have signed it.
+    /// Put it first, so that a truncated copy trusts nobody: `cat list.crl ca.crt > new && mv new ca.pem`. A list stays
+    /// in force after its next update is due.
+    ///
+    /// A node certificate from another tool needs the subject alternative name DNS:nokv-store and, if it has an
+    /// extended key usage, both serverAuth and clientAuth.
     #[command(after_help = "\
 Examples:
   nokv cluster certs certs db1.example.com 10.0.0.1 10.0.0.2 10.0.0.3
