@@ -23,6 +23,9 @@ step() {
   fi
 }
 
+# The same packages and features as the README's command, so that nothing is built twice.
+suites() { cargo test --locked --workspace --all-features "$@"; }
+
 have_target() { [ -d "$(rustc --print sysroot)/lib/rustlib/$1/lib" ]; }
 
 add_target() { have_target "$1" || rustup target add "$1"; }
