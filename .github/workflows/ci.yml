@@ -15,6 +15,10 @@ concurrency:
 
 jobs:
   gate:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lints, api, tests]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     env:
@@ -32,4 +36,16 @@ jobs:
         with:
           node-version: 22
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      - run: .ci/run
+      # Some tests pass without running if one of these is missing, so this step fails instead.
+      - name: Install and try what the tests need
+        if: matrix.part == 'tests'
+        run: |
+          sudo apt-get update -q
+          sudo apt-get install -qy --no-install-recommends bsdutils man-db openssl
+          script --version
+          printf '.TH PROBE 1\n' | man -l - | grep 'PROBE(1)'
+          python3 -c 'import socket; socket.socket(socket.AF_INET6).bind(("::1", 0))'
+          # The full-disk tests mount a tmpfs in a user namespace, which Ubuntu restricts by default.
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+          unshare --map-root-user --mount mount -t tmpfs probe "$(mktemp -d)"
+      - run: .ci/run ${{ matrix.part }}
