@@ -231,8 +231,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         pointer: &[u8],
         budget: Option<&ReadBudget>,
     ) -> Result<Value> {
-        let ptr = ValuePtr::decode(pointer).map_err(|m| Error::malformed("value pointer", 0, m))?;
-        spend_value(budget, ptr.value_len as usize)?;
+        let ptr = charged_pointer(pointer, budget)?;
         self.cached_values.get_or_read(self.caches(), (&ptr, key, version), || {
             let mut record = Vec::new();
             self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget)).map(|_| record)
@@ -247,8 +246,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         pointer: &[u8],
         budget: Option<&ReadBudget>,
     ) -> Result<Value> {
-        let ptr = ValuePtr::decode(pointer).map_err(|m| Error::malformed("value pointer", 0, m))?;
-        spend_value(budget, ptr.value_len as usize)?;
+        let ptr = charged_pointer(pointer, budget)?;
         let mut record = Vec::new();
         let value_at = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget))?;
         Ok(Value::tail(record, value_at))
@@ -421,6 +419,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_open()?;
         self.view.load().touched_since(key, key_hash(key), since)
     }
+}
+
+/// Decodes a value pointer, and charges its value to the budget.
+#[inline]
+fn charged_pointer(pointer: &[u8], budget: Option<&ReadBudget>) -> Result<ValuePtr> {
+    let ptr = ValuePtr::decode(pointer).map_err(|m| Error::malformed("value pointer", 0, m))?;
+    spend_value(budget, ptr.value_len as usize).map(|()| ptr)
 }
 
 /// Walks the entries of a merge in comparator order: keys ascending, then version and seq descending.

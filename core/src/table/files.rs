@@ -1,27 +1,43 @@
 //! Open file handles of tables, bounded.
 //!
 //! Handles are evicted by the CLOCK algorithm. One that is in use stays open until its reader finishes, so the
-//! limit may be exceeded by the number of readers.
+//! limit may be exceeded by the number of readers. A table reaches its open file by a [`Shortcut`], without the cache's lock.
 
-use alloc::sync::Arc;
+use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
 use hashbrown::HashTable;
 
 use super::TableShared;
 use crate::read::budget::Loader;
-use crate::sync::{AtomicU64, Mutex, Ordering};
+use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile};
 
 struct Slot {
     key: u64,
-    used: bool,
+    used: AtomicBool,
     file: Arc<dyn VfsFile>,
+}
+
+impl Slot {
+    fn use_file(&self) -> Arc<dyn VfsFile> {
+        self.used.store(true, Ordering::Relaxed);
+        self.file.clone()
+    }
+}
+
+/// A table's reference to its slot. It does not keep the file open.
+pub(super) struct Shortcut(Mutex<Weak<Slot>>);
+
+impl Shortcut {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(Weak::new()))
+    }
 }
 
 #[derive(Default)]
 struct Inner {
-    slots: Vec<Slot>,
+    slots: Vec<Arc<Slot>>,
     /// Maps a key to its index in `slots`.
     by_key: HashTable<(u64, usize)>,
     hand: usize,
@@ -40,11 +56,12 @@ fn hash(key: u64) -> u64 {
 }
 
 impl Inner {
-    fn get(&mut self, key: u64) -> Option<Arc<dyn VfsFile>> {
-        let at = self.by_key.find(hash(key), |(k, _)| *k == key)?.1;
-        let slot = self.slots.get_mut(at)?;
-        slot.used = true;
-        Some(slot.file.clone())
+    fn slot(&self, key: u64) -> Option<&Arc<Slot>> {
+        self.slots.get(self.by_key.find(hash(key), |(k, _)| *k == key)?.1)
+    }
+
+    fn get(&self, key: u64) -> Option<Arc<dyn VfsFile>> {
+        self.slot(key).map(|slot| slot.use_file())
     }
 
     fn remove(&mut self, key: u64) -> Option<Arc<dyn VfsFile>> {
@@ -56,15 +73,15 @@ impl Inner {
                 entry.1 = at;
             }
         }
-        Some(slot.file)
+        Some(slot.file.clone())
     }
 
     /// Takes out the first handle that was not used since the hand last passed it.
     fn evict(&mut self) -> Option<Arc<dyn VfsFile>> {
         for _ in 0..=self.slots.len() {
             self.hand = if self.hand + 1 < self.slots.len() { self.hand + 1 } else { 0 };
-            let slot = self.slots.get_mut(self.hand)?;
-            if !core::mem::take(&mut slot.used) {
+            let slot = self.slots.get(self.hand)?;
+            if !slot.used.swap(false, Ordering::Relaxed) {
                 let key = slot.key;
                 return self.remove(key);
             }
@@ -115,8 +132,14 @@ impl FileCache {
     }
 
     /// The handle of `key`, if the file is open.
-    pub(super) fn get_open(&self, key: u64) -> Option<Arc<dyn VfsFile>> {
-        self.inner.lock().get(key)
+    pub(super) fn get_open(&self, key: u64, shortcut: &Shortcut) -> Option<Arc<dyn VfsFile>> {
+        let known = shortcut.0.lock().upgrade();
+        let slot = known.or_else(|| {
+            let slot = self.inner.lock().slot(key)?.clone();
+            *shortcut.0.lock() = Arc::downgrade(&slot);
+            Some(slot)
+        })?;
+        Some(slot.use_file())
     }
 
     /// The handle of `key`, opened by `open` if it is not there. Files are opened and closed outside the lock.
@@ -158,7 +181,7 @@ impl FileCache {
             }
         }
         let at = inner.slots.len();
-        inner.slots.push(Slot { key, used: true, file: file.clone() });
+        inner.slots.push(Arc::new(Slot { key, used: AtomicBool::new(true), file: file.clone() }));
         inner.by_key.insert_unique(hash(key), (key, at), |(k, _)| hash(*k));
         drop(inner);
         drop(evicted);

@@ -25,7 +25,7 @@ use super::open::Table;
 use super::ring::{Cached, Ring, Slots};
 use crate::error::{Error, Result};
 use crate::read::budget::ReadTier;
-use crate::sync::{AtomicU32, Mutex, Ordering};
+use crate::sync::{AtomicBool, AtomicU32, Mutex, MutexGuard, Ordering};
 use crate::vfs::Vfs;
 
 /// A multiple of the size of a filter's line.
@@ -121,6 +121,8 @@ struct State {
 pub struct FilterCache {
     bound: usize,
     state: Mutex<State>,
+    /// A partition did not fit, and nothing has changed since. It lets cold reads skip the lock.
+    is_full: AtomicBool,
 }
 
 // Part of the public API.
@@ -129,7 +131,7 @@ impl core::panic::UnwindSafe for FilterCache {}
 impl FilterCache {
     /// Keeps at most `bound` bytes of filters; 0 = no bound.
     pub(super) fn new(bound: usize) -> Self {
-        Self { bound, state: Mutex::new(State::default()) }
+        Self { bound, state: Mutex::new(State::default()), is_full: AtomicBool::new(false) }
     }
 
     /// The capacity in bytes; 0 = unlimited.
@@ -150,7 +152,7 @@ impl FilterCache {
 
     /// Borrows as much of `offered` as the filters lack, and returns that.
     pub(super) fn set_loan(&self, offered: usize) -> usize {
-        let mut state = self.state.lock();
+        let mut state = self.change();
         let own = self.bound.saturating_sub(state.pinned_bytes);
         let loan = state.partitioned_bytes.saturating_sub(own as u64).min(offered as u64) as usize;
         state.loan = loan;
@@ -164,7 +166,7 @@ impl FilterCache {
     }
 
     fn try_pin(&self, bytes: usize) -> bool {
-        let mut state = self.state.lock();
+        let mut state = self.change();
         let pinned_bytes = state.pinned_bytes.saturating_add(bytes);
         if self.bound != 0 && pinned_bytes > self.bound / 2 {
             return false;
@@ -177,19 +179,30 @@ impl FilterCache {
     }
 
     fn unpin(&self, bytes: usize) {
-        let mut state = self.state.lock();
+        let mut state = self.change();
         (state.pinned, state.pinned_bytes) = (state.pinned - 1, state.pinned_bytes - bytes);
     }
 
-    fn admits(&self, bytes: usize, may_evict: bool) -> bool {
+    fn change(&self) -> MutexGuard<'_, State> {
         let state = self.state.lock();
-        state.pinned_bytes + bytes + if may_evict { 0 } else { state.partitions.bytes }
-            <= self.bound + state.loan
+        self.is_full.store(false, Ordering::Relaxed);
+        state
+    }
+
+    fn admits(&self, bytes: usize, may_evict: bool) -> bool {
+        if !may_evict && self.is_full.load(Ordering::Relaxed) {
+            return false;
+        }
+        let state = self.state.lock();
+        let room = (self.bound + state.loan).saturating_sub(state.pinned_bytes);
+        let fits = bytes + state.partitions.bytes <= room;
+        self.is_full.store(!fits, Ordering::Relaxed);
+        fits || (may_evict && bytes <= room)
     }
 
     fn insert(&self, slots: &Arc<Slots<Vec<u8>>>, n: usize, lines: Vec<u8>) {
         let bytes = lines.len();
-        let (cached, mut state) = (Cached::new(lines, bytes), self.state.lock());
+        let (cached, mut state) = (Cached::new(lines, bytes), self.change());
         let limit = self.bound + state.loan - state.pinned_bytes;
         let _evicted = state.partitions.insert(slots, n, &cached, limit);
         state.reloads += 1;
@@ -335,7 +348,7 @@ impl<V: Vfs> Table<V> {
             None | Some(TableFilter::None) => {}
             Some(TableFilter::Pinned(filter)) => self.shared.filters.unpin(filter.memory_bytes()),
             Some(TableFilter::Partitioned(parts)) => {
-                let mut state = self.shared.filters.state.lock();
+                let mut state = self.shared.filters.change();
                 state.partitioned_bytes -= parts.extent.end - parts.extent.start;
                 let _evicted = state.partitions.remove(&parts.slots);
                 drop(state);

@@ -38,6 +38,7 @@ pub struct Table<V: Vfs> {
     value_bytes: u64,
     pub(super) shared: Arc<TableShared>,
     key: u64,
+    shortcut: super::files::Shortcut,
     level: AtomicU32,
     /// See [`Table::skipped`].
     skipped: AtomicU64,
@@ -149,6 +150,7 @@ impl<V: Vfs> Table<V> {
             value_bytes,
             shared,
             key,
+            shortcut: super::files::Shortcut::new(),
             level: AtomicU32::new(0),
             skipped: AtomicU64::new(0),
             extra_seeks: AtomicU64::new(0),
@@ -340,7 +342,10 @@ impl<V: Vfs> Table<V> {
 
     pub(super) fn file(&self) -> Result<Arc<dyn VfsFile>> {
         let open = || open_table(&self.fs, &self.path);
-        self.shared.files.get(self.key, open).at("open", &self.path)
+        let files = &self.shared.files;
+        files
+            .get_open(self.key, &self.shortcut)
+            .map_or_else(|| files.get(self.key, open).at("open", &self.path), Ok)
     }
 
     /// Fills `buf` from the table's file.
@@ -349,7 +354,7 @@ impl<V: Vfs> Table<V> {
             ReadTier::Disk => read(&*self.file()?, &self.path, offset, buf),
             ReadTier::Memory => {
                 let id = (Arc::as_ptr(&self.shared).addr(), self.key);
-                match self.shared.files.get_open(self.key) {
+                match self.shared.files.get_open(self.key, &self.shortcut) {
                     Some(file) => read_from_memory(id, &file, buf, offset),
                     None => read_closed(id, buf, offset, || {
                         ClosedTable::of(&self.fs, &self.path, &self.shared, self.key)

@@ -392,11 +392,10 @@ impl<V: Vfs> ValueLog<V> {
 
     /// The segment, if its file is open.
     pub(super) fn open_reader(&self, bucket: u16, segment: u32) -> Option<Source<V>> {
-        let live = self.buckets.get(usize::from(bucket)).and_then(|state| {
-            let state = state.lock();
-            state.head.iter().chain(&state.unsynced).find(|s| s.number == segment).cloned()
-        });
-        live.map(Source::Live).or_else(|| self.sealed.get_open((bucket, segment)).map(Source::Sealed))
+        self.sealed.get_open((bucket, segment)).map(Source::Sealed).or_else(|| {
+            let state = self.buckets.get(usize::from(bucket))?.lock();
+            state.head.iter().chain(&state.unsynced).find(|s| s.number == segment).cloned().map(Source::Live)
+        })
     }
 
     pub(super) fn reader(&self, bucket: u16, segment: u32, tier: ReadTier) -> Result<Source<V>> {

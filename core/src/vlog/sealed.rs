@@ -1,4 +1,5 @@
-//! The open files of sealed segments, bounded. The least recently used one is closed first.
+//! The open files of sealed segments, bounded. The least recently used one is closed first. Finding an open one
+//! takes no lock.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -8,7 +9,7 @@ use nokv_formats::vlog::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::files::segment_path;
 use crate::error::{Error, IoContext, Result};
 use crate::read::budget::{FileId, Loader};
-use crate::sync::{Arc, Mutex};
+use crate::sync::{Arc, ArcCell, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
 /// A bucket and a segment number.
@@ -19,12 +20,17 @@ pub(super) struct Reader<V: Vfs> {
     pub path: String,
     /// Final: a segment is read through this only after its last append.
     pub size: u64,
+    /// The [`Open::tick`] at its last use.
+    used: AtomicU64,
 }
 
-struct State<V: Vfs> {
-    /// Each with the tick of its last use.
-    open: BTreeMap<SegmentId, (u64, Arc<Reader<V>>)>,
+struct Open<V: Vfs> {
+    readers: BTreeMap<SegmentId, Arc<Reader<V>>>,
+    /// Counts the changes of `readers`.
     tick: u64,
+}
+
+struct State {
     /// The existing segments whose header has been checked. Only they may enter `open`.
     checked: BTreeSet<SegmentId>,
     /// Whether the files support [`VfsFile::start_read`].
@@ -36,13 +42,16 @@ pub(super) struct SealedFiles<V: Vfs> {
     dir: String,
     db_id: u64,
     open_max: usize,
-    state: Mutex<State<V>>,
+    /// Replaced under the lock of `state`.
+    open: ArcCell<Open<V>>,
+    state: Mutex<State>,
 }
 
 impl<V: Vfs> SealedFiles<V> {
     pub fn new(fs: V, dir: &str, db_id: u64, open_max: usize) -> Self {
-        let state = State { open: BTreeMap::new(), tick: 0, checked: BTreeSet::new(), overlaps: false };
-        Self { fs, dir: dir.into(), db_id, open_max: open_max.max(1), state: Mutex::new(state) }
+        let open = ArcCell::new(Arc::new(Open { readers: BTreeMap::new(), tick: 0 }));
+        let state = State { checked: BTreeSet::new(), overlaps: false };
+        Self { fs, dir: dir.into(), db_id, open_max: open_max.max(1), open, state: Mutex::new(state) }
     }
 
     pub fn file_id(&self, (bucket, segment): SegmentId) -> FileId {
@@ -50,10 +59,9 @@ impl<V: Vfs> SealedFiles<V> {
     }
 
     pub fn get_open(&self, id: SegmentId) -> Option<Arc<Reader<V>>> {
-        let state = &mut *self.state.lock();
-        state.tick += 1;
-        let (used, reader) = state.open.get_mut(&id)?;
-        *used = state.tick;
+        let open = self.open.load();
+        let reader = open.readers.get(&id)?;
+        reader.used.store(open.tick, Ordering::Relaxed);
         Some(reader.clone())
     }
 
@@ -79,7 +87,12 @@ impl<V: Vfs> SealedFiles<V> {
     fn open_file(&self, (bucket, segment): SegmentId) -> Result<Reader<V>> {
         let path = segment_path(&self.dir, bucket, segment);
         match self.fs.open(&path, OpenMode::Read) {
-            Ok(file) => Ok(Reader { size: file.size().at("get size of", &path)?, file, path }),
+            Ok(file) => Ok(Reader {
+                size: file.size().at("get size of", &path)?,
+                file,
+                path,
+                used: AtomicU64::new(0),
+            }),
             Err(error) if error.kind == IoErrorKind::NotFound => {
                 Err(Error::corrupt(path, 0, "a value-log segment that a pointer references is missing"))
             }
@@ -89,26 +102,35 @@ impl<V: Vfs> SealedFiles<V> {
 
     fn keep(&self, id: SegmentId, reader: Reader<V>) -> Arc<Reader<V>> {
         let reader = Arc::new(reader);
-        // Declared first, so that the files are closed after the lock is released.
-        let (_evicted, _replaced);
-        let state = &mut *self.state.lock();
-        if state.checked.contains(&id) {
-            let coldest = state.open.iter().min_by_key(|(_, (used, _))| *used).map(|(id, _)| *id);
-            _evicted =
-                coldest.filter(|_| state.open.len() >= self.open_max).and_then(|id| state.open.remove(&id));
-            state.tick += 1;
-            _replaced = state.open.insert(id, (state.tick, reader.clone()));
-        }
+        self.change(|state, Open { readers, tick }| {
+            if state.checked.contains(&id) {
+                let coldest = readers.iter().min_by_key(|(_, reader)| reader.used.load(Ordering::Relaxed));
+                if let Some((&coldest, _)) = coldest.filter(|_| readers.len() >= self.open_max) {
+                    readers.remove(&coldest);
+                }
+                reader.used.store(*tick, Ordering::Relaxed);
+                readers.insert(id, reader.clone());
+            }
+        });
         reader
     }
 
     /// Closes a segment that is about to be deleted.
     pub fn remove(&self, id: SegmentId) {
+        self.change(|state, open| {
+            state.checked.remove(&id);
+            open.readers.remove(&id);
+        });
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State, &mut Open<V>)) {
         let mut state = self.state.lock();
-        state.checked.remove(&id);
-        let open = state.open.remove(&id);
+        let old = self.open.load_full();
+        let mut new = Open { readers: old.readers.clone(), tick: old.tick + 1 };
+        change(&mut state, &mut new);
+        self.open.store(Arc::new(new));
+        // The files are closed after the lock is released.
         drop(state);
-        drop(open);
     }
 }
 
