@@ -43,6 +43,8 @@ mod check;
 mod checkpoint;
 mod close;
 mod compaction;
+#[cfg(feature = "std")]
+mod compressed_ahead;
 mod early_flush;
 mod erase;
 mod families;
@@ -90,6 +92,9 @@ pub use crate::table::family::CfOptions;
 pub use background::{Stall, Work};
 pub use check::CheckReport;
 pub use compaction::table_name;
+#[cfg(feature = "std")]
+#[doc(hidden)]
+pub use compressed_ahead::CompressedValue;
 #[doc(hidden)]
 pub use erase::{Erasure, ErasureStep};
 pub use families::Families;

@@ -36,6 +36,23 @@ impl ValueCompression {
             backoff: Mutex::new(Backoff::default()),
         }
     }
+
+    pub(super) fn compress(&self, codec: Compression, value: &[u8]) -> Option<Vec<u8>> {
+        if codec == Compression::None || !self.is_allowed.load(Ordering::Acquire) {
+            return None;
+        }
+        #[cfg(feature = "std")]
+        if let Some(compressed) = super::compressed_ahead::take(codec, value) {
+            return Some(compressed);
+        }
+        let (mut backoff, mut compressed) = (*self.backoff.lock(), None);
+        backoff.try_next(|| {
+            compressed = vlog::compress(codec, value);
+            compressed.is_some()
+        });
+        *self.backoff.lock() = backoff;
+        compressed
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -48,15 +65,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns the compressed form of `value`, if that is to be stored.
     pub(super) fn compress_value(&self, codec: Compression, value: &[u8]) -> Result<Option<Vec<u8>>> {
         let state = &self.value_compression;
-        if codec == Compression::None || !state.is_allowed.load(Ordering::Acquire) {
-            return Ok(None);
-        }
-        let (mut backoff, mut compressed) = (*state.backoff.lock(), None);
-        backoff.try_next(|| {
-            compressed = vlog::compress(codec, value);
-            compressed.is_some()
-        });
-        *state.backoff.lock() = backoff;
+        let compressed = state.compress(codec, value);
         if compressed.is_some() && !state.has_format.load(Ordering::Acquire) {
             // A checkpoint holds this lock for long, and must not delay writes.
             let Some(mut install) = self.install.try_lock() else { return Ok(None) };
