@@ -284,12 +284,10 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
     let state = &mut *call.state;
     let old: Vec<String> = state.acl.all().map(|user| user.name.clone()).collect();
     state.acl.load(&file).map_err(wrong)?;
-    // Disconnect the clients of non-default users, because a name may now denote a different user.
-    for name in old.iter().filter(|name| *name != DEFAULT) {
-        state.replace_user(call.client, name, None);
+    for name in &old {
+        let user = state.acl.get(name).cloned();
+        state.replace_user(call.client, name, user.as_ref());
     }
-    let default = state.acl.get(DEFAULT).cloned();
-    state.replace_user(call.client, DEFAULT, default.as_ref());
     Ok(Reply::Ok)
 }
 
@@ -448,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_saved_and_loaded_and_clients_log_in_again() {
+    fn acl_load_applies_new_rules_to_clients_and_disconnects_those_of_deleted_users() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("users.acl");
         let mut bench = Bench::new();
@@ -458,6 +456,9 @@ mod tests {
         assert_eq!(bench.run("ACL SAVE"), "+OK");
         let other = bench.connect();
         bench.run_as(&other, "AUTH u x");
+        std::fs::write(&file, "user u on nopass +ping\n").expect("a file");
+        assert_eq!([bench.run("ACL LOAD"), bench.run_as(&other, "PING")], ["+OK", "+PONG"]);
+        assert!(bench.run_as(&other, "GET k").starts_with("-NOPERM"));
         std::fs::write(&file, "user u on\nuser u off\n").expect("a file");
         let refused = bench.run("ACL LOAD");
         assert!(refused.contains(":2: Duplicate user 'u' found"), "{refused}");
