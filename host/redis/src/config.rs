@@ -13,6 +13,7 @@ pub use nokv_redis_data::encodings::{Encodings, Small};
 pub(crate) const CHUNK_ALL_DATABASES: &str = "nokv-chunk-all-databases";
 pub(crate) const OPTIMIZED_FORMAT: &str = "nokv-optimized-format";
 pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
+pub(crate) const IO_THREADS: &str = "io-threads";
 pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
 /// It is in [`Config::noted`] if it was set, which a gateway tells from the default.
 pub(crate) const CLUSTER_ENABLED: &str = "cluster-enabled";
@@ -394,6 +395,11 @@ impl Config {
                 dump.display()
             )
         })
+    }
+
+    /// `io-threads`, which counts the connection thread.
+    pub(crate) fn io_threads(&self) -> usize {
+        self.noted.get(IO_THREADS).and_then(|count| count.parse().ok()).unwrap_or(1).max(1)
     }
 
     /// `nokv-rdb-target`.

@@ -22,6 +22,7 @@ use crate::commands::{Call, Command, Entry, Table};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
 use crate::server::audit;
+use crate::server::prepare::Prepared;
 use crate::store::keyspace::Keyspace;
 
 /// A unit with borrowed arguments.
@@ -33,16 +34,18 @@ pub struct Request<'r> {
     pub(crate) multi: Option<&'r Multi>,
     /// The key that woke the command, if it was blocked.
     pub(crate) ready: Option<&'r [u8]>,
+    /// What an I/O thread has done ahead.
+    pub(crate) prepared: Option<&'r Prepared>,
 }
 
 impl<'r> Request<'r> {
     pub const fn command(entry: &'static Entry, args: &'r [&'r [u8]]) -> Self {
-        Self { entry, args, multi: None, ready: None }
+        Self { entry, args, multi: None, ready: None, prepared: None }
     }
 }
 
 impl<'r> From<Request<'r>> for executor::Request<'r> {
-    fn from(Request { entry, args, multi, ready }: Request<'r>) -> Self {
+    fn from(Request { entry, args, multi, ready, .. }: Request<'r>) -> Self {
         Self { command: entry.index, args, multi, ready }
     }
 }

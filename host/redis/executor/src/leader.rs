@@ -130,18 +130,8 @@ impl Runner {
         let (mut session, mut journal) = (Session::new(caller.settings, caller.protocol), Journal::default());
         let needs_server = Cell::new(false);
         let site = Site::Detached(Detached {
-            catalog,
-            caller,
-            cache: &mut self.runtime.cache,
-            libraries: &mut self.runtime.libraries,
-            lacks_room: false,
-            denies_writes: false,
             user,
-            cursors: None,
-            control: None,
-            is_no_touch: false,
-            tracks_reads: false,
-            needs_server: &needs_server,
+            ..Detached::new(catalog, caller, &mut self.runtime, &needs_server)
         });
         let slices_left = Some(UNIT_SLICES_MAX);
         let mut executor = Executor {

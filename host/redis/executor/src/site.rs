@@ -17,6 +17,7 @@ use crate::fail::{Answer, Fail};
 use crate::glob::Matcher;
 use crate::journal::{Audited, Origin};
 use crate::resp::reply::Reply;
+use crate::runtime::Runtime;
 use crate::scripts::libraries::Libraries;
 use crate::scripts::{Paused, ScriptCache, Scripts};
 use crate::store::effects::Listeners;
@@ -216,7 +217,30 @@ impl Site<'_> {
     }
 }
 
-impl Detached<'_> {
+impl<'d> Detached<'d> {
+    /// A site for an unrestricted user, without the server's cursors and without control of scripts.
+    pub const fn new(
+        catalog: &'static Catalog,
+        caller: &'d Caller,
+        runtime: &'d mut Runtime,
+        needs_server: &'d Cell<bool>,
+    ) -> Self {
+        Self {
+            catalog,
+            caller,
+            cache: &mut runtime.cache,
+            libraries: &mut runtime.libraries,
+            lacks_room: false,
+            denies_writes: false,
+            user: None,
+            cursors: None,
+            control: None,
+            is_no_touch: false,
+            tracks_reads: false,
+            needs_server,
+        }
+    }
+
     fn need_server(&self) -> Fail {
         self.needs_server.set(true);
         WOULD_BLOCK

@@ -180,6 +180,8 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("evicted_keys:{}", counters.evicted));
     line(out, format_args!("evicted_clients:{}", counters.evicted_clients));
     line(out, format_args!("evicted_scripts:{}", state.scripts.cache.evicted));
+    line(out, format_args!("prepared_reads_used:{}", state.prepared_reads.used));
+    line(out, format_args!("prepared_reads_dropped:{}", state.prepared_reads.dropped));
     let waits = state.waits();
     line(out, format_args!("cancelled_requests:{}", waits.cancelled));
     for wait in &waits.by_cause {

@@ -128,6 +128,9 @@ impl Server {
         let is_free = |client: &&ClientRef| {
             if client.borrow().in_flight {
                 waiting.note_missed(key);
+            } else if client.borrow().life.is_piped {
+                // The write may have overtaken the client's close on another I/O thread.
+                client.borrow_mut().check_presence();
             }
             !client.borrow().in_flight && !client.borrow().is_cancelled()
         };

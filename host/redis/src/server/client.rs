@@ -222,7 +222,7 @@ pub struct Client {
     deferred_pushes: Vec<u8>,
     /// The unwritten remainder of a streamed reply.
     pub rest: Option<Box<Rest>>,
-    /// The client's socket; `None` for a TLS connection.
+    /// The client's socket; `None` for a TLS connection, and with I/O threads.
     pub socket: Option<Socket>,
     /// A task of the scheduler is running its units, or writing a step of its reply.
     #[doc(hidden)]
@@ -383,7 +383,9 @@ impl Client {
         if self.close == Some(Close::Now) {
             return;
         }
-        if self.out.is_empty() && bytes.len() > self.out.capacity().max(FIRST_OUT_BYTES) {
+        if self.out.is_empty()
+            && (self.life.is_piped || bytes.len() > self.out.capacity().max(FIRST_OUT_BYTES))
+        {
             self.out = bytes;
         } else {
             self.out.extend_from_slice(&bytes);

@@ -1,6 +1,5 @@
-//! The accept loops, the periodic tick, startup and shutdown.
+//! Startup, the periodic tick and shutdown.
 
-use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -8,23 +7,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use socket2::{SockRef, TcpKeepalive};
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
-use super::client::{Client, ClientRef, Close};
-use super::connection::{self, Shared};
+use super::accept::accept;
+use super::client::Close;
+use super::connection::Shared;
 use super::exec::{Clock, Server, now_ms};
+use super::io::{DESCRIPTORS, Threads};
 use super::listeners::{self, Host, Listening};
 use super::loan::CacheLoan;
-use super::socket::Socket;
+use super::saturation::Saturation;
 use super::state::State;
 use super::syncer::Syncer;
 use super::tls::Tls;
 use super::unix_socket::UnixSocket;
-use super::{audit, descriptors, remote, room};
+use super::{descriptors, remote, room};
 use crate::acl::Acl;
-use crate::config::{Config, TlsClients};
+use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
 use crate::rdb::{start, unread};
 use crate::replication::replicas::Replica;
@@ -38,11 +38,7 @@ const TICK: Duration = Duration::from_millis(100);
 const EXPIRE_TIME: Duration = Duration::from_millis(25);
 const EXPIRE_AT_ONCE: usize = 128;
 /// The stack size of a worker. It matches a main thread's, because scripts and JSON paths recurse deeply.
-const WORKER_STACK_BYTES: usize = 8 << 20;
-/// How long accepting pauses after it failed, for example for want of file descriptors.
-pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The TLS handshake timeout.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+pub(super) const WORKER_STACK_BYTES: usize = 8 << 20;
 /// How long startup waits to discover the other gateways.
 const BEFORE_SERVING: Duration = Duration::from_secs(2);
 /// How long clients may take to read their last replies when the server ends.
@@ -247,7 +243,7 @@ impl Bound {
     }
 
     async fn serve(
-        self,
+        mut self,
         backend: Arc<dyn Backend>,
         connector: Option<Box<dyn remote::Connector>>,
         stop: oneshot::Receiver<()>,
@@ -261,6 +257,9 @@ impl Bound {
         if self.config.chunks_all_databases() {
             keys.check_chunking()?;
         }
+        if backend.wants_synced_writes() {
+            self.config.sync = SyncPolicy::Always;
+        }
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         state.client_memory.request_bytes_min = self.request_bytes;
@@ -270,7 +269,9 @@ impl Bound {
         super::oom::follow_role(&state.config);
         room::configure(&mut keys, &state.config, connector.is_some())?;
         state.sync = Some(syncer.handle());
-        state.leave_files(descriptors::needed_by(&*backend).saturating_add(self.descriptors_kept));
+        let io_threads = state.config.io_threads() - 1;
+        let kept = self.descriptors_kept.saturating_add(io_threads * DESCRIPTORS);
+        state.leave_files(descriptors::needed_by(&*backend).saturating_add(kept));
         state.tcp_port = self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());
         backend.attach(state.shared.clone());
         let configured_master = state.config.replicated.master.clone();
@@ -294,6 +295,8 @@ impl Bound {
             Some(remote) => tokio::task::spawn_local(remote.follow(configured_master).await?),
             None => tokio::task::spawn_local(follow::run(shared.clone())),
         };
+        shared.threads.replace(Threads::start(&shared, io_threads)?);
+        let mut saturation = (io_threads == 0).then(Saturation::default);
         let mut accepting = Vec::new();
         shared.server.borrow_mut().state.listeners.add(self.listeners);
         serve_fresh(&shared)?;
@@ -314,6 +317,7 @@ impl Bound {
                 () = done.notified() => shared.server.borrow_mut().poll_threads(),
                 _ = ticks.tick() => {
                     shared.server.borrow_mut().tick();
+                    saturation.take_if(Saturation::report);
                     serve_fresh(&shared)?;
                     expire(&shared).await;
                 }
@@ -332,6 +336,7 @@ impl Bound {
         while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+        drop(shared.threads.take());
         let load_runs =
             |state: &State| state.loading.is_some() && state.failure.is_none() && !state.is_routed();
         let is_loading = load_runs(&shared.server.borrow().state);
@@ -373,99 +378,6 @@ async fn expire(shared: &Shared) {
         spent += turn.elapsed();
         tokio::task::yield_now().await;
     }
-}
-
-async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<Tls>) {
-    loop {
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "a connection was not accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
-        // Replies are small and latency-sensitive.
-        let _ = stream.set_nodelay(true);
-        let keepalive = shared.server.borrow().state.config.tcp_keepalive;
-        if keepalive != 0 {
-            let probes = TcpKeepalive::new().with_time(Duration::from_secs(keepalive));
-            // The connection is usable without keepalive.
-            let _ = SockRef::from(&stream).set_tcp_keepalive(&probes);
-        }
-        let local = stream.local_addr().map_or_else(|_| String::new(), |at| at.to_string());
-        let (client, socket) = {
-            let state = &mut shared.server.borrow_mut().state;
-            if state.clients.len() >= state.config.clients_max {
-                state.counters.refused += 1;
-                // Best effort: the send buffer is empty, so the error should fit. A TLS client could not read
-                // it.
-                let _ = tls.is_none().then(|| stream.try_write(b"-ERR max number of clients reached\r\n"));
-                continue;
-            }
-            let is_known = tls.is_some() && state.config.tls.clients == TlsClients::Yes;
-            if let Some(refusal) = state.refusal(peer.ip(), is_known) {
-                state.counters.refused += 1;
-                audit::connection_denied(&peer.to_string(), "protected mode");
-                // Best effort, and skipped for a TLS client, which could not read plaintext.
-                let _ = tls.is_none().then(|| stream.try_write(refusal));
-                continue;
-            }
-            state.counters.connections += 1;
-            let socket = Socket::from(stream);
-            let id = state.next_client();
-            let mut client = Client::new(id, peer.to_string(), local, state.common.clone());
-            client.user = state.acl.at_start();
-            client.fd = socket.number();
-            client.is_tls = tls.is_some();
-            client.socket = tls.is_none().then(|| socket.clone());
-            client.life.socket = Some(socket.clone());
-            let client = Rc::new(RefCell::new(client));
-            state.clients.insert(id, client.clone());
-            (client, socket)
-        };
-        match &tls {
-            None => tokio::task::spawn_local(connection::serve(shared.clone(), client, socket)),
-            Some(tls) => tokio::task::spawn_local(encrypt(tls.clone(), shared.clone(), client, socket)),
-        };
-    }
-}
-
-/// Performs the TLS handshake, then serves the client.
-async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket) {
-    let stream = tokio::select! {
-        done = tokio::time::timeout(HANDSHAKE, tls.accept(stream)) => done.unwrap_or_else(|late| Err(late.into())),
-        () = connection::close_requested(&client) => Err(io::ErrorKind::ConnectionAborted.into()),
-    };
-    match stream {
-        Ok(stream) => {
-            // In a task of its own, so that requests do not poll it.
-            let watcher = Tls::revocation(&stream)
-                .map(|revocation| tokio::task::spawn_local(close_after(revocation, client.clone())));
-            connection::serve(shared, client, stream).await;
-            if let Some(watcher) = watcher {
-                watcher.abort();
-            }
-        }
-        Err(error) => {
-            let (id, from) = (client.borrow().id, client.borrow().peer.clone());
-            // Other kinds are network errors, such as that of a port probe.
-            if error.kind() == io::ErrorKind::InvalidData {
-                audit::connection_denied(&from, &format!("TLS handshake failed: {error}"));
-            } else {
-                tracing::warn!(client = id, %from, %error, "TLS handshake failed; closing the connection");
-            }
-            shared.server.borrow_mut().forget(&client);
-        }
-    }
-}
-
-/// Closes the connection when its certificate is revoked.
-async fn close_after(revocation: impl Future<Output = ()>, client: ClientRef) {
-    revocation.await;
-    let mut client = client.borrow_mut();
-    audit::actor(&client).denied("stay connected", "the certificate is revoked");
-    client.end(Close::Now);
 }
 
 impl Server {

@@ -1,19 +1,23 @@
 //! Sockets, clients, and the connection thread.
 //!
 //! ```text
-//! listen        accepts connections, runs the periodic tasks, stops the server
+//! listen        starts the server, runs its periodic tasks, and stops it
+//! accept        admits connections
 //! driven        the same for a simulator, which brings streams, tasks and ticks
 //!   connection  one client: bytes in, requests to `dispatch`, bytes out
 //!     dispatch  admits a request, routes its unit to the executor, publishes its effects
 //!       access  whether a request may run
 //!       blocked runs blocked commands again
 //!     pipeline  cheap commands in a row share one commit
+//! io            optional threads for sockets and TLS
+//!   prepare     what they run ahead of the connection thread
 //! request       a request's waits, its cancellation and its memory
 //! audit         the audit records of denials and administrative commands
 //! remote        the interface to a store that other servers share
 //! exec          the server as one value, and blocking entry points
 //! ```
 
+mod accept;
 pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod blocked;
@@ -35,6 +39,7 @@ pub mod exec;
 mod expiring;
 mod health;
 pub mod held;
+mod io;
 pub mod jobs;
 mod limits;
 pub mod listen;
@@ -45,12 +50,14 @@ pub mod monitor;
 pub mod oom;
 pub mod pipeline;
 pub(crate) mod prefetch;
+pub(crate) mod prepare;
 pub mod pubsub;
 #[doc(hidden)]
 pub(crate) mod remote;
 #[doc(hidden)]
 pub(crate) mod request;
 pub mod room;
+mod saturation;
 pub mod socket;
 pub mod state;
 pub mod steps;

@@ -3,17 +3,18 @@
 //! Such code can use [`Socket::plain`] for non-blocking I/O that ignores the runtime's readiness state. The
 //! runtime picks up any remaining data when it resumes.
 
-use std::cell::{Ref, RefCell};
 use std::io;
 use std::pin::{Pin, pin};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
+use tokio::runtime::Handle;
 
 /// A TCP or Unix stream.
 #[derive(Debug)]
@@ -23,25 +24,25 @@ enum Stream {
     Unix(UnixStream),
 }
 
-/// A socket that the connection and its client share. Borrows are brief.
+/// A socket that the connection, or its I/O thread, shares with the client. No holder of the lock waits.
 #[derive(Debug, Clone)]
-pub struct Socket(Rc<RefCell<Stream>>);
+pub struct Socket(Arc<RwLock<Stream>>);
 
 impl From<TcpStream> for Socket {
     fn from(stream: TcpStream) -> Self {
-        Self(Rc::new(Stream::Tcp(stream).into()))
+        Self(Arc::new(Stream::Tcp(stream).into()))
     }
 }
 
 #[cfg(unix)]
 impl From<UnixStream> for Socket {
     fn from(stream: UnixStream) -> Self {
-        Self(Rc::new(Stream::Unix(stream).into()))
+        Self(Arc::new(Stream::Unix(stream).into()))
     }
 }
 
 /// Direct non-blocking access to the socket, bypassing the async runtime: see [`Socket::plain`].
-pub struct Plain<'s>(Ref<'s, Stream>);
+pub struct Plain<'s>(RwLockReadGuard<'s, Stream>);
 
 impl Plain<'_> {
     /// The non-blocking socket.
@@ -58,7 +59,7 @@ impl Socket {
     /// Accesses the socket directly, bypassing the async runtime. `Read` and `Write` return
     /// [`io::ErrorKind::WouldBlock`] instead of blocking.
     pub fn plain(&self) -> Plain<'_> {
-        Plain(self.0.borrow())
+        Plain(self.0.read_recursive())
     }
 
     /// The file descriptor, or -1 on platforms without one.
@@ -72,7 +73,7 @@ impl Socket {
     /// Returns whether the runtime has seen the peer close its side. There may still be unread input.
     pub(super) fn is_read_closed(&self) -> bool {
         let context = &mut Context::from_waker(Waker::noop());
-        let ready = match &*self.0.borrow() {
+        let ready = match &*self.0.read_recursive() {
             Stream::Tcp(stream) => pin!(stream.ready(Interest::READABLE)).poll(context),
             #[cfg(unix)]
             Stream::Unix(stream) => pin!(stream.ready(Interest::READABLE)).poll(context),
@@ -80,8 +81,33 @@ impl Socket {
         matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
     }
 
+    /// As [`Socket::is_read_closed`], but asks the kernel. Only Linux reports a close behind unread input.
+    pub(super) fn probe_close(&self) -> bool {
+        let plain = self.plain();
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::event::{PollFd, PollFlags, Timespec, poll};
+            poll(&mut [PollFd::new(&*plain.socket(), PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+        }
+        #[cfg(not(target_os = "linux"))]
+        plain
+            .socket()
+            .peek(&mut [std::mem::MaybeUninit::uninit()])
+            .map_or_else(|error| error.kind() == io::ErrorKind::ConnectionReset, |bytes| bytes == 0)
+    }
+
+    /// Registers the socket with another runtime. It must have no clones.
+    pub(super) fn move_to(self, runtime: &Handle) -> io::Result<Self> {
+        let _context = runtime.enter();
+        match Arc::into_inner(self.0).ok_or(io::ErrorKind::ResourceBusy)?.into_inner() {
+            Stream::Tcp(stream) => TcpStream::from_std(stream.into_std()?).map(Self::from),
+            #[cfg(unix)]
+            Stream::Unix(stream) => UnixStream::from_std(stream.into_std()?).map(Self::from),
+        }
+    }
+
     fn with<T>(&self, run: impl FnOnce(Pin<&mut dyn Both>) -> T) -> T {
-        match &mut *self.0.borrow_mut() {
+        match &mut *self.0.write() {
             Stream::Tcp(stream) => run(Pin::new(stream)),
             #[cfg(unix)]
             Stream::Unix(stream) => run(Pin::new(stream)),
@@ -135,8 +161,9 @@ mod tests {
         far.write_all(b"PING").await.expect("a write");
         near.readable().await.expect("input");
         let socket = Socket::from(near);
-        assert!(!socket.is_read_closed());
+        assert!(!socket.is_read_closed() && !socket.probe_close());
         far.shutdown().await.expect("a shutdown");
+        assert_eq!(socket.probe_close(), cfg!(target_os = "linux"));
         tokio::task::yield_now().await;
         assert!(socket.is_read_closed());
     }

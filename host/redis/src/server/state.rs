@@ -135,6 +135,7 @@ pub struct State {
     pub clients_bytes: usize,
     pub(super) pool: Arc<Pool>,
     pub(crate) watch: Watch,
+    pub(crate) prepared_reads: super::prepare::ReadCounts,
     /// Sampled memory usage.
     pub memory: Memory,
     /// The tick counter that paces memory sampling.
@@ -217,6 +218,7 @@ impl State {
             clients_bytes: 0,
             pool: Arc::default(),
             watch: Watch::default(),
+            prepared_reads: Default::default(),
             memory: Memory::default(),
             memory_ticks: 0,
             expiring: Expiring::default(),

@@ -1,6 +1,5 @@
 //! The Unix socket listener (`unixsocket`).
 
-use std::cell::RefCell;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -11,10 +10,8 @@ use std::rc::Rc;
 use socket2::{Domain, SockAddr, Type};
 use tokio::net::UnixListener;
 
-use super::client::Client;
-use super::connection::{self, Shared};
-use super::listen::ACCEPT_PAUSE;
-use super::socket::Socket;
+use super::accept::{self, ACCEPT_PAUSE};
+use super::connection::Shared;
 use crate::config::Config;
 
 /// A listener whose socket file is removed on drop.
@@ -77,27 +74,13 @@ impl UnixSocket {
                     continue;
                 }
             };
-            let (client, socket) = {
-                let state = &mut shared.server.borrow_mut().state;
-                if state.clients.len() >= state.config.clients_max {
-                    state.counters.refused += 1;
-                    let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
-                    continue;
-                }
-                state.counters.connections += 1;
-                let socket = Socket::from(stream);
-                let id = state.next_client();
-                let mut client = Client::new(id, name.clone(), name.clone(), state.common.clone());
-                client.user = state.acl.at_start();
-                client.fd = socket.number();
-                client.socket = Some(socket.clone());
-                client.life.socket = Some(socket.clone());
-                client.is_unix = true;
-                let client = Rc::new(RefCell::new(client));
-                state.clients.insert(id, client.clone());
-                (client, socket)
-            };
-            tokio::task::spawn_local(connection::serve(shared.clone(), client, socket));
+            if let Err(refusal) = shared.server.borrow_mut().state.admit_connection() {
+                let _ = stream.try_write(refusal);
+                continue;
+            }
+            if let Some(client) = accept::start(&shared, stream.into(), (name.clone(), name.clone()), None) {
+                client.borrow_mut().is_unix = true;
+            }
         }
     }
 }

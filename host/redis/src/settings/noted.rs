@@ -1,4 +1,4 @@
-//! Redis settings accepted only for compatibility: snapshots, threads, defragmentation, memory tuning. They
+//! Redis settings accepted only for compatibility: snapshots, defragmentation, memory tuning. They
 //! affect no reply, but are validated as in Redis and returned by `CONFIG GET`.
 //!
 //! An entry of the same name in [`super::SETTINGS`] takes precedence.
@@ -207,7 +207,6 @@ pub const NOTED: &[Setting] = &[
     noted("hz", "10", Number(0, INT)),
     noted("ignore-warnings", "", Text),
     noted("import-mode", "no", Only("no", "keys would expire and be evicted during the import")),
-    at_start("io-threads", "1", Number(1, 256)),
     noted("io-threads-always-active", "no", Truth),
     at_start("io-threads-do-reads", "no", Truth),
     noted("jemalloc-bg-thread", "yes", Truth),
@@ -363,6 +362,7 @@ mod tests {
             ("oom-score-adj-values", "1 1 1", Some("1 1 1")),
             ("oom-score-adj-values", "1 1", None),
             ("auto-aof-rewrite-min-size", "1KB", Some("1024")),
+            ("auto-aof-rewrite-min-size", "1MiB", Some("1048576")),
             ("shutdown-on-sigterm", "NoSave now", Some("nosave now")),
             ("shutdown-on-sigterm", "never", None),
             ("proc-title-template", "{title} {port}", Some("{title} {port}")),

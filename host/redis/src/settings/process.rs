@@ -2,7 +2,7 @@
 
 use super::values::{LONG, keep_as_text, number, one_of, optional, path, shown, sync_name, truth, yes_or_no};
 use super::{Setting, also, at_start, live, shared};
-use crate::config::{LogLevel, RDB_TARGET, Supervised, SyncPolicy};
+use crate::config::{IO_THREADS, LogLevel, RDB_TARGET, Supervised, SyncPolicy};
 use crate::rdb::Target;
 use std::path::Path;
 
@@ -29,6 +29,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         |c| yes_or_no(c.appendonly),
         |c, v| {
             c.appendonly = truth(v)?;
+            Ok(())
+        },
+    ),
+    at_start(
+        IO_THREADS,
+        "Threads that serve clients, including the one that runs commands",
+        |c| c.io_threads().to_string(),
+        |c, v| {
+            let count = number(v, 1, 256)?;
+            keep_as_text(c, IO_THREADS, (count > 1).then(|| count.to_string()).as_deref());
             Ok(())
         },
     ),

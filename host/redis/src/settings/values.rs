@@ -86,7 +86,7 @@ pub(super) fn number(text: &str, min: i64, max: i64) -> Result<i64, String> {
     Err(format!("argument must be between {min} and {max} inclusive"))
 }
 
-/// Parses a size: `1k` is 1000 bytes and `1kb` is 1024; likewise `m` and `g`.
+/// Parses a size: `1k` is 1000 bytes and `1kb` or `1kib` is 1024; likewise `m` and `g`.
 ///
 /// # Errors
 /// The size is malformed or out of range.
@@ -96,11 +96,11 @@ pub fn memory(text: &str, min: u64, max: u64) -> Result<u64, String> {
     let unit: u64 = match &lower[digits.len()..] {
         "" | "b" => 1,
         "k" => 1000,
-        "kb" => 1 << 10,
+        "kb" | "kib" => 1 << 10,
         "m" => 1_000_000,
-        "mb" => 1 << 20,
+        "mb" | "mib" => 1 << 20,
         "g" => 1_000_000_000,
-        "gb" => 1 << 30,
+        "gb" | "gib" => 1 << 30,
         _ => return Err("argument must be a memory value".to_owned()),
     };
     let bytes = digits.parse::<u64>().ok().and_then(|n| n.checked_mul(unit));

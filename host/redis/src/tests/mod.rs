@@ -3,7 +3,7 @@
 mod all_forms;
 mod budget;
 mod check;
-mod command_costs;
+pub(crate) mod command_costs;
 mod costs;
 mod counters;
 mod eviction;

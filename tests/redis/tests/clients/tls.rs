@@ -133,8 +133,12 @@ fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
 
 #[test]
 fn commands_pipelines_and_messages_go_through_tls() {
+    [1, 4].into_iter().for_each(exchange_through_tls);
+}
+
+fn exchange_through_tls(io_threads: usize) {
     let place = CertDir::new();
-    let server = OurRedis::start(place.config("tls-auth-clients no"));
+    let server = OurRedis::start(place.config(&format!("tls-auth-clients no\nio-threads {io_threads}")));
     let mut client = place.connect(server.at(), &place.ours, None).expect("a connection");
     let value = vec![b'v'; 3 << 20];
     client.push(&words(&[b"SET", b"large", &value]));

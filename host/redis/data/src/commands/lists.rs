@@ -431,7 +431,11 @@ fn lpos(call: &mut Call<'_>) -> Answer<Reply> {
                 continue;
             }
             call.keys.budget().reply_item(0)?;
-            found.push(Reply::count(if rank < 0 { of.head.count - looked } else { looked - 1 }));
+            found.push(Reply::count(if rank < 0 {
+                of.head.count.saturating_sub(looked)
+            } else {
+                looked - 1
+            }));
         }
     }
     Ok(if count.is_some() { Reply::Array(found) } else { found.pop().unwrap_or(Reply::Nil) })

@@ -146,6 +146,18 @@ pub trait Backend: Send + Sync {
     /// Hints that these keys are about to be read or written, so that the backend can prefetch them in one batch.
     fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}
 
+    /// Returns whether the store's options ask for a sync of each write. Commits leave that to the server.
+    #[doc(hidden)]
+    fn wants_synced_writes(&self) -> bool {
+        false
+    }
+
+    /// Compresses a value ahead of its write, if the backend would compress it then.
+    #[doc(hidden)]
+    fn compress_ahead(&self, _table: Table, _value: &[u8]) -> Option<nokv_core::engine::CompressedValue> {
+        None
+    }
+
     /// Derives the id (collection number) of a new collection at `key` from an unused `number`. A cluster uses this to
     /// co-locate the collection's rows with the key.
     fn place_collection(&self, number: u64, _key: &[u8]) -> u64 {

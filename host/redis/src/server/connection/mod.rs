@@ -22,11 +22,15 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
 use self::input::{read_ahead, read_next};
+pub(super) use self::output::Output;
+pub(super) use self::requests::{ArgList, FEW_ARGS};
 use super::client::{ClientRef, Close};
 use super::dispatch::Pending;
 use super::exec::Server;
+use super::io::{Piped, Threads};
 use super::pipeline::Pipeline;
 use super::prefetch::Ahead;
+use super::prepare::Hints;
 use super::remote::Later;
 use super::request::RATION_BYTES;
 use super::steps::UNREAD_BYTES_MAX;
@@ -36,6 +40,7 @@ use crate::resp::request::Parser;
 use crate::server::remote::Event;
 
 mod input;
+mod output;
 mod requests;
 
 /// Capacity reserved for each read.
@@ -62,11 +67,17 @@ pub struct Shared {
     pub server: RefCell<Server>,
     sync: SyncHandle,
     spawner: Box<dyn Fn(Later<()>)>,
+    pub(super) threads: RefCell<Threads>,
 }
 
 impl Shared {
     pub(super) fn new(server: Server, sync: SyncHandle, spawner: impl Fn(Later<()>) + 'static) -> Rc<Self> {
-        Rc::new(Self { server: RefCell::new(server), sync, spawner: Box::new(spawner) })
+        Rc::new(Self {
+            server: RefCell::new(server),
+            sync,
+            spawner: Box::new(spawner),
+            threads: RefCell::default(),
+        })
     }
 
     /// Whether connections should proceed in phases. On a cluster, dispatch already groups them.
@@ -93,21 +104,36 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     shared.server.borrow_mut().forget(&client);
 }
 
+/// As [`serve`], for a stream on an I/O thread.
+pub(super) async fn serve_piped(shared: Rc<Shared>, client: ClientRef, piped: Piped) {
+    client.borrow_mut().life.is_piped = true;
+    serve_halves(&shared, &client, (&piped, &piped), Some(&piped.hints)).await;
+    shared.server.borrow_mut().forget(&client);
+}
+
 /// Answers requests until the connection should close.
 pub(super) async fn serve_requests(
     shared: &Rc<Shared>,
     client: &ClientRef,
     stream: impl AsyncRead + AsyncWrite,
 ) {
-    let (mut reader, mut writer) = tokio::io::split(stream);
-    let mut link = Link::new(shared, client);
+    serve_halves(shared, client, tokio::io::split(stream), None).await;
+}
+
+async fn serve_halves(
+    shared: &Rc<Shared>,
+    client: &ClientRef,
+    (mut reader, mut writer): (impl AsyncRead + Unpin, impl Output),
+    hints: Option<&RefCell<Hints>>,
+) {
+    let mut link = Link { hints, ..Link::new(shared, client) };
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
     shared.server.borrow_mut().state.notify_remote(Event::Connected(client));
     loop {
         // A client that has left must stop waiting before another one's push can serve it.
         let in_phases = !link.is_at_end && shared.has_many_local_clients();
-        if in_phases {
+        if in_phases && hints.is_none() {
             after_ready_tasks().await;
         }
         if client.borrow().life.is_overdue() && !client.borrow().in_flight {
@@ -116,7 +142,8 @@ pub(super) async fn serve_requests(
             client.borrow_mut().check_presence();
         }
         link.is_more = link.take_requests();
-        if in_phases {
+        // An I/O thread forms its own phases, but writers still have to share a sync.
+        if in_phases && (hints.is_none() || client.borrow().needs_durable > 0) {
             after_ready_tasks().await;
         }
         // May wait for writes to become durable.
@@ -140,6 +167,7 @@ pub(super) async fn serve_requests(
             continue;
         }
         if client.borrow().is_done() {
+            link.drain(&mut writer).await;
             break;
         }
         if client.borrow_mut().send_dump() {
@@ -153,6 +181,7 @@ pub(super) async fn serve_requests(
             continue;
         }
         if link.is_at_end && !client.borrow().is_postponed {
+            link.drain(&mut writer).await;
             break;
         }
         let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
@@ -202,6 +231,8 @@ pub(super) struct Link<'s> {
     shared: &'s Rc<Shared>,
     client: &'s ClientRef,
     parser: Parser,
+    /// Set if an I/O thread has the socket.
+    pub(super) hints: Option<&'s RefCell<Hints>>,
     pub(super) input: Vec<u8>,
     /// Consumed bytes of `input`. They are removed once they exceed half of it, to amortize copying.
     taken: usize,
@@ -244,6 +275,7 @@ impl<'s> Link<'s> {
             shared,
             client,
             parser: Parser::default(),
+            hints: None,
             input: Vec::new(),
             taken: 0,
             pipeline: Pipeline::default(),
@@ -286,11 +318,11 @@ impl<'s> Link<'s> {
     async fn flush(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
-        writer: &mut (impl AsyncWrite + Unpin),
+        writer: &mut impl Output,
         durable: &mut watch::Receiver<Durable>,
     ) -> bool {
         loop {
-            let out = {
+            let mut out = {
                 let mut client = self.client.borrow_mut();
                 if client.close == Some(Close::Now) {
                     return false;
@@ -311,19 +343,20 @@ impl<'s> Link<'s> {
                     self.client.borrow_mut().end(Close::AfterReplies);
                     let mut error = Vec::new();
                     Reply::Error(durable.borrow().failure_line().into()).write(Protocol::V2, &mut error);
-                    self.send(reader, writer, &error).await;
+                    self.send(reader, writer, &mut error).await;
                 }
                 return false;
             }
-            if !self.send(reader, writer, &out).await {
+            let (len, is_large) = (out.len(), out.capacity() > KEPT_OUT_BYTES);
+            if !self.send(reader, writer, &mut out).await {
                 return false;
             }
             let (state, mut client) = (&mut self.shared.server.borrow_mut().state, self.client.borrow_mut());
-            state.counters.bytes_out += out.len() as u64;
-            let is_large = out.capacity() > KEPT_OUT_BYTES;
+            state.counters.bytes_out += len as u64;
             (client.sending, client.life.memory.spent_bytes, client.life.is_sending) = (0, 0, false);
             if client.out.is_empty() {
-                client.out = if is_large { Vec::with_capacity(KEPT_OUT_BYTES) } else { out };
+                client.out =
+                    if out.capacity() > KEPT_OUT_BYTES { Vec::with_capacity(KEPT_OUT_BYTES) } else { out };
                 client.out.clear();
             }
             if is_large {
@@ -337,12 +370,21 @@ impl<'s> Link<'s> {
     async fn send(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
-        writer: &mut (impl AsyncWrite + Unpin),
-        out: &[u8],
+        writer: &mut impl Output,
+        out: &mut Vec<u8>,
     ) -> bool {
+        let len = out.len();
+        // The client may have been killed during the sync.
+        if self.client.borrow().close == Some(Close::Now) {
+            return false;
+        }
+        if writer.hand_over(out) {
+            self.client.borrow_mut().life.note_moved(len);
+            return true;
+        }
         let wake = self.client.borrow().wake.clone();
         let (mut sent, mut blocked) = (0, None);
-        while sent < out.len() {
+        while sent < len {
             let may_run = {
                 self.client.borrow_mut().life.is_sending = true;
                 let client = self.client.borrow();
@@ -353,35 +395,44 @@ impl<'s> Link<'s> {
             };
             let room = if self.is_at_end { 0 } else { self.room() };
             tokio::select! {
-                biased;
-                written = writer.write(&out[sent..]) => match written {
-                    Ok(0) | Err(_) => return self.outlives_peer(),
-                    Ok(bytes) => {
-                        (sent, blocked) = (sent + bytes, None);
-                        let mut client = self.client.borrow_mut();
-                        client.life.note_moved(bytes);
-                        client.life.memory.spent_bytes += bytes;
-                        client.sending = out.len() - sent;
-                    }
-                },
-                () = wake.notified() => self.is_more = true,
-                () = tokio::task::yield_now(), if self.is_more && may_run => {
-                    self.is_more = self.take_requests();
-                }
-                read = read_ahead(reader, (&mut self.input, self.taken), room, &mut blocked), if room > 0 => {
-                    if !self.has_read(read) {
-                        return false;
-                    }
-                    self.is_more = true;
-                }
+                            biased;
+                            written = writer.write(out, sent) => match written {
+                                Ok(0) | Err(_) => return self.outlives_peer(),
+                                Ok(bytes) => {
+                                    (sent, blocked) = (sent + bytes, None);
+                                    let mut client = self.client.borrow_mut();
+                                    client.life.note_moved(bytes);
+                                    client.life.memory.spent_bytes += bytes;
+                                    client.sending = len - sent;
+                                }
+                            },
+                            () = wake.notified() => {
+            // Each tick wakes a connection whose output is pending.
+            self.hints.inspect(|hints| hints.borrow_mut().give_up());
+            self.is_more = true;
             }
+                            () = tokio::task::yield_now(), if self.is_more && may_run => {
+                                self.is_more = self.take_requests();
+                            }
+                            read = read_ahead(reader, (&mut self.input, self.taken), room, &mut blocked), if room > 0 => {
+                                if !self.has_read(read) {
+                                    return false;
+                                }
+                                self.is_more = true;
+                            }
+                        }
         }
-        // Flush data buffered by TLS.
+        self.drain(writer).await
+    }
+
+    /// Waits for the bytes that TLS or an I/O thread still holds. Returns false if the connection must close now.
+    async fn drain(&mut self, writer: &mut impl Output) -> bool {
+        self.client.borrow_mut().life.is_sending = true;
         loop {
             tokio::select! {
                 biased;
                 flushed = writer.flush() => return flushed.is_ok() || self.outlives_peer(),
-                () = async { wake.notified().await } => self.is_more = true,
+                () = async { let wake = self.client.borrow().wake.clone(); wake.notified().await } => self.is_more = true,
             }
             if self.client.borrow().close == Some(Close::Now) {
                 return false;

@@ -1,5 +1,8 @@
 //! Parses and runs buffered requests, in batches where possible.
 
+use std::cell::RefCell;
+
+use nokv_core::engine::CompressedValue;
 use nokv_core::read::fetch::{Fetch, Missed, ROUNDS_MAX};
 
 use super::{KEPT_BYTES_MAX, Link, READ_BYTES};
@@ -7,6 +10,7 @@ use crate::resp::request::Limits;
 use crate::server::dispatch::{Deferral, Deferred, Pending};
 use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
+use crate::server::prepare::Prepared;
 use crate::server::remote::Event;
 use crate::server::request::RATION_BYTES;
 
@@ -18,7 +22,7 @@ const LONG_RUN_REQUESTS: usize = 24;
 const BATCH_MAX: usize = 1024;
 pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Argument lists up to this length stay on the stack.
-const FEW_ARGS: usize = 8;
+pub(in crate::server) const FEW_ARGS: usize = 8;
 
 /// The result of trying to run the next request.
 enum Step {
@@ -32,14 +36,14 @@ enum Step {
 
 /// Room for the arguments of one request.
 #[derive(Default)]
-struct ArgList<'a> {
+pub(in crate::server) struct ArgList<'a> {
     few: [&'a [u8]; FEW_ARGS],
     many: Vec<&'a [u8]>,
 }
 
 impl<'a> ArgList<'a> {
     #[inline]
-    fn fill(&mut self, given: impl ExactSizeIterator<Item = &'a [u8]>) -> &[&'a [u8]] {
+    pub(in crate::server) fn fill(&mut self, given: impl ExactSizeIterator<Item = &'a [u8]>) -> &[&'a [u8]] {
         let Some(few) = self.few.get_mut(..given.len()) else {
             self.many.extend(given);
             return &self.many;
@@ -69,7 +73,7 @@ impl Link<'_> {
         }
         server.refresh_clock();
         let now = server.clock.started();
-        if server.state.watch.stall.is_draining(now) && !self.client.borrow().life.has_left() {
+        if server.state.is_draining(now) && !self.client.borrow().life.has_left() {
             return true;
         }
         (self.alone_to, self.seen) = (0, 0..0);
@@ -104,6 +108,10 @@ impl Link<'_> {
         }
         self.has_run_long = done >= LONG_RUN_REQUESTS;
         self.drop_taken(&server);
+        if let Some(hints) = self.hints {
+            hints.borrow_mut().follow(&server, self.client);
+            CompressedValue::withdraw_all();
+        }
         drop(server);
         if !self.holds_to_limits() {
             self.client.borrow_mut().drop_now();
@@ -135,6 +143,7 @@ impl Link<'_> {
     fn drop_taken(&mut self, server: &Server) {
         if self.taken > self.input.len() / 2 {
             self.input.drain(..self.taken);
+            self.hints.inspect(|hints| hints.borrow_mut().advance(self.taken));
             self.rehearsed_to = self.rehearsed_to.saturating_sub(self.taken);
             // The next requests are probably as large as these.
             let kept = std::mem::take(&mut self.taken).clamp(READ_BYTES, KEPT_BYTES_MAX);
@@ -244,6 +253,8 @@ impl Link<'_> {
         if self.postpones(server, args) {
             return self.seek(self.taken, Step::End { is_more: false });
         }
+        let mut hints = self.hints.map(RefCell::borrow_mut);
+        let prepared = hints.as_mut().and_then(|hints| hints.seek(self.taken));
         let is_first = self.pipeline.is_empty();
         let is_one_of_many = !is_first || len < bytes.len();
         let may_name_many = len < bytes.len() || args.len() > FEW_ARGS;
@@ -251,21 +262,23 @@ impl Link<'_> {
             && may_name_many
             && self.taken >= self.seen.end
             && is_authenticated
+            && !matches!(prepared, Some(Prepared::Read(_)))
             && server.state.remote.is_none()
         {
             let db = self.client.borrow().db;
-            let covered = server.without_blocking(|server| self.ahead.look(server, db, bytes));
+            let covered = server
+                .without_blocking(|server| self.ahead.look((server.state.table, &server.keys), db, bytes));
             self.seen = self.taken..self.taken + covered;
         }
         let joined = if is_one_of_many && self.taken >= self.alone_to {
-            server.join(&mut self.pipeline, self.client, args)
+            server.join_prepared(&mut self.pipeline, self.client, args, prepared)
         } else {
             Err(Apart::Alone)
         };
         if joined == Err(Apart::Alone) && is_first {
             // What earlier requests have missed says nothing about this one.
             Fetch::take_missed();
-            if let Some(deferred) = server.try_inline(self.client, args, true) {
+            if let Some(deferred) = server.try_inline(self.client, args, prepared, true) {
                 // After a cache miss, the request stays in the buffer and runs here again.
                 self.needs_load = matches!(deferred.deferral, Deferral::Slow)
                     && Fetch::take_missed() == Missed::Blocks

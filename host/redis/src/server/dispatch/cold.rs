@@ -85,6 +85,12 @@ impl Server {
     }
 }
 
+/// Waits for the missed blocks. Each fetch keeps about `share` bytes of them.
+pub(in crate::server) fn load_blocks(mut fetches: Vec<Fetch>, share: usize) -> Vec<Fetch> {
+    Fetch::load(&mut fetches, share.clamp(KEPT_BYTES_MIN, KEPT_BYTES_MAX));
+    fetches
+}
+
 impl Scheduler {
     /// Loads the blocks that [`Client::fetch`](crate::server::client::Client) has missed, and then wakes the client.
     pub(in crate::server) fn load(self: &Rc<Self>, client: &ClientRef) {
@@ -99,17 +105,13 @@ impl Scheduler {
             let worker = task.scheduler.worker(false).await;
             let loads = task.scheduler.loads.take();
             let take = |(client, _): &(ClientRef, Flight)| std::mem::take(&mut client.borrow_mut().fetch);
-            let mut fetches: Vec<Fetch> = loads.iter().map(take).collect();
+            let fetches: Vec<Fetch> = loads.iter().map(take).collect();
             let share = {
                 let state = &task.server().state;
                 state.pool_capacity() / state.clients.len().max(1)
             };
-            let load = move || {
-                Fetch::load(&mut fetches, share.clamp(KEPT_BYTES_MIN, KEPT_BYTES_MAX));
-                fetches
-            };
             let Some(worker) = worker else { return };
-            let Some(fetches) = worker.run(load).await else { return };
+            let Some(fetches) = worker.run(move || load_blocks(fetches, share)).await else { return };
             for ((client, flight), fetch) in loads.into_iter().zip(fetches) {
                 client.borrow_mut().fetch = fetch;
                 flight.end(&task, Some(()));

@@ -174,9 +174,7 @@ impl Server {
         mode: Mode<'_>,
         execution: &mut Execution,
     ) -> Result<Option<Answer<Reply>>, Deferral> {
-        let result = self.state.execute(&mut self.keys, client, execution, mode.is_tentative, |executor| {
-            executor.execute(request)
-        });
+        let result = self.execute(client, request, execution, mode.is_tentative);
         let may_defer = mode.is_tentative || !self.keys.is_blocking();
         if may_defer && would_block(&result) {
             return Err(Deferral::Slow);
@@ -300,11 +298,7 @@ impl State {
     #[doc(hidden)]
     pub fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
         let budget = self.budget_for(&client.borrow());
-        if is_tentative {
-            budget.tentative(self.reply_room().min(TENTATIVE_BYTES)).with_effort_max(TENTATIVE_EFFORT)
-        } else {
-            budget
-        }
+        if is_tentative { tentative(budget, self.reply_room()) } else { budget }
     }
 
     /// Runs `work` with an executor on the connection thread.
@@ -350,6 +344,12 @@ impl State {
             self.table.named(&name).is_some_and(is_portable)
         })
     }
+}
+
+/// Limits an attempt to about a millisecond, and to `room` bytes.
+#[inline]
+pub(in crate::server) fn tentative(budget: Budget, room: usize) -> Budget {
+    budget.tentative(room.min(TENTATIVE_BYTES)).with_effort_max(TENTATIVE_EFFORT)
 }
 
 /// Returns whether a unit with these arguments takes too long for the connection thread.

@@ -117,10 +117,6 @@ impl Job {
         let catalog = self.table.catalog();
         let needs_server = Cell::new(false);
         let site = Site::Detached(Detached {
-            catalog,
-            caller: &self.caller,
-            cache: &mut runtime.cache,
-            libraries: &mut runtime.libraries,
             lacks_room: self.units.iter().any(|unit| unit.lacks_room),
             denies_writes: self.denies_writes,
             user: user.as_deref(),
@@ -128,7 +124,7 @@ impl Job {
             control: Some(&self.control),
             is_no_touch: self.is_no_touch,
             tracks_reads: self.tracks_reads,
-            needs_server: &needs_server,
+            ..Detached::new(catalog, &self.caller, runtime, &needs_server)
         });
         let Execution { session, journal } = &mut self.execution;
         execute_all(

@@ -26,14 +26,16 @@ use nokv_redis_data::unit::Multi;
 use super::access::{is_of_multi, is_of_web_page};
 use super::client::{ClientRef, Close, Queue, ReplyMode};
 use super::exec::Server;
+use super::prepare::Prepared;
 use crate::commands::{Command, Entry, Flags};
 use crate::executor::Request;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::server::remote::Event;
 
-pub(super) use self::inline::is_large;
+pub(super) use self::cold::load_blocks;
 pub use self::inline::{Deferral, Execution, Mode, commit_failure};
+pub(super) use self::inline::{is_large, tentative};
 pub use self::job::{Job, Ran, execute_all};
 pub use self::owners::Ticket;
 pub use self::parts::Parts;
@@ -88,7 +90,7 @@ impl Deferred {
 impl Server {
     /// Answers a request, or returns its unit if that has to wait.
     pub(super) fn submit(&mut self, client: &ClientRef, args: &[&[u8]], may_defer: bool) -> Option<Pending> {
-        let Deferred { entry, multi, deferral } = self.try_inline(client, args, may_defer)?;
+        let Deferred { entry, multi, deferral } = self.try_inline(client, args, None, may_defer)?;
         Some(self.defer(client, entry, (args, multi), deferral))
     }
 
@@ -97,6 +99,7 @@ impl Server {
         &mut self,
         client: &ClientRef,
         args: &[&[u8]],
+        prepared: Option<&Prepared>,
         may_defer: bool,
     ) -> Option<Deferred> {
         if args.is_empty() {
@@ -113,7 +116,8 @@ impl Server {
             }
             Ok(Admitted::Run(entry)) => {
                 let multi = take_multi(client, entry.command);
-                match self.start(client, entry, (args, multi.as_ref()), may_defer) {
+                let request = Request { multi: multi.as_ref(), prepared, ..Request::command(entry, args) };
+                match self.start(client, request, may_defer) {
                     Ok(answer) => answer,
                     Err(deferral) => {
                         client.borrow_mut().answer_later();
@@ -127,7 +131,10 @@ impl Server {
         let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));
         if !self.is_busy_for(client) {
             self.state.notify_remote(Event::RequestEnded);
-            client.borrow_mut().answer(&reply);
+            match prepared.and_then(Prepared::take_reply).filter(|_| !reply.is_error()) {
+                Some(encoded) => client.borrow_mut().answer_encoded(encoded),
+                None => client.borrow_mut().answer(&reply),
+            }
             self.serve_waiting();
         }
         None
@@ -158,11 +165,9 @@ impl Server {
     pub(super) fn start(
         &mut self,
         client: &ClientRef,
-        entry: &'static Entry,
-        (args, multi): (&[&[u8]], Option<&Multi>),
+        request: Request<'_>,
         may_defer: bool,
     ) -> Result<Answer<Reply>, Deferral> {
-        let request = Request { multi, ..Request::command(entry, args) };
         let mode = self.first_mode(request, may_defer)?;
         self.run_inline(client, request, mode, false)
     }

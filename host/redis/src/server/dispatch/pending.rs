@@ -60,6 +60,7 @@ pub struct Pending {
 impl Pending {
     pub fn request<'r>(&'r self, args: &'r [&'r [u8]]) -> Request<'r> {
         Request {
+            prepared: None,
             entry: self.entry,
             args,
             multi: self.unit.multi.as_ref(),

@@ -6,7 +6,7 @@ use super::dispatch::{Admitted, take_multi};
 use super::state::State;
 use crate::commands::adapter::ServerHost;
 use crate::commands::{Call, Entry};
-use crate::executor::{Executor, Journal, Site, WOULD_BLOCK};
+use crate::executor::{Executor, Journal, Request, Site, WOULD_BLOCK};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
 use crate::store::keyspace::Keyspace;
@@ -48,7 +48,8 @@ impl Server {
     /// The error of the command, or of its commit.
     pub fn run(&mut self, client: &ClientRef, entry: &'static Entry, args: &[&[u8]]) -> Answer<Reply> {
         let multi = take_multi(client, entry.command);
-        self.start(client, entry, (args, multi.as_ref()), false).unwrap_or(Err(WOULD_BLOCK))
+        self.start(client, Request { multi: multi.as_ref(), ..Request::command(entry, args) }, false)
+            .unwrap_or(Err(WOULD_BLOCK))
     }
 
     /// Removes a disconnected client.

@@ -24,6 +24,7 @@ use nokv_redis_data::commands::reads::Reads;
 use super::client::{ClientRef, ReplyMode};
 use super::dispatch::{Mode, is_large};
 use super::exec::Server;
+use super::prepare::Prepared;
 use crate::commands::{Entry, Flags, Table};
 use crate::executor::Request;
 use crate::fail::Fail;
@@ -76,6 +77,16 @@ impl Server {
     /// # Errors
     /// [`Apart`]: the request did not run, or must be rolled back.
     pub fn join(&mut self, pipeline: &mut Pipeline, client: &ClientRef, args: &[&[u8]]) -> Result<(), Apart> {
+        self.join_prepared(pipeline, client, args, None)
+    }
+
+    pub(super) fn join_prepared(
+        &mut self,
+        pipeline: &mut Pipeline,
+        client: &ClientRef,
+        args: &[&[u8]],
+        prepared: Option<&Prepared>,
+    ) -> Result<(), Apart> {
         let is_full = pipeline.ran.len() == COMMANDS_MAX
             || self.keys.txn().changes().bytes() > BYTES_MAX
             || client.borrow().out.len() > pipeline.replies_from + REPLY_BYTES_MAX;
@@ -109,9 +120,12 @@ impl Server {
             }
             server.keys.set_budget(server.state.budget(client, is_tentative));
             server.keys.starts_at(server.clock.unix_ms(), false);
-            server.state.execute(&mut server.keys, client, &mut execution, is_tentative, |executor| {
-                executor.execute(Request::command(entry, args))
-            })
+            server.execute(
+                client,
+                Request { prepared, ..Request::command(entry, args) },
+                &mut execution,
+                is_tentative,
+            )
         };
         let reply = if is_tentative { self.without_blocking(&mut run) } else { run(self) };
         self.state.counters.hits += execution.session.hits;
@@ -122,7 +136,10 @@ impl Server {
         self.state.note_slow(client, entry.command, args, spent);
         let mut client = client.borrow_mut();
         let protocol = client.protocol;
-        reply.write(protocol, &mut client.out);
+        match prepared.and_then(Prepared::take_reply) {
+            Some(encoded) => client.out.extend_from_slice(&encoded),
+            None => reply.write(protocol, &mut client.out),
+        }
         Ok(())
     }
 

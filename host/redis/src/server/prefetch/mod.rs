@@ -7,8 +7,9 @@ use std::ops::Range;
 use nokv_core::prefetch::KEYS_MAX;
 use nokv_redis_data::commands::reads::{Every, Reads};
 
+use crate::commands::Table;
 use crate::resp::request::{Limits, Parser};
-use crate::server::exec::Server;
+use crate::store::keyspace::Keyspace;
 
 /// Maximum requests and bytes per lookahead.
 const REQUESTS_MAX: usize = 32;
@@ -31,8 +32,8 @@ pub(super) struct Ahead {
 
 impl Ahead {
     /// Prefetches for the first requests in `bytes`. Returns the number of bytes covered.
-    pub(super) fn look(&mut self, server: &Server, db: u8, bytes: &[u8]) -> usize {
-        let seen = self.gather(server, bytes);
+    pub(super) fn look(&mut self, (table, store): (&Table, &Keyspace), db: u8, bytes: &[u8]) -> usize {
+        let seen = self.gather(table, bytes);
         let names = |places: &'_ [Range<usize>], each: &dyn Fn(&[&[u8]])| {
             for places in places.chunks(KEYS_MAX) {
                 let names: [_; KEYS_MAX] =
@@ -41,10 +42,10 @@ impl Ahead {
             }
         };
         if self.keys.len() > 1 {
-            names(&self.keys, &|keys| server.keys.prefetch(db, keys));
+            names(&self.keys, &|keys| store.prefetch(db, keys));
         }
         if let Some(key) = self.keys.last().filter(|_| self.members.len() >= MEMBERS_MIN) {
-            names(&self.members, &|members| server.keys.prefetch_members(db, &bytes[key.clone()], members));
+            names(&self.members, &|members| store.prefetch_members(db, &bytes[key.clone()], members));
         }
         self.keys.clear();
         self.members.clear();
@@ -62,7 +63,7 @@ impl Ahead {
     }
 
     /// Collects the keys and members of the first requests. Returns the number of bytes covered.
-    fn gather(&mut self, server: &Server, bytes: &[u8]) -> usize {
+    fn gather(&mut self, table: &Table, bytes: &[u8]) -> usize {
         let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
         let mut at = 0;
         self.unused = 0..0;
@@ -74,7 +75,7 @@ impl Ahead {
                 self.parsed.push(Default::default());
             }
             // After an invalid or incomplete request, the start of the next one is unknown.
-            let Some(len) = self.note(server, bytes, at, n) else { return bytes.len() };
+            let Some(len) = self.note(table, bytes, at, n) else { return bytes.len() };
             // The caller has parsed the first one.
             self.unused = 1..n + 1;
             at += len;
@@ -83,14 +84,14 @@ impl Ahead {
     }
 
     /// Parses the request at `at` as number `n`, collects its keys and members, and returns its length.
-    fn note(&mut self, server: &Server, bytes: &[u8], at: usize, n: usize) -> Option<usize> {
+    fn note(&mut self, table: &Table, bytes: &[u8], at: usize, n: usize) -> Option<usize> {
         let (offset, parser) = &mut self.parsed[n];
         *offset = at;
         parser.clear();
         let request = bytes.get(at..).filter(|request| request.first() == Some(&b'*'))?;
         let len = parser.parse(request, &Limits::USUAL).ok()??.len;
         let args = parser.places();
-        let entry = args.first().and_then(|name| server.state.table.named(&[&request[name.clone()]]));
+        let entry = args.first().and_then(|name| table.named(&[&request[name.clone()]]));
         let Some(entry) = entry.filter(|entry| entry.is_plain) else { return Some(len) };
         let every = |every: Every| every.of(args).take(NAMES_MAX).map(|arg| at + arg.start..at + arg.end);
         let reads = Reads::of(entry.command.keys, entry.command.flags);

@@ -20,7 +20,7 @@ fn encoded(requests: &[&str]) -> Vec<u8> {
 /// Keys, members, and how many of the requests were looked at.
 fn names(requests: &[&str]) -> (String, String, usize) {
     let (mut ahead, bytes) = (Ahead::default(), encoded(requests));
-    let seen = ahead.gather(&Bench::new().server, &bytes);
+    let seen = ahead.gather(Table::shared(), &bytes);
     let text = |places: &[Range<usize>]| {
         places
             .iter()
@@ -50,7 +50,7 @@ fn reads_no_string_that_is_named_as_a_collection() {
     bench.run("SADD set a");
     let reads_of = |request| {
         let before = db.stats().engine.counters["reads"];
-        Ahead::default().look(&bench.server, 0, &encoded(&[request]));
+        Ahead::default().look((Table::shared(), &bench.server.keys), 0, &encoded(&[request]));
         db.stats().engine.counters["reads"] - before
     };
     // One for the type, one for the head.
@@ -70,7 +70,8 @@ fn gets_on_in_any_bytes() {
         |(len, damages)| {
             let mut bytes = whole.clone();
             damages.into_iter().for_each(|(at, byte)| bytes[at] = byte);
-            let seen = Ahead::default().look(&bench.server, len as u8 % 2, &bytes[..len]);
+            let seen =
+                Ahead::default().look((Table::shared(), &bench.server.keys), len as u8 % 2, &bytes[..len]);
             prop_assert!((1..=len).contains(&seen));
             Ok(())
         },

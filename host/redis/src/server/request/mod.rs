@@ -128,6 +128,8 @@ pub struct Life {
     pub(super) is_pop: bool,
     /// Also for a TLS connection.
     pub(super) socket: Option<Socket>,
+    /// An I/O thread serves the socket.
+    pub(super) is_piped: bool,
     pub(super) memory: memory::Holdings,
 }
 
@@ -151,7 +153,9 @@ impl Life {
 
     /// Returns whether the client has closed its side, even behind unread input.
     pub(super) fn has_left(&self) -> bool {
-        self.departure.is_some() || self.socket.as_ref().is_some_and(Socket::is_read_closed)
+        // An I/O thread may not have seen the close yet.
+        let is_closed = |socket: &Socket| socket.is_read_closed() || (self.is_piped && socket.probe_close());
+        self.departure.is_some() || self.socket.as_ref().is_some_and(is_closed)
     }
 
     /// Returns whether the request has waited for too long to run for a client that has left.

@@ -1,5 +1,5 @@
 //! A seeded model test: fast, slow, stuck and departing clients share a server with a small pool. The test runs the
-//! server's tasks, workers and ticks itself, so a seed repeats.
+//! server's tasks, workers and ticks itself, so a seed repeats. The tasks of I/O threads are among them.
 //!
 //! 1. Every client that keeps reading gets its exact replies, and so the jobs that it has popped.
 //! 2. A client that leaves while its pop is held up gets an error, and the job stays in its list.
@@ -19,8 +19,9 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use super::stall::Stall;
 use super::{CANCELLED, Cause};
 use crate::server::client::{Client, ClientRef};
-use crate::server::connection::{Link, Shared, serve_requests};
+use crate::server::connection::{Link, Shared, serve_piped, serve_requests};
 use crate::server::dispatch::{Scheduler, Work};
+use crate::server::io::Lane;
 use crate::server::remote::Later;
 use crate::server::syncer::SyncHandle;
 use crate::testing::Bench;
@@ -46,6 +47,7 @@ struct World {
     spawned: Rc<RefCell<Vec<Later<()>>>>,
     tasks: Vec<(Later<()>, Arc<Woken>)>,
     work: Rc<RefCell<Vec<Work>>>,
+    lanes: Vec<Lane>,
     rng: Rng,
 }
 
@@ -58,7 +60,17 @@ impl World {
         let (tasks, queue) = (spawned.clone(), work.clone());
         let shared = Shared::new(server, SyncHandle::needless(), move |task| tasks.borrow_mut().push(task));
         Scheduler::install(&shared, false, move |work| queue.borrow_mut().push(work));
-        Self { shared, spawned, tasks: Vec::new(), work, rng: Rng::new(seed) }
+        Self { shared, spawned, tasks: Vec::new(), work, lanes: Vec::new(), rng: Rng::new(seed) }
+    }
+
+    fn with_io_threads(mut self, count: usize) -> Self {
+        for (lane, end) in Lane::open(&self.shared, count) {
+            let tasks = self.spawned.clone();
+            self.shared.spawn(end.run(move |task| tasks.borrow_mut().push(task)));
+            self.lanes.push(lane);
+        }
+        self.settle(&mut []);
+        self
     }
 
     fn below(&mut self, end: usize) -> usize {
@@ -73,10 +85,13 @@ impl World {
         let client = ClientRef::new(client.into());
         state.clients.insert(client.borrow().id, client.clone());
         let (shared, own) = (self.shared.clone(), client.clone());
-        self.shared.spawn(async move {
-            serve_requests(&shared, &own, far).await;
-            shared.server.borrow_mut().forget(&own);
-        });
+        match self.lanes.iter().cycle().nth(client.borrow().id as usize) {
+            Some(lane) => self.shared.spawn(serve_piped(shared, own, lane.attach(far))),
+            None => self.shared.spawn(async move {
+                serve_requests(&shared, &own, far).await;
+                shared.server.borrow_mut().forget(&own);
+            }),
+        }
         Peer { client, stream, request, sent: 0, expected, received: Vec::new(), credit: usize::MAX }
     }
 
@@ -197,7 +212,7 @@ fn draw(world: &mut World, n: usize) -> (Peer, Manner) {
             format!("MULTI\n{}EXEC\n", array(&["SET", key, part]).repeat(16)),
             format!("+OK\r\n{}*16\r\n{}", "+QUEUED\r\n".repeat(16), "+OK\r\n".repeat(16)),
         ),
-        9 => ("GET page\n".repeat(12), bulk(&"p".repeat(PAGE_BYTES)).repeat(12)),
+        9 => (array(&["GET", "page"]).repeat(12), bulk(&"p".repeat(PAGE_BYTES)).repeat(12)),
         10 => (array(&["EVAL", "redis.call('PUBLISH', 'news', ARGV[1])", "0", value]), "$-1\r\n".to_owned()),
         _ => ("SUBSCRIBE news\n".to_owned(), String::new()),
     };
@@ -239,8 +254,9 @@ fn without_time<T>(test: impl FnOnce() -> T) -> T {
     test()
 }
 
-fn run(seed: u64) -> Result<(), String> {
-    let world = &mut World::new(seed);
+fn run(seed: u64, io_threads: usize) -> Result<(), String> {
+    let world = &mut World::new(seed).with_io_threads(io_threads);
+    let idle_tasks = world.tasks.len();
     assert_eq!(world.ask(array(&["SET", "page", &"p".repeat(PAGE_BYTES)])), "+OK");
     let (mut peers, mut manners): (Vec<_>, Vec<_>) = (0..CLIENTS).map(|n| draw(world, n)).unzip();
     let (pool, pause_at) = (world.shared.server.borrow().state.pool.clone(), world.rng.below(20));
@@ -283,14 +299,18 @@ fn run(seed: u64) -> Result<(), String> {
     }
     world.settle(&mut []);
     let left = (pool.bytes(), pool.overdrawn(), world.tasks.len());
-    ensure(left == (0, [None; 2], 0), || format!("the bytes, overdrafts and tasks in the end are {left:?}"))
+    ensure(left == (0, [None; 2], idle_tasks), || {
+        format!("the bytes, overdrafts and tasks in the end are {left:?}")
+    })
 }
 
 /// `NOKV_DEPARTURES` sets the number of seeds.
 #[test]
 fn clients_that_keep_reading_are_served_beside_slow_stuck_and_departing_ones() {
     let seeds = std::env::var("NOKV_DEPARTURES").map_or(4, |seeds| seeds.parse().expect("a number"));
-    (1..=seeds).for_each(|seed| assert_eq!(without_time(|| run(seed)), Ok(()), "seed {seed}"));
+    for (seed, io_threads) in (1..=seeds).flat_map(|seed| [(seed, 0), (seed, 4)]) {
+        assert_eq!(without_time(|| run(seed, io_threads)), Ok(()), "seed {seed}, {io_threads} I/O threads");
+    }
 }
 
 #[cfg(feature = "planted")]
@@ -299,7 +319,7 @@ fn the_model_fails_without_cancellation_and_without_room_for_replies() {
     use crate::planted::{Bug, plant};
     for bug in [Bug::RequestsOutliveClients, Bug::RepliesNeedNoRoom] {
         plant(Some(bug));
-        assert!((1..=4).any(|seed| without_time(|| run(seed)).is_err()), "{bug:?}");
+        assert!((1..=4).any(|seed| without_time(|| run(seed, 0)).is_err()), "{bug:?}");
     }
     plant(None);
 }
@@ -437,4 +457,57 @@ fn after_a_stall_the_write_of_a_closed_connection_runs_before_that_of_an_open_on
         drop(links);
         assert_eq!(world.ask("GET k\n"), "$3\r\nnew");
     });
+}
+
+#[test]
+fn the_last_replies_on_an_io_thread_reach_a_slow_reader_unless_it_is_killed() {
+    for is_killed in [false, true] {
+        without_time(|| {
+            let (world, value) = (&mut World::new(1).with_io_threads(1), "v".repeat(25_000));
+            world.ask(array(&["SET", "k", &value]));
+            let mut peers = [world.connect(Vec::new(), Vec::new())];
+            // The third reply counts as sent, but does not fit the socket.
+            for _ in 0..3 {
+                peers[0].request.extend(array(&["GET", "k"]).bytes());
+                peers[0].credit = peers[0].request.len() - peers[0].sent;
+                world.settle(&mut peers);
+            }
+            peers[0].close_sending_side();
+            world.settle(&mut peers);
+            if is_killed {
+                let id = peers[0].client.borrow().id;
+                assert_eq!(world.ask(format!("CLIENT KILL ID {id}\n")), ":1");
+            }
+            peers[0].credit = usize::MAX;
+            world.settle(&mut peers);
+            assert_eq!(
+                peers[0].received.len(),
+                if is_killed { SOCKET_BYTES } else { 3 * bulk(&value).len() }
+            );
+        });
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_push_that_overtakes_the_close_of_a_waiter_on_an_io_thread_keeps_its_element() {
+    let (mut bench, (near, far)) = (Bench::new(), tokio::net::UnixStream::pair().expect("a socket pair"));
+    let waiter = bench.connect();
+    waiter.borrow_mut().life =
+        super::Life { socket: Some(near.into()), is_piped: true, ..Default::default() };
+    bench.run_as(&waiter, "BLPOP jobs 0");
+    socket2::SockRef::from(&far).shutdown(std::net::Shutdown::Both).expect("a shutdown");
+    assert_eq!([bench.run("RPUSH jobs job"), bench.run("LLEN jobs")], [":1", ":1"]);
+}
+
+#[test]
+fn the_head_start_after_a_stall_waits_for_input_that_an_io_thread_holds() {
+    let (mut bench, end) = (Bench::new(), std::time::Instant::now());
+    bench.client.borrow_mut().note_end_of_input();
+    bench.client.borrow_mut().life.is_piped = true;
+    bench.server.state.watch.stall = Stall::Draining(end);
+    for is_reading in [true, false] {
+        bench.client.borrow_mut().life.is_reading = is_reading;
+        assert_eq!(bench.server.state.is_draining(end), is_reading);
+    }
 }

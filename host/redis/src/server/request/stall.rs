@@ -6,6 +6,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::server::state::State;
+
 /// A longer gap between two ticks is a stall.
 const GAP_MAX: Duration = Duration::from_millis(super::SHORT_WAIT_MS);
 /// The time for the runtime to accept and read the closed connections.
@@ -37,6 +39,25 @@ impl Stall {
         if !self.is_draining(now) {
             *self = Self::NotBefore(now + GAP_MAX);
         }
+    }
+}
+
+impl State {
+    /// As [`Stall::is_draining`]. The head start lasts up to [`GAP_MAX`] longer while an I/O thread has yet to deliver
+    /// the input of a client that has left.
+    #[inline]
+    pub(in crate::server) fn is_draining(&mut self, now: Instant) -> bool {
+        let is_extended = |end| (end..end + GAP_MAX).contains(&now) && self.awaits_last_input();
+        matches!(self.watch.stall, Stall::Draining(end) if is_extended(end))
+            || self.watch.stall.is_draining(now)
+    }
+
+    #[cold]
+    fn awaits_last_input(&self) -> bool {
+        self.clients
+            .values()
+            .map(|client| client.borrow())
+            .any(|client| client.life.is_piped && client.life.is_reading && client.life.has_left())
     }
 }
 

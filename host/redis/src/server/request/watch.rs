@@ -49,7 +49,7 @@ fn counted_cause(client: &Client, is_routed: bool) -> Option<Cause> {
 impl State {
     /// Checks all requests. Call it on each tick.
     pub(in crate::server) fn watch_requests(&mut self) {
-        if !self.is_routed() {
+        if !self.is_routed() && !self.is_draining(Instant::now()) {
             self.watch.stall.note_tick(Instant::now());
         }
         let now_ms = self.routed().and_then(|remote| remote.now_ms());
@@ -93,7 +93,10 @@ impl State {
                     client.wake.notify_one();
                 }
             }
-            client.check_presence();
+            // Idle waiters must not cost a system call on each tick.
+            if !(client.life.is_piped && client.life.is_reading && client.blocked.is_some()) {
+                client.check_presence();
+            }
         }
         self.watch_memory();
         if was_paused { self.recheck_after_pause(now_ms) } else { self.notify_remote(Event::Watched(now_ms)) }

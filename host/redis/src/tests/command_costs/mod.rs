@@ -1,6 +1,6 @@
 //! The bytes that a command reads and logs grow no faster with its object than Redis documents.
 
-mod check;
+pub(crate) mod check;
 
 use nokv_db::Options;
 use nokv_testkit::TestDb;

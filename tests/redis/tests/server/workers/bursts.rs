@@ -16,7 +16,12 @@ fn burst(server: &Server, work: impl Fn(usize, &mut nokv_testkit::resp::Client) 
 
 #[test]
 fn a_burst_of_large_requests_and_one_of_large_replies_are_served_without_evictions() {
-    let (server, value) = (Server::start("maxmemory-clients 16mb"), "v".repeat(VALUE_BYTES / 4));
+    ["", "io-threads 5"].into_iter().for_each(large_requests_and_replies);
+}
+
+fn large_requests_and_replies(settings: &str) {
+    let (server, value) =
+        (Server::start(&format!("maxmemory-clients 16mb\n{settings}")), "v".repeat(VALUE_BYTES / 4));
     burst(&server, |n, client| {
         let mut args = vec![b"MSET".to_vec()];
         args.extend((0..4).flat_map(|part| [format!("{n}:{part}").into_bytes(), value.clone().into_bytes()]));

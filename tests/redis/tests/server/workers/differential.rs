@@ -17,7 +17,7 @@ const COMMANDS: &str = "SET ?S ?N; SET ?K ?M NX; SET ?S ?N KEEPTTL GET; GET ?K; 
     XADD ?X MAXLEN 5 ?I-0 f ?M; XGROUP CREATE ?X g 0 MKSTREAM; XREADGROUP GROUP g c COUNT 1 STREAMS ?X >; XPENDING ?X g; \
     JSON.SET ?J $ [?N]; JSON.ARRAPPEND ?J $ ?N; JSON.GET ?J; BF.ADD ?B ?M; BF.EXISTS ?B ?M; PUBLISH __key ?M";
 
-fn random_command(rng: &mut Rng, step: usize) -> String {
+pub fn random_command(rng: &mut Rng, step: usize) -> String {
     let all: Vec<_> = COMMANDS.split("; ").collect();
     let mut parts = all[rng.index(all.len())].split('?');
     let mut command = parts.next().expect("a name").to_owned();
@@ -49,7 +49,7 @@ fn random_requests(rng: &mut Rng, step: usize) -> Vec<String> {
 }
 
 /// The counters that do not depend on the route.
-fn statistics(server: &Server) -> Vec<String> {
+pub fn statistics(server: &Server) -> Vec<String> {
     let info = server.ask("INFO stats commandstats errorstats");
     let is_wanted = |line: &&str| {
         ["cmdstat_", "errorstat_", "keyspace_"].iter().any(|start| line.starts_with(start))

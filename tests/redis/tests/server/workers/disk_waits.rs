@@ -123,9 +123,7 @@ fn expiry_overlaps_its_reads_of_cold_collections() {
     cold.flush();
     let waits = cold.fs.clone().waits_of(|| {
         cold.run("DEBUG SET-ACTIVE-EXPIRE 1");
-        while !cold.client.ask("INFO stats").contains("expired_keys:100") {
-            std::thread::yield_now();
-        }
+        cold.server.until("INFO stats", "expired_keys:100");
     });
     assert!((1..=25).contains(&waits), "{waits} waits");
 }

@@ -10,6 +10,7 @@ mod cold;
 mod differential;
 mod disk_waits;
 mod harness;
+mod io_threads;
 mod scripts;
 
 /// A server whose key `cold` is on disk, and whose key `hot` is in memory.
@@ -313,4 +314,24 @@ fn a_wait_that_has_timed_out_does_not_answer_a_later_command() {
     let mut pusher = server.client();
     assert_eq!([pusher.ask("INCR hot"), pusher.ask("WAIT 1 0")], ["2", "1"]);
     assert_eq!([pusher.ask("RPUSH queue job"), client.reply()], ["1", "queue job"]);
+}
+
+#[test]
+fn a_pipeline_is_one_commit_beside_a_replica() {
+    let server = server("");
+    let (replica, mut client, before) = (server.replica(), server.client(), server.db.published_seq().0);
+    client.send(&["INCR hot"; 9].join("\r\n"));
+    (1..=9).for_each(|n| assert_eq!(client.reply(), n.to_string()));
+    // The key, and the row of the counters.
+    assert_eq!(server.db.published_seq().0, before + 2);
+    server.assert_equals_replica(&replica);
+}
+
+#[test]
+fn the_option_sync_writes_syncs_each_write_before_its_reply() {
+    let server =
+        Server::start_with("", nokv_db::Options { sync_writes: true, ..nokv_db::Options::new("db") });
+    assert_eq!(server.ask("CONFIG GET appendfsync"), "appendfsync always");
+    assert_eq!(server.ask("SET k v"), "OK");
+    assert_eq!(server.db.durable_seq(), server.db.published_seq());
 }

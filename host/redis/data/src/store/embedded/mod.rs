@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use nokv_core::engine::ReadMode;
+use nokv_core::engine::{CompressedValue, ReadMode};
 use nokv_core::formats::redis::Kind;
 use nokv_core::formats::{KeyRef, Seq};
 use nokv_core::read::ReadBudget;
@@ -212,6 +212,10 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         }
     }
 
+    fn compress_ahead(&self, table: Table, value: &[u8]) -> Option<CompressedValue> {
+        self.db.engine().compress_ahead(self.location_of(table).cf, value)
+    }
+
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
         let location = self.location_of(table);
         self.read(|mode| self.db.expiry_of_in(mode, location.cf, location.key(key, &mut Vec::new())))
@@ -313,6 +317,10 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
 
     fn sync(&self) -> Result<u64> {
         self.db.sync().map(|seq| seq.0)
+    }
+
+    fn wants_synced_writes(&self) -> bool {
+        self.db.options().sync_writes
     }
 
     fn keep_expired_from(&self, unix_ms: u64) {

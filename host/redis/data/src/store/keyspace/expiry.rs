@@ -161,7 +161,11 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn expiry_of(&mut self, db: u8, key: &[u8]) -> Answer<Option<u64>> {
         let table = Table::Keys(self.space(db));
-        Ok(self.txn.expiry_of(table, key)?.filter(|expires_at| !self.is_over(*expires_at)))
+        let expiry = self.txn.expiry_of(table, key)?;
+        if let Some(footprint) = &mut self.footprint {
+            footprint.note_expiry(expiry.unwrap_or(0));
+        }
+        Ok(expiry.filter(|expires_at| !self.is_over(*expires_at)))
     }
 
     /// The earliest time at which [`Keyspace::expire_due`] may have something to do.

@@ -7,6 +7,7 @@ use nokv_core::formats::redis::{Kind, NAME_BYTES_MAX};
 use super::{Found, Keyspace, Slot};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Stored, Table};
+use crate::store::field_expiry;
 
 impl Keyspace {
     /// Looks a key up.
@@ -65,6 +66,12 @@ impl Keyspace {
             self.txn.get_metadata(table, key)?
         };
         let Some((stored, len)) = entry else { return Ok(None) };
+        if let Some(footprint) = &mut self.footprint {
+            footprint.note_expiry(stored.expires_at);
+            footprint.note_expiry(
+                field_expiry::first_of(stored.kind, &stored.value).map_or(0, |first| first.max(1)),
+            );
+        }
         if self.is_over(stored.expires_at) {
             if self.takes_expired {
                 self.take_expired(self.space(db), key, stored.expires_at)?;

@@ -44,6 +44,7 @@ mod held;
 mod lookup;
 mod order;
 mod packed;
+mod prepared;
 mod random_key;
 mod room;
 mod scans;
@@ -58,6 +59,8 @@ pub(in crate::store) use held::{Elements, has_scores, state_of};
 pub use order::in_redis_order;
 #[doc(hidden)]
 pub use packed::packed_elements;
+#[doc(hidden)]
+pub use prepared::{Footprint, OldRow};
 #[doc(hidden)]
 pub use strings::join_chunks;
 pub(crate) use strings::{Parts, pad};
@@ -110,6 +113,8 @@ pub struct Keyspace {
     chunks_all_databases: bool,
     /// Set in a fork: the state needed to merge it back into its parent.
     origin: Option<Box<fork::Origin>>,
+    /// Set while reads are prepared for another thread.
+    footprint: Option<Box<Footprint>>,
 }
 
 impl Keyspace {
@@ -159,6 +164,7 @@ impl Keyspace {
             allows_packed: false,
             chunks_all_databases: false,
             origin: None,
+            footprint: None,
             txn,
             now: 0,
             effects: Effects::default(),

@@ -49,7 +49,8 @@ impl Collection<'_> {
 
 impl Keyspace {
     /// Returns whether the store may hold rows of the optimized format.
-    pub(in crate::store) const fn may_be_optimized(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn may_be_optimized(&self) -> bool {
         self.is_remote || self.allows_packed
     }
 

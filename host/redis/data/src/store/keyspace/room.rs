@@ -80,7 +80,10 @@ impl Keyspace {
     /// Records an access to a key that was found or created.
     pub(super) fn used(&mut self, space: u8, key: &[u8]) {
         if !self.spares_uses && (self.takes_expired || !self.uses.ignores_reads) {
-            self.uses.touch(space, key, self.now);
+            match &mut self.footprint {
+                Some(footprint) => footprint.note(super::prepared::Access::Use, space, key),
+                None => self.uses.touch(space, key, self.now),
+            }
         }
     }
 

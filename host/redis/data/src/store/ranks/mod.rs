@@ -69,6 +69,8 @@ pub struct Ranks {
     uses: u64,
     bytes: usize,
     sizes: Sizes,
+    /// Another thread has the indexes, so a command that needs one must run there.
+    are_elsewhere: bool,
 }
 
 impl Ranks {
@@ -80,12 +82,17 @@ impl Ranks {
             uses: 0,
             bytes: 0,
             sizes: SIZES,
+            are_elsewhere: false,
         }
     }
 
     /// A cache that never builds an index.
     pub(super) fn none() -> Self {
         Self { sizes: Sizes { entries_min: u64::MAX, ..SIZES }, ..Self::new() }
+    }
+
+    pub(super) fn elsewhere() -> Self {
+        Self { are_elsewhere: true, ..Self::new() }
     }
 
     /// Returns whether a key has an index.
@@ -233,6 +240,9 @@ impl Ranks {
     fn of<'t>(&mut self, txn: &'t Txn, table: Table, of: &Collection<'_>) -> Result<Option<(Name, Own<'t>)>> {
         if of.head.count < self.sizes.entries_min || !of.exists {
             return Ok(None);
+        }
+        if self.are_elsewhere {
+            return Err(nokv_core::Error::WouldBlock);
         }
         let (prefix, end) = (redis::collection_prefix(of.space(), of.head.collection), of.end());
         let changed_max = of.head.count / self.sizes.changed_one_in;

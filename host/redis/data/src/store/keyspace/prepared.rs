@@ -1,0 +1,157 @@
+//! Reads that another thread makes ahead of a command, and what its transaction needs to adopt them.
+
+use std::sync::Arc;
+
+use nokv_core::Result;
+use nokv_core::formats::redis::SPACES;
+use nokv_core::read::point::Value;
+
+use super::Keyspace;
+use crate::store::backend::{Backend, Stored, Table, Unchanged};
+use crate::store::ranks::Ranks;
+
+/// What a read-only command has depended on.
+#[doc(hidden)]
+#[derive(Clone, Default)]
+pub struct Footprint {
+    /// The seq before its first read.
+    since: u64,
+    /// The earliest expiry among its keys and their fields.
+    first_expiry: Option<u64>,
+    /// For each access: its kind, the key space, the length of the key as `u32`, and the key.
+    accesses: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Read,
+    /// A use for the eviction policies.
+    Use,
+}
+
+impl Footprint {
+    pub(super) fn note(&mut self, access: Access, space: u8, key: &[u8]) {
+        self.accesses.extend([access as u8, space]);
+        self.accesses.extend((key.len() as u32).to_le_bytes());
+        self.accesses.extend_from_slice(key);
+    }
+
+    /// 0 means never.
+    pub(super) fn note_expiry(&mut self, time: u64) {
+        if time != 0 {
+            self.first_expiry = Some(self.first_expiry.map_or(time, |first| first.min(time)));
+        }
+    }
+
+    fn keys(&self, access: Access) -> impl Iterator<Item = (u8, &[u8])> {
+        let mut rest = &self.accesses[..];
+        let all = std::iter::from_fn(move || {
+            let ([kind, space, len @ ..], after) = rest.split_first_chunk::<6>()?;
+            rest = after;
+            Some((*kind, (*space, rest.split_off(..u32::from_le_bytes(*len) as usize)?)))
+        });
+        all.filter_map(move |(kind, key)| (kind == access as u8).then_some(key))
+    }
+
+    /// Returns whether nothing that was read has expired at `now`.
+    pub fn lasts_at(&self, now: u64) -> bool {
+        self.first_expiry.is_none_or(|first| now < first)
+    }
+
+    pub const fn memory(&self) -> usize {
+        self.accesses.len()
+    }
+}
+
+/// The result of [`Backend::get_metadata`] for a key that a command will write.
+#[doc(hidden)]
+pub struct OldRow {
+    pub(in crate::store) of: Unchanged,
+    pub(in crate::store) row: Option<(Stored, u64)>,
+}
+
+impl OldRow {
+    pub fn memory(&self) -> usize {
+        self.of.key.len() + self.row.as_ref().map_or(0, |(stored, _)| stored.value.len())
+    }
+}
+
+/// On the thread that prepares.
+#[doc(hidden)]
+impl Keyspace {
+    /// A keyspace that never commits. A command that needs a rank index fails as after a cache miss.
+    pub fn for_preparing(backend: Arc<dyn Backend>) -> Self {
+        Self { ranks: Ranks::elsewhere(), ..Self::transient(backend, [0; SPACES], 0..0) }
+    }
+
+    /// Takes on the key spaces and the format of the server's keyspace.
+    pub const fn assume(&mut self, spaces: [u8; SPACES], is_optimized: bool) {
+        self.set_spaces(spaces);
+        self.allows_packed = is_optimized;
+    }
+
+    /// As [`Keyspace::begin`], for [`Keyspace::take_footprint`].
+    pub fn begin_footprint(&mut self, now: u64) {
+        self.begin(now);
+        let footprint = self.footprint.get_or_insert_default();
+        (footprint.since, footprint.first_expiry) = (self.txn.since(), None);
+        footprint.accesses.clear();
+    }
+
+    /// `None` if the transaction has written, or has found something expired, which the server has to delete.
+    pub fn take_footprint(&mut self) -> Option<Footprint> {
+        let mut footprint = self.footprint.take()?;
+        self.read_keys().for_each(|(space, key)| footprint.note(Access::Read, space, key));
+        let is_pure = self.txn.changes().is_empty() && footprint.lasts_at(self.now);
+        let footprint = self.footprint.insert(footprint);
+        is_pure.then(|| Footprint::clone(footprint))
+    }
+
+    /// Reads the row of a key.
+    ///
+    /// # Errors
+    /// The backend's error.
+    pub fn old_row(&self, db: u8, key: &[u8]) -> Result<OldRow> {
+        let of = Unchanged { table: Table::Keys(self.space(db)), key: key.to_vec(), since: self.txn.since() };
+        let row = self.txn.backend().get_metadata(of.table, key)?;
+        // A shared value would keep its whole block in memory.
+        let owned =
+            |(old, len): (Stored, u64)| (Stored { value: Value::owned(old.value.into_vec()), ..old }, len);
+        Ok(OldRow { of, row: row.map(owned) })
+    }
+}
+
+/// In the command's transaction. An error of the backend counts as a change: the command then meets it by itself.
+#[doc(hidden)]
+impl Keyspace {
+    /// Returns whether no commit has written one of the keys since they were read.
+    pub fn is_unchanged(&self, footprint: &Footprint) -> bool {
+        let (backend, since) = (self.txn.backend(), footprint.since);
+        backend.seq() == since
+            || footprint.keys(Access::Read).all(|(space, key)| {
+                backend
+                    .is_unchanged(&Unchanged { table: Table::Keys(space), key: key.to_vec(), since })
+                    .unwrap_or(false)
+            })
+    }
+
+    /// Returns whether no commit has written the row since it was read.
+    pub fn is_row_unchanged(&self, old: &OldRow) -> bool {
+        let backend = self.txn.backend();
+        backend.seq() == old.of.since || backend.is_unchanged(&old.of).unwrap_or(false)
+    }
+
+    /// Returns whether the open transaction has written one of the keys.
+    pub fn overwrites(&self, footprint: &Footprint) -> bool {
+        let changes = self.txn.changes();
+        !changes.is_empty()
+            && footprint.keys(Access::Read).any(|(space, key)| changes.get(Table::Keys(space), key).is_some())
+    }
+
+    /// Makes the reads those of the open transaction.
+    pub fn adopt(&mut self, footprint: &Footprint, is_use: bool) {
+        footprint.keys(Access::Read).for_each(|(space, key)| self.txn.note_read(Table::Keys(space), key));
+        let used_at = is_use.then_some(self.now);
+        footprint.keys(Access::Use).for_each(|(space, key)| self.used_elsewhere(space, key, used_at, false));
+    }
+}

@@ -1,0 +1,64 @@
+//! Finds the requests in a connection's input. It holds no byte back, and keeps its own copy of an incomplete request.
+//!
+//! After a request that it cannot follow, it guesses that the next piece of input starts a new one.
+
+use std::sync::Arc;
+
+use super::{Input, Job, View};
+use crate::resp::request::{Limits, Parser};
+use crate::server::io::{Charge, Credit};
+
+/// A larger request runs on a worker anyway.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+const LIMITS: Limits = Limits { args_max: 2048, bulk_bytes_max: REQUEST_BYTES_MAX };
+
+#[derive(Default)]
+pub(in crate::server) struct Framer {
+    /// The bytes of all input so far.
+    position: u64,
+    /// The incomplete request that ends there.
+    tail: Vec<u8>,
+    parser: Parser,
+    charge: Charge,
+}
+
+impl Framer {
+    /// Takes the next piece of input. Without a `view`, its job prepares nothing.
+    pub(in crate::server) fn feed(
+        &mut self,
+        new: &[u8],
+        view: Option<Arc<View>>,
+        credit: &Arc<Credit>,
+    ) -> Job {
+        let known = self.tail.len();
+        let start = self.position - known as u64;
+        self.position += new.len() as u64;
+        self.tail.extend_from_slice(new);
+        let (complete, is_valid) = self.skip_requests();
+        let (bytes, taken) = if complete == 0 {
+            (new.to_vec(), 0)
+        } else {
+            let rest = self.tail[complete..].to_vec();
+            self.charge = Charge::default();
+            (std::mem::replace(&mut self.tail, rest), known)
+        };
+        let grown = self.tail.capacity() - self.charge.bytes();
+        if !is_valid || self.tail.len() > REQUEST_BYTES_MAX || !self.charge.add(credit, grown) {
+            *self = Self { position: self.position, ..Self::default() };
+        }
+        Job::new(Input::new(bytes, taken, credit), (start, complete), view)
+    }
+
+    /// Returns the length of the complete requests in the tail, and whether the rest can become one.
+    fn skip_requests(&mut self) -> (usize, bool) {
+        let mut complete = 0;
+        while self.tail.get(complete) == Some(&b'*') {
+            match self.parser.parse(&self.tail[complete..], &LIMITS) {
+                Ok(Some(request)) => complete += request.len,
+                other => return (complete, other.is_ok()),
+            }
+            self.parser.clear();
+        }
+        (complete, complete == self.tail.len())
+    }
+}

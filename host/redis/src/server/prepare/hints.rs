@@ -1,0 +1,86 @@
+//! A connection's prepared results, and the view under which it wants more.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::{Batch, Input, Prepared, View};
+use crate::acl::User;
+use crate::server::client::ClientRef;
+use crate::server::exec::Server;
+
+/// A connection with this many unused batches is held up, and further results would go stale.
+const BATCHES_MAX: usize = 2;
+
+#[derive(Default)]
+pub(in crate::server) struct Hints {
+    /// None is empty.
+    batches: VecDeque<Batch>,
+    /// With the user that it was made for.
+    view: Option<(Arc<View>, Rc<User>)>,
+    /// The position in the input at which the query buffer starts.
+    origin: u64,
+}
+
+impl Hints {
+    /// The view for the next input, if that should be prepared.
+    pub(in crate::server) fn wanted(&self) -> Option<Arc<View>> {
+        self.view.as_ref().filter(|_| self.batches.len() < BATCHES_MAX).map(|(view, _)| view.clone())
+    }
+
+    /// Brings the view up to date.
+    pub(in crate::server) fn follow(&mut self, server: &Server, client: &ClientRef) {
+        let own = client.borrow();
+        if own.blocked.is_some() || own.is_postponed {
+            return self.give_up();
+        }
+        let Some(user) = own.user.as_ref().filter(|_| own.queue.is_none() && !server.keys.is_remote()) else {
+            self.view = None;
+            return;
+        };
+        let settings = server.state.data_settings();
+        if !self
+            .view
+            .as_ref()
+            .is_some_and(|(view, of)| Rc::ptr_eq(of, user) && view.holds(server, &own, &settings))
+        {
+            let view = View {
+                caller: server.caller(client, &[]),
+                is_optimized: server.keys.may_be_optimized(),
+                user: (!user.is_unrestricted()).then(|| User { passwords: Vec::new(), ..(**user).clone() }),
+            };
+            self.view = Some((Arc::new(view), user.clone()));
+        }
+    }
+
+    /// Returns the credit of a connection that may wait for long.
+    pub(in crate::server) fn give_up(&mut self) {
+        self.batches.clear();
+        self.view = None;
+    }
+
+    pub(in crate::server) fn take_from(&mut self, input: &mut Input) {
+        if !input.batch.results.is_empty() {
+            self.batches.push_back(std::mem::take(&mut input.batch));
+        }
+    }
+
+    /// The result for the request at `offset` of the query buffer. Drops those before it.
+    pub(in crate::server) fn seek(&mut self, offset: usize) -> Option<&Prepared> {
+        let position = self.origin + offset as u64;
+        while let Some(batch) = self.batches.front_mut().filter(|batch| batch.results[0].0 < position) {
+            batch.results.pop_front();
+            if batch.results.is_empty() {
+                self.batches.pop_front();
+            }
+        }
+        let (at, prepared) = self.batches.front()?.results.front()?;
+        (*at == position).then_some(prepared)
+    }
+
+    /// Records that `bytes` have left the front of the query buffer.
+    pub(in crate::server) fn advance(&mut self, bytes: usize) {
+        self.seek(bytes);
+        self.origin += bytes as u64;
+    }
+}

@@ -1,0 +1,102 @@
+//! Work that an [I/O thread](super::io) does ahead of the connection thread: it runs read-only commands, and for a
+//! write it reads the old row and compresses large values.
+//!
+//! ```text
+//! framer    finds the requests in a connection's input
+//! preparer  runs them, and changes nothing
+//! hints     keeps the results until the connection reaches their requests
+//! adopt     validates a result, and uses it in place of the command's handler
+//! ```
+//! 1. A result is a hint. Dropping it is always right.
+//! 2. A result belongs to a position in the input. If the framer errs, no request begins there.
+//! 3. A result replaces only the handler. Admission, the commit, durability and statistics are those of any command.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use nokv_core::engine::CompressedValue;
+use nokv_redis_data::unit::Caller;
+
+pub(super) use self::framer::Framer;
+pub(super) use self::hints::Hints;
+pub(super) use self::preparer::{Job, Preparer, Progress};
+use super::io::{Charge, Credit};
+use crate::acl::User;
+use crate::store::keyspace::{Footprint, OldRow};
+
+mod adopt;
+mod framer;
+mod hints;
+mod preparer;
+#[cfg(test)]
+mod tests;
+
+/// The outcomes of validation, for `INFO`.
+#[derive(Default)]
+pub(crate) struct ReadCounts {
+    pub(crate) used: u64,
+    pub(crate) dropped: u64,
+}
+
+/// The state of a client and its server that preparation assumes.
+pub(super) struct View {
+    caller: Caller,
+    is_optimized: bool,
+    /// `None` if unrestricted. It only avoids work: no result depends on it.
+    user: Option<User>,
+}
+
+/// The result of preparing one request.
+pub(crate) enum Prepared {
+    Read(Read),
+    Write { old: Cell<Option<Box<OldRow>>>, values: Cell<Vec<CompressedValue>> },
+}
+
+/// A read-only command that has succeeded.
+pub(crate) struct Read {
+    view: Arc<View>,
+    footprint: Footprint,
+    /// Encoded. Empty once it is taken.
+    reply: Cell<Vec<u8>>,
+    reply_bytes: Cell<usize>,
+    hits: u64,
+    misses: u64,
+    /// The request's last attempt has used this result.
+    is_adopted: Cell<bool>,
+}
+
+/// The results for one piece of input, each with the position of its request, in that order.
+#[derive(Default)]
+struct Batch {
+    results: VecDeque<(u64, Prepared)>,
+    charge: Charge,
+}
+
+/// A piece of a connection's input.
+pub(super) struct Input {
+    bytes: Vec<u8>,
+    /// The connection has the bytes before this offset.
+    taken: usize,
+    _charge: Charge,
+    batch: Batch,
+}
+
+impl Input {
+    pub(super) fn new(bytes: Vec<u8>, taken: usize, credit: &Arc<Credit>) -> Self {
+        let mut charge = Charge::default();
+        charge.add(credit, bytes.capacity());
+        Self { bytes, taken, _charge: charge, batch: Batch::default() }
+    }
+
+    /// Takes up to `most` bytes.
+    pub(super) fn read(&mut self, most: usize) -> &[u8] {
+        let start = self.taken;
+        self.taken += most.min(self.bytes.len() - start);
+        &self.bytes[start..self.taken]
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.taken == self.bytes.len()
+    }
+}

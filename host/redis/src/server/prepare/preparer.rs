@@ -1,0 +1,280 @@
+//! Prepares requests on an I/O thread. Its reads do not wait: a request that misses runs again after a load.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use nokv_core::read::fetch::{Fetch, Missed, ROUNDS_MAX};
+use nokv_redis_data::commands::Session;
+use nokv_redis_data::commands::reads::Reads;
+use nokv_redis_executor::catalog::Spec;
+use nokv_redis_executor::site::Permissions;
+
+use super::{Input, Prepared, Read, View};
+use crate::budget::Budget;
+use crate::commands::{Entry, Flags, Table};
+use crate::executor::{Detached, Executor, Journal, Request, Runtime, Site, parse_user};
+use crate::resp::reply::Reply;
+use crate::resp::request::{Limits, Parser};
+use crate::server::connection::{ArgList, FEW_ARGS};
+use crate::server::dispatch::{Parts, tentative};
+use crate::server::io::Credit;
+use crate::server::prefetch::Ahead;
+use crate::store::backend::{self, Backend};
+use crate::store::keyspace::Keyspace;
+
+/// The requests of one step.
+const STEP_REQUESTS: usize = 32;
+/// With less credit, replies would often be built only to be dropped.
+const ROOM_BYTES_MIN: usize = 64 << 10;
+/// A job ends when its results take this much.
+const JOB_BYTES_MAX: usize = 2 << 20;
+/// A smaller value is compressed in about the time that passing it on takes.
+const COMPRESSED_BYTES_MIN: usize = 1 << 10;
+/// Enough for the header and the end of a reply.
+const FRAME_BYTES: usize = 16;
+
+/// The preparation of one piece of input.
+pub(in crate::server) struct Job {
+    input: Input,
+    /// The position of the piece in the connection's input.
+    start: u64,
+    view: Option<Arc<View>>,
+    /// The complete requests that have had no attempt.
+    fresh: Range<usize>,
+    /// The offsets of the requests whose blocks are loaded, and of those that wait for the next load.
+    loaded: VecDeque<usize>,
+    missed: VecDeque<usize>,
+    loads: u32,
+    pub(in crate::server) fetch: Fetch,
+}
+
+/// What a job needs next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::server) enum Progress {
+    Done,
+    /// Another step.
+    More,
+    /// A load of its fetch, and then another step.
+    Load,
+}
+
+impl Job {
+    pub(super) fn new(input: Input, (start, complete): (u64, usize), view: Option<Arc<View>>) -> Self {
+        let (loaded, missed, fetch) = Default::default();
+        Self { input, start, view, fresh: 0..complete, loaded, missed, loads: 0, fetch }
+    }
+
+    /// Ends the job, done or not.
+    pub(in crate::server) fn finish(mut self) -> Input {
+        if self.loads > 0 {
+            self.input.batch.results.make_contiguous().sort_unstable_by_key(|(position, _)| *position);
+        }
+        self.input
+    }
+
+    fn end_round(&mut self) -> Progress {
+        if self.missed.is_empty() || self.loads == ROUNDS_MAX {
+            return Progress::Done;
+        }
+        self.loads += 1;
+        std::mem::swap(&mut self.loaded, &mut self.missed);
+        Progress::Load
+    }
+}
+
+/// Fails a command that checks rights by itself, so that no result depends on the user.
+struct NoRights;
+
+impl Permissions for NoRights {
+    fn allows(&self, _: &Spec, _: &[&[u8]]) -> bool {
+        false
+    }
+
+    fn allows_any_key(&self, _: &Spec, _: &[&[u8]]) -> bool {
+        false
+    }
+}
+
+/// Returns whether a data command's reply follows from the keys that it reads, and from which of them have expired.
+const fn is_pure_read(flags: Flags) -> bool {
+    const IMPURE: Flags = Flags::WRITE.and(Flags::BLOCKING).and(Flags::SCANS_KEYS).and(Flags::LOCAL);
+    flags.has(Flags::READ.and(Flags::TIMELESS)) && flags.0 & IMPURE.0 == 0
+}
+
+pub(in crate::server) struct Preparer {
+    parser: Parser,
+    ahead: Ahead,
+    runner: Runner,
+}
+
+impl Preparer {
+    /// `backend` must be non-blocking.
+    pub(in crate::server) fn new(table: &'static Table, backend: Arc<dyn Backend>) -> Self {
+        let (keys, runtime) = (Keyspace::for_preparing(backend), Runtime::new(None, parse_user));
+        Self {
+            parser: Parser::default(),
+            ahead: Ahead::default(),
+            runner: Runner { table, keys, runtime, now_ms: 0 },
+        }
+    }
+
+    /// Prepares some of the job's requests.
+    pub(in crate::server) fn step(&mut self, job: &mut Job, now_ms: u64, credit: &Arc<Credit>) -> Progress {
+        let Some(view) = job.view.take().filter(|_| credit.room() >= ROOM_BYTES_MIN) else {
+            return Progress::Done;
+        };
+        self.runner.now_ms = now_ms;
+        self.runner.keys.assume(view.caller.spaces, view.is_optimized);
+        let scope = std::mem::take(&mut job.fetch).enter();
+        // A command may see a collection's head and rows of different commits. That must cost no more than its result.
+        let progress = catch_unwind(AssertUnwindSafe(|| self.run(job, &view, credit))).unwrap_or_else(|_| {
+            *self = Self::new(self.runner.table, self.runner.keys.txn_ref().backend().clone());
+            Progress::Done
+        });
+        (job.fetch, job.view) = (scope.leave(), Some(view));
+        progress
+    }
+
+    fn run(&mut self, job: &mut Job, view: &Arc<View>, credit: &Arc<Credit>) -> Progress {
+        let (runner, mut seen_to) = (&mut self.runner, 0);
+        for _ in 0..STEP_REQUESTS {
+            let Some(at) = job.fresh.clone().next().or_else(|| job.loaded.pop_front()) else {
+                return job.end_round();
+            };
+            let (bytes, mut list) = (&job.input.bytes[at..], ArgList::default());
+            self.parser.clear();
+            let Ok(Some(request)) = self.parser.parse(bytes, &Limits::USUAL) else { return Progress::Done };
+            let args = list.fill(self.parser.args(bytes));
+            job.fresh.start += request.len;
+            let Ok(entry) = runner.table.resolve(args) else { continue };
+            let flags = entry.command.flags;
+            let is_of_server = runner.table.data(entry).is_none() && !flags.has(Flags::SCRIPT);
+            if is_of_server || flags.has(Flags::BLOCKING) || entry.command.name == "select" {
+                // It may begin a transaction, wait, or change the view.
+                job.fresh = 0..0;
+                continue;
+            }
+            let writes = flags.has(Flags::WRITE.and(Flags::CHEAP));
+            if !(writes || is_pure_read(flags))
+                || view.user.as_ref().is_some_and(|user| user.check(entry, args).is_err())
+            {
+                continue;
+            }
+            let may_name_many = !job.fresh.is_empty() || args.len() > FEW_ARGS;
+            if nokv_core::prefetch::WORKS && may_name_many && job.loads == 0 && at >= seen_to {
+                seen_to = at + self.ahead.look((runner.table, &runner.keys), view.caller.db, bytes);
+            }
+            Fetch::take_missed();
+            let result = if writes {
+                runner.write(view, entry, args)
+            } else {
+                runner.read(view, entry, args, credit.room())
+            };
+            if let Some((prepared, bytes)) = result {
+                let batch = &mut job.input.batch;
+                if !batch.charge.add(credit, bytes + size_of::<Prepared>()) {
+                    return Progress::Done;
+                }
+                batch.results.reserve_exact(usize::from(batch.results.is_empty()));
+                batch.results.push_back((job.start + at as u64, prepared));
+                if batch.charge.bytes() > JOB_BYTES_MAX {
+                    return Progress::Done;
+                }
+            } else if Fetch::take_missed() == Missed::Blocks {
+                job.missed.push_back(at);
+                runner.find_misses(view, args, credit.room());
+            }
+        }
+        Progress::More
+    }
+}
+
+/// Prepares single requests. Each result comes with the memory that it holds.
+struct Runner {
+    table: &'static Table,
+    keys: Keyspace,
+    runtime: Runtime,
+    now_ms: u64,
+}
+
+impl Runner {
+    fn read(
+        &mut self,
+        view: &Arc<View>,
+        entry: &'static Entry,
+        args: &[&[u8]],
+        room: usize,
+    ) -> Option<(Prepared, usize)> {
+        self.begin(view, room);
+        let (reply, Session { hits, misses, .. }) = self.execute(view, entry, args)?;
+        let footprint = self.keys.take_footprint()?;
+        let mut encoded =
+            Vec::with_capacity(FRAME_BYTES + if let Reply::Value(value) = &reply { value.len() } else { 0 });
+        reply.write(view.caller.protocol, &mut encoded);
+        let (bytes, reply_bytes) = (encoded.capacity() + footprint.memory(), encoded.len().into());
+        let (view, reply, is_adopted) = (view.clone(), encoded.into(), false.into());
+        Some((Prepared::Read(Read { view, footprint, reply, reply_bytes, hits, misses, is_adopted }), bytes))
+    }
+
+    /// The rows of further keys only reach the caches.
+    fn write(&mut self, view: &View, entry: &Entry, args: &[&[u8]]) -> Option<(Prepared, usize)> {
+        let db = view.caller.db;
+        self.keys.txn().begin();
+        let mut old = self.keys.old_row(db, args.get(1)?).ok();
+        if let Reads::Keys(keys) = Reads::of(entry.command.keys, entry.command.flags) {
+            let missed = keys.of(args).skip(1).filter(|key| self.keys.old_row(db, key).is_err()).count();
+            old = old.filter(|_| missed == 0);
+        }
+        let (old, table) = (old?, backend::Table::Keys(self.keys.space(db)));
+        let large = args[2..].iter().filter(|arg| arg.len() >= COMPRESSED_BYTES_MIN);
+        let values = Vec::from_iter(
+            large.filter_map(|value| self.keys.txn_ref().backend().compress_ahead(table, value)),
+        );
+        let bytes = old.memory() + values.iter().map(|value| value.memory()).sum::<usize>();
+        Some((Prepared::Write { old: Some(Box::new(old)).into(), values: values.into() }, bytes))
+    }
+
+    /// Runs the parts of a read that has missed, so that one load serves them all.
+    fn find_misses(&mut self, view: &View, args: &[&[u8]], room: usize) {
+        let mut parts = Parts::new(self.table);
+        parts.add(args, true);
+        self.begin(view, room);
+        for args in &parts.all {
+            if let Some(entry) =
+                self.table.resolve(args).ok().filter(|entry| is_pure_read(entry.command.flags))
+            {
+                self.execute(view, entry, args);
+            }
+        }
+    }
+
+    fn begin(&mut self, view: &View, room: usize) {
+        self.keys.begin_footprint(self.now_ms);
+        self.keys.set_budget(tentative(Budget::new(view.caller.settings.request_bytes_max, None), room));
+    }
+
+    /// `None` after any error: the connection thread reports it.
+    fn execute(&mut self, view: &View, entry: &'static Entry, args: &[&[u8]]) -> Option<(Reply, Session)> {
+        let (catalog, caller) = (self.table.catalog(), &view.caller);
+        let (mut session, needs_server) = (Session::new(caller.settings, caller.protocol), Cell::new(false));
+        let site = Site::Detached(Detached {
+            user: Some(&NoRights),
+            ..Detached::new(catalog, caller, &mut self.runtime, &needs_server)
+        });
+        let (keys, journal) = (&mut self.keys, &mut Journal::default());
+        let mut executor = Executor {
+            catalog,
+            keys,
+            session: &mut session,
+            journal,
+            site,
+            db: caller.db,
+            slices_left: None,
+        };
+        let reply = executor.execute(Request::command(entry, args)).ok()?;
+        (!reply.is_error()).then_some((reply, session))
+    }
+}
