@@ -233,7 +233,7 @@ fn the_nodes_of_version_7_are_recovered_without_their_flushed_keys() {
 
 #[test]
 fn a_killed_redis_server_has_every_type() {
-    for archive in ["2c43f6e2/redis", "adea1254/redis", "packed/redis"] {
+    for archive in ["2c43f6e2/redis", "adea1254/redis", "packed/redis", "v0_5/redis"] {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(archive, dir.path());
         let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
