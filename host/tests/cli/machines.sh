@@ -26,7 +26,7 @@ chown() {
 systemctl() {
   local command
   [ "$*" = "enable --now nokv-node" ] || return
-  sed -i "s|\"/etc/|\"$machine/etc/|; s|\":|\"$machine:|" "$machine/etc/nokv/node.toml"
+  sed -i "s|\"/etc/|\"$machine/etc/|; s|\"0.0.0.0:|\":|; s|\":|\"$machine:|" "$machine/etc/nokv/node.toml"
   read -ra command < <(sed -n "s|@CONFIG@|$machine/etc/nokv|; s|/var/|$machine&|; s| .NOKV_NODE_FLAGS||; s|^ExecStart=@PREFIX@/bin/||p" "$unit")
   env -i PATH="$PATH" "${command[@]}" >&2 &
 }

@@ -157,6 +157,9 @@ fn ten_lines_deploy_a_secure_cluster_with_redis() {
     let all: Vec<_> = examples(page).into_iter().filter(|(_, lines)| needs_machines(lines)).collect();
     assert!(page.lines().skip(all[0].0 - 1).take_while(|line| *line != "```").count() <= 10);
     let mut lines = vec![format!("source '{}/tests/cli/machines.sh'", env!("CARGO_MANIFEST_DIR"))];
+    let (_, file) = page.split_once("```toml\n").expect("the node's file");
+    let (file, _) = file.split_once("```").expect("its end");
+    lines.push(format!("cat > node.toml <<'EOF'\n{}EOF", file.replace(MACHINES.0, MACHINES.1)));
     lines.extend(all.iter().flat_map(|(_, lines)| lines).map(|line| line.replace(MACHINES.0, MACHINES.1)));
     // Neither port answers a client without a certificate.
     lines.push(format!("redis-cli -h {}1 -p 6380 --tls --cacert certs/ca.pem ping && exit 1", MACHINES.1));

@@ -33,6 +33,10 @@ impl Deployment {
         let (certs, native, redis) = (CertDir::empty(), free(host), free(&format!("{host}0")));
         let (_, script) = MANUAL.split_once("```sh\n").expect("an example");
         let (script, _) = script.split_once("for host in").expect("a loop");
+        let (_, file) = MANUAL.split_once("```toml\n").expect("the node's file");
+        let (file, _) = file.split_once("```").expect("its end");
+        let file = file.replace("0.0.0.0:9090", &format!("{host}:0"));
+        let script = format!("cat > node.toml <<'EOF'\n{file}EOF\n{script}");
         let script = script.replace("10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160", &native);
         let script = format!("nokv() {{ '{NOKV}' \"$@\"; }}\n{script}mv certs/* .");
         let output =
@@ -90,6 +94,8 @@ fn the_manuals_application_is_refused_for_every_native_call() {
     assert!(said.contains("-NOAUTH") && said.contains(":4711\r\n"), "{said}");
     assert_eq!(said.matches("-NOPERM").count(), 3, "{said}");
     assert!(!deployment.redis("client", &login).contains("+OK"));
+    let commands = format!("AUTH admin {}\r\nCONFIG GET maxclients", certs.read("admin.password").trim());
+    assert!(deployment.redis("admin", &commands).contains("maxclients"));
 
     for line in ["get app:a", "set app:a 1", "scan", "cluster status", "cluster split m", "cluster drain 1"] {
         let line = format!("{line} --cluster-ca ca.pem --cluster-cert app.pem --cluster-key app.key");
