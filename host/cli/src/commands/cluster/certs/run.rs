@@ -146,16 +146,22 @@ fn print(out: &mut dyn Write, directory: &Directory, entries: &[Entry]) -> io::R
     writeln!(out)?;
     if let Some((cert, key)) = first(Role::Node) {
         writeln!(out, "Node:          --cluster-ca {ca} --cluster-cert {cert} --cluster-key {key}")?;
-        let clients = if app.is_some() { &redis_ca } else { &ca };
-        writeln!(
-            out,
-            "Redis server:  --tls-ca-cert-file {clients} --tls-cert-file {cert} --tls-key-file {key}"
-        )?;
+        if app.is_some() {
+            writeln!(
+                out,
+                "Redis server:  --tls-ca-cert-file {redis_ca} --tls-cert-file {cert} --tls-key-file {key}"
+            )?;
+        } else {
+            writeln!(
+                out,
+                "Redis server:  run this command with --app NAME, for certificates that do not open the nodes"
+            )?;
+        }
     }
     if let Some((cert, key)) = first(Role::Client) {
         writeln!(out, "Client:        --cluster-ca {ca} --cluster-cert {cert} --cluster-key {key}")?;
     }
-    if let Some((cert, key)) = app.clone().or_else(|| first(Role::Client)) {
+    if let Some((cert, key)) = &app {
         writeln!(out, "redis-cli:     --tls --cacert {ca} --cert {cert} --key {key}")?;
     }
     if app.is_some() {
