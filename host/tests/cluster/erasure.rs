@@ -79,3 +79,24 @@ fn cluster_erase_needs_every_node_and_leaves_no_deleted_value_on_any() {
         assert!(!files_with(&nodes.workdir(id), std::slice::from_ref(&kept)).is_empty());
     }
 }
+
+#[test]
+fn cluster_erase_removes_cursors_and_reports_a_bound_with_a_deleted_name_until_it_is_merged() {
+    let mut nodes = Nodes::new("127.0.1.231");
+    nodes.start(1, "");
+    nodes.ok("cluster init --replicas 1 --cluster @1");
+    let server = Server::start("--cluster", &nodes.expand("@1"));
+    let names = ["bQzXwVuTsRpOnMlK", "cJiHgFeDcBaYxWvU"].map(str::to_owned);
+    let ([in_cursor, in_bound], mut redis) = (&names, server.connect());
+    redis.ask(&format!("MSET a 1 {in_cursor} 1 {in_bound} 1 kept 1"));
+    nodes.ok("cluster split kept --cluster @1");
+    let region = nodes.json(&format!("cluster split {in_bound} --cluster @1"))["region"].take();
+    assert!(!redis.ask("SCAN 0 COUNT 1").starts_with("[0 "));
+    assert_eq!(redis.ask(&format!("DEL {in_cursor} {in_bound}")), ":2");
+    let erase = || nodes.json("cluster erase --cluster @1 --timeout 5m")["stale_bounds"].take();
+    assert_eq!(erase(), serde_json::json!([region]));
+    nodes.ok(&format!("cluster merge {region} --cluster @1"));
+    assert_eq!(erase(), serde_json::json!([]));
+    nodes.kill_all();
+    assert_eq!(files_with(&nodes.workdir(1), &names), []);
+}

@@ -33,11 +33,17 @@ pub struct Load {
     /// The candidate split key separates keys that a coprocessor unit uses together, or gains nothing.
     is_ruled_out: bool,
     split_key: Option<Bytes>,
+    /// The longest prefix that the candidate shares with a key to its left. One more byte divides the load alike.
+    shared_bytes: usize,
     good_windows: u32,
     unspanned_windows: u32,
     is_busy: bool,
     /// Commands and coprocessor units per second in the last complete window.
     commands_per_second: u64,
+}
+
+fn shared_if_left(key: &[u8], split_key: &[u8]) -> usize {
+    if key < split_key { key.iter().zip(split_key).take_while(|(a, b)| a == b).count() } else { 0 }
 }
 
 impl Load {
@@ -53,6 +59,9 @@ impl Load {
         self.requests += 1;
         self.all += 1;
         let is_left = first < split_key;
+        self.shared_bytes = self.shared_bytes.max(shared_if_left(first, split_key));
+        let mut keys =
+            keys.inspect(|key| self.shared_bytes = self.shared_bytes.max(shared_if_left(key, split_key)));
         if keys.all(|key| (key < split_key) == is_left) {
             self.left += u64::from(is_left);
             self.right += u64::from(!is_left);
@@ -73,6 +82,7 @@ impl Load {
                 self.is_ruled_out = true;
             } else {
                 self.left += 1;
+                self.shared_bytes = self.shared_bytes.max(shared_if_left(highest, split_key));
             }
         }
     }
@@ -89,7 +99,7 @@ impl Load {
     /// Replaces the candidate split key. The new one must prove itself again.
     pub(crate) fn try_instead(&mut self, key: &[u8]) {
         self.split_key = Some(Bytes::copy_from_slice(key));
-        (self.good_windows, self.unspanned_windows) = (0, 0);
+        (self.good_windows, self.unspanned_windows, self.shared_bytes) = (0, 0, 0);
     }
 
     /// Whether the keys on the two sides of the candidate have long been busy, and never used together.
@@ -113,6 +123,7 @@ impl Load {
         *self = Self {
             since_ms: now_ms,
             split_key: self.split_key.take().filter(|_| is_good),
+            shared_bytes: if is_good { self.shared_bytes } else { 0 },
             good_windows: if is_good { self.good_windows.saturating_add(1) } else { 0 },
             unspanned_windows: if is_good && self.left + self.right == self.all {
                 self.unspanned_windows.saturating_add(1)
@@ -127,7 +138,8 @@ impl Load {
 
     /// The key at which the region should be split. Empty if no split is needed.
     pub fn split_key(&self) -> Bytes {
-        self.split_key.clone().filter(|_| self.good_windows >= WINDOWS).unwrap_or_default()
+        let key = self.split_key.clone().filter(|_| self.good_windows >= WINDOWS).unwrap_or_default();
+        key.slice(..key.len().min(self.shared_bytes + 1))
     }
 
     pub(super) const fn commands_per_second(&self) -> u64 {
@@ -164,6 +176,16 @@ mod tests {
         assert_eq!(split_key_of(100, |_| [7; 2]), None, "one hot key");
         assert_eq!(split_key_of(100, |n| [n; 2]), None, "keys in order");
         assert_eq!(split_key_of(100, |n| [n * 7 % 100, 1000]), None, "commands that span it");
+    }
+
+    #[test]
+    fn split_key_ends_where_it_differs_from_the_keys_to_its_left() {
+        let mut load = Load::default();
+        for second in 1..=u64::from(WINDOWS) {
+            load.count_units(&["user:mike", "user:mary", "user:anne"].map(|key| (key, key)));
+            load.end_window(second * 1000, 1);
+        }
+        assert_eq!(load.split_key(), "user:mi");
     }
 
     #[test]

@@ -12,10 +12,13 @@ use super::split_policy::SplitPolicy;
 use crate::affinity;
 use crate::group::Group;
 use crate::group::coprocessor::Evaluator;
+use crate::limits::BOUNDARY_BYTES_MAX;
 use crate::region::{covers, upper};
 
 /// The keys beside an affinity get a region of their own once they take the split size divided by this number.
 const REMAINDER_DIVISOR: u64 = 8;
+/// For a shorter split key, this fraction of the region may change sides.
+const SLACK_DIVISOR: u64 = 8;
 
 /// Measures a region, and chooses its split key if it exceeds the split size.
 pub(super) fn by_size<V: Vfs, I: MemIndex>(
@@ -38,7 +41,9 @@ pub(super) fn by_size<V: Vfs, I: MemIndex>(
         .filter(|prefix| affinity::separates(&middle, prefix) && bytes_of(db, region, prefix) <= bytes_max)
         .map(<[u8]>::len)
         .min();
-    let Some(len) = widest else { return Ok(Size { split_key: middle.into(), ..size }) };
+    let Some(len) = widest else {
+        return Ok(Size { split_key: shortened(db, region, middle, bytes).into(), ..size });
+    };
     let edges = [Some(middle[..len].to_vec()), prefix_end(&middle[..len])].into_iter().flatten();
     let with_smaller_part = |edge: Vec<u8>| {
         let left = db.engine().approximate_size(CfId::DEFAULT, &region.start, Some(edge.as_slice()));
@@ -52,6 +57,21 @@ pub(super) fn by_size<V: Vfs, I: MemIndex>(
         }
         _ => Size { is_kept_whole: true, ..size },
     })
+}
+
+/// The shortest prefix of `key` that divides a region of `bytes` about as well. A bound outlives the keys beside it, so
+/// it should tell little of their names.
+fn shortened<V: Vfs, I: MemIndex>(db: &Db<V, I>, region: &Region, mut key: Vec<u8>, bytes: u64) -> Vec<u8> {
+    let left_of = |end: &[u8]| db.engine().approximate_size(CfId::DEFAULT, &region.start, Some(end));
+    let left = left_of(&key);
+    let left_min = left - (bytes / SLACK_DIVISOR).min(left / 2);
+    let divides = |prefix: &[u8]| {
+        let is_in_mark = (1..=attached::MARK.len()).any(|len| prefix.ends_with(&attached::MARK[..len]));
+        *prefix > *region.start && !is_in_mark && left_of(prefix) >= left_min.max(1)
+    };
+    let len = (1..key.len().min(BOUNDARY_BYTES_MAX)).find(|len| divides(&key[..*len]));
+    key.truncate(len.unwrap_or(key.len()));
+    key
 }
 
 /// Returns the key that divides the region's load; empty if there is none, or if it is inside an affinity.

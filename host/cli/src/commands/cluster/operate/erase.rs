@@ -4,9 +4,11 @@
 use std::time::Instant;
 
 use nokv_client::space::FIRST_KEY;
-use nokv_client::space::front::SYSTEM;
+use nokv_client::space::front::{NOTES, SYSTEM};
 use nokv_client::{Bytes, ClusterError, Span, StoreState};
+use nokv_core::engine::prefix_end;
 use nokv_core::formats::redis::SYSTEM_BUILDING;
+use nokv_proto::attached;
 use nokv_proto::v1::{CollectedRegion, Erase, EraseProgress, StoreInfo};
 use serde_json::json;
 
@@ -15,6 +17,10 @@ use crate::output::plural;
 use crate::output::progress::{Progress, Unit};
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
+
+/// The notes of gateways are cached scripts, under this prefix, and the positions of scan cursors.
+const SCRIPT_NOTES: &[u8] = b"script/";
+const CURSORS_AT_ONCE: u32 = 256;
 
 /// Whether the regions together have all keys.
 fn cover_all_keys(collected: &[CollectedRegion]) -> bool {
@@ -78,6 +84,48 @@ impl Admin {
         Ok(())
     }
 
+    /// A cursor's position is the name of a key or element. A scan whose position is gone searches for it, or starts over.
+    fn remove_cursors(&self) -> Result<()> {
+        let cluster = self.client.cluster();
+        let mut rest = Some(Span { keys_only: true, with_expired: true, ..NOTES.span(&[], &[], None) });
+        while let Some(span) = rest {
+            let page = self.wait(cluster.scan(0, &span, CURSORS_AT_ONCE))?;
+            let cursors = page.pairs.into_iter().filter(|pair| !pair.key[1..].starts_with(SCRIPT_NOTES));
+            let deletes = Vec::from_iter(cursors.map(|pair| nokv_client::delete(pair.key)));
+            if !deletes.is_empty() {
+                self.wait(cluster.write(deletes))?;
+            }
+            rest = page.rest;
+        }
+        Ok(())
+    }
+
+    fn has_key_with(&self, prefix: &[u8]) -> Result<bool> {
+        let (start, end) = (Bytes::copy_from_slice(prefix), prefix_end(prefix).unwrap_or_default().into());
+        let mut rest = Some(Span { start, end, keys_only: true, with_attached: true, ..Span::default() });
+        while let Some(span) = rest {
+            let page = self.wait(self.client.cluster().scan(0, &span, 1))?;
+            if !page.pairs.is_empty() {
+                return Ok(true);
+            }
+            rest = page.rest;
+        }
+        Ok(false)
+    }
+
+    /// The regions whose start is not the beginning of any existing key, so that it may be a deleted name.
+    fn regions_with_stale_start(&self) -> Result<Vec<u64>> {
+        let (mut found, behind) = (Vec::new(), attached::behind(&[]));
+        for region in self.overview()?.0.regions.into_iter().filter_map(|of| of.region) {
+            let name = region.start.strip_suffix(&behind[..]).unwrap_or(&region.start);
+            // The first byte is the key space, and one more names nobody.
+            if name.len() > 2 && !self.has_key_with(name)? {
+                found.push(region.id);
+            }
+        }
+        Ok(found)
+    }
+
     fn await_collection(&self, stores: &[StoreInfo], up_to: u64) -> Result<Vec<CollectedRegion>> {
         let (progress, mut collected) =
             (Progress::on_stderr("regions", Unit::Steps), Vec::<CollectedRegion>::new());
@@ -120,6 +168,7 @@ impl<B: Backend> Session<'_, B> {
             }
         }
         admin.await_sweeps()?;
+        admin.remove_cursors()?;
         let up_to = admin.wait(admin.client.cluster().timestamps(1))?;
         self.note("collecting old versions")?;
         let erase = Erase { up_to, collected: admin.await_collection(&stores, up_to)? };
@@ -155,9 +204,16 @@ impl<B: Backend> Session<'_, B> {
         for store in &skipped {
             self.note(&format!("the removed node {store} does not answer: wipe its disk"))?;
         }
+        let bounds = admin.regions_with_stale_start()?;
+        for region in &bounds {
+            self.note(&format!(
+                "the start of region {region} may hold a deleted name: see nokv cluster regions; to remove it, run nokv \
+                 cluster merge {region} and erase again"
+            ))?;
+        }
         let erased: Vec<u64> = stores.iter().map(|store| store.id).collect();
         let text = format!("erased deleted data from the files of {}", plural(erased.len() as u64, "node"));
-        self.done(text, json!({"stores": erased, "skipped": skipped, "timestamp": up_to.to_string()}))
+        self.done(text, json!({"stores": erased, "skipped": skipped, "stale_bounds": bounds, "timestamp": up_to.to_string()}))
     }
 }
 
