@@ -10,6 +10,7 @@
 //! 1. A batch is admitted or throttled as a whole, before any of it is written. Throttling undoes the counts of the
 //!    batch's earlier keys.
 //! 2. All times come from the database's clock.
+//! 3. A node stores a client's key in several rows, so its leaders do the counting, through [`ClientKeys`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::Db;
 use crate::sync::Mutex;
-use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The value used when `hot_ring_top_k` is 0.
 const TOP_K_DEFAULT: usize = 16;
@@ -101,6 +102,8 @@ pub(crate) struct HotRings {
     value_log: Option<RotatingRing>,
     options: HotOptions,
     limited: AtomicU64,
+    /// Only [`ClientKeys`] counts reads and writes.
+    is_for_clients: AtomicBool,
     /// The most frequently read keys as of the last maintenance step.
     read_most: Mutex<Arc<[KeyBuf]>>,
 }
@@ -118,6 +121,7 @@ impl HotRings {
             clock,
             options,
             limited: AtomicU64::new(0),
+            is_for_clients: AtomicBool::new(false),
             read_most: Mutex::default(),
         }
     }
@@ -130,7 +134,9 @@ impl HotRings {
     /// Counts a point read of `key`.
     #[inline]
     pub(crate) fn on_read(&self, key: KeyRef<'_>) {
-        if let Some(ring) = &self.read {
+        if let Some(ring) = &self.read
+            && !self.is_for_clients.load(Ordering::Relaxed)
+        {
             ring.record(key, self.now(ring));
         }
     }
@@ -140,8 +146,8 @@ impl HotRings {
     #[inline]
     pub(crate) fn admit(&self, batch: &WriteBatch) -> Result<u32> {
         match &self.write {
-            Some(ring) => self.admit_to(ring, batch),
-            None => Ok(1),
+            Some(ring) if !self.is_for_clients.load(Ordering::Relaxed) => self.admit_to(ring, batch),
+            _ => Ok(1),
         }
     }
 
@@ -250,7 +256,45 @@ impl Heat for HotRings {
     }
 }
 
+/// Counts the keys of client requests in a database's trackers. They are keys of the default column family.
+#[derive(Clone)]
+pub struct ClientKeys(Arc<HotRings>);
+
+// A panic can only leave a count wrong.
+impl std::panic::UnwindSafe for ClientKeys {}
+impl std::panic::RefUnwindSafe for ClientKeys {}
+
+impl ClientKeys {
+    /// Counts a read.
+    pub fn count_read(&self, key: &[u8]) {
+        if let Some(ring) = &self.0.read {
+            ring.record(KeyRef::new(CfId::DEFAULT, key), self.0.now(ring));
+        }
+    }
+
+    /// Counts the writes of one request. Returns false and counts none if a key has reached `write_hot_key_limit`.
+    pub fn admit_writes(&self, keys: &[&[u8]]) -> bool {
+        let Some(ring) = &self.0.write else { return true };
+        let (now, limit) = (self.0.now(ring), u64::from(self.0.options.write_limit));
+        let keys = keys.iter().map(|key| KeyRef::new(CfId::DEFAULT, key));
+        if limit > 0 && keys.clone().any(|key| ring.frequency(key, now) >= limit) {
+            self.0.limited.fetch_add(1, Ordering::Relaxed);
+            return false;
+        }
+        keys.for_each(|key| ring.record(key, now));
+        true
+    }
+}
+
 impl<V: Vfs, I: MemIndex> Db<V, I> {
+    /// Hands the counting of reads and writes to the caller, for good. `None` without `hot_ring_enabled`.
+    #[doc(hidden)]
+    pub fn client_keys(&self) -> Option<ClientKeys> {
+        let hot = Some(&self.inner.hot).filter(|hot| hot.options.enabled)?;
+        hot.is_for_clients.store(true, Ordering::Relaxed);
+        Some(ClientKeys(hot.clone()))
+    }
+
     /// Returns a snapshot of the hot-key trackers. Takes time proportional to the number of tracked keys.
     pub fn hot_report(&self) -> HotReport {
         self.inner.hot.report()

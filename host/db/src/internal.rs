@@ -1,6 +1,12 @@
 //! For the other packages of NoKV. Not part of the API: any release may change it.
 
+pub use crate::hot::ClientKeys;
+pub use crate::options::hosts::{Host, NODE_MEM_TABLE_BYTES_MIN};
+pub use crate::options::size::{parse_size, show_size};
 pub use crate::pacing::WritePace;
 pub use crate::process_memory::{PROCESS_MEMORY, ProcessMemory, within_budget};
 pub use crate::stats::LatencyHistogram;
 pub use crate::transaction::{Attempts, ScannedRange, ScannedRow, StoredRows, TransactionState};
+
+/// The release, for packages outside the workspace.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");

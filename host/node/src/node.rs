@@ -225,6 +225,8 @@ impl Node {
         let to_join = Seeds::of(&options);
         let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
         let db = Db::open_private(database(options.database))?;
+        // From here on, the hot-key trackers leave out the node's own rows.
+        db.client_keys();
         let is_member = rows::load(&db)?.identity.is_some();
         // A member's internal clients ignore the seed addresses, which might lead to another cluster.
         let seeds: Vec<String> = match is_member {
@@ -365,19 +367,12 @@ pub fn self_address(address: SocketAddr) -> String {
 }
 
 /// A memtable must hold the largest command together with the rest of its apply batch.
-pub const MEM_TABLE_BYTES_MIN: usize = 32 << 20;
+pub const MEM_TABLE_BYTES_MIN: usize = nokv_db::internal::NODE_MEM_TABLE_BYTES_MIN;
 
-/// Overrides the engine options that a Raft store depends on.
-pub fn database(options: Options) -> Options {
-    Options {
-        // A replica must apply every committed entry, so no local limit may reject a write.
-        mem_table_bytes: options.mem_table_bytes.max(MEM_TABLE_BYTES_MIN),
-        max_batch_count: 0,
-        max_batch_bytes: 0,
-        write_hot_key_limit: 0,
-        // Flushes must be durable, because the Raft log is truncated on the strength of them.
-        manifest_sync: true,
-        write_batch_wait: Duration::ZERO,
-        ..options
+/// Overrides the engine options that a Raft store depends on, and logs each change.
+pub fn database(mut options: Options) -> Options {
+    for warning in nokv_db::internal::Host::Node.adapt(&mut options) {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
     }
+    options
 }

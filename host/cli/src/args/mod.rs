@@ -75,7 +75,8 @@ pub struct Cli {
 
     /// Database options file, as printed by `nokv options --toml`
     ///
-    /// Commands that write to the database apply all options; the others use only work_dir. --workdir overrides
+    /// Commands that write to the database apply the options, and servers log any exception. Other commands use only
+    /// work_dir. --workdir overrides
     /// work_dir. For `serve`, the file can also set every flag and, below a line `[redis]`, Redis settings. `redis` also
     /// accepts a redis.conf (any file whose name does not end in .toml). `pd` and `config` expect a topology file
     /// instead.

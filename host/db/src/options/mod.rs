@@ -19,8 +19,10 @@ use crate::index::MemTableEngine;
 mod bounds;
 mod collect;
 mod engine;
+pub(crate) mod hosts;
 mod hot;
 mod page;
+pub(crate) mod size;
 #[cfg(not(nokv_lite))]
 mod toml;
 mod value;

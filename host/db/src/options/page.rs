@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::OPTION_FIELDS;
+use super::hosts::TREATMENTS;
 
 const HEAD: &str = "\
 # Configuration
@@ -19,7 +20,7 @@ listener, the file system, `background_threads` and `seed` can only be set in co
 A node's file takes these keys too. A server sizes the memtables and caches that you do not set by its
 [memory budget](operate.md#memory), so they can differ from the defaults below.
 
-- **bytes**: an integer, or a string with a unit: `\"64KiB\"`, `\"64MiB\"`, `\"1GiB\"`.
+- **bytes**: an integer, or a string with a unit: `\"64KiB\"`, `\"64MB\"`, `\"1.5GiB\"`. All units are powers of 1024.
 - **duration**: a string with a unit: `\"250ms\"`, `\"30s\"`, `\"5m\"`, `\"1h\"`.
 - **ratio**: a finite, non-negative number.
 - **count**: a non-negative integer.
@@ -28,6 +29,15 @@ An unknown key, a wrong type or unit, or a value out of range is an error that n
 from the original NoKV, the error gives the new name.
 
 <!-- Generated from host/db/src/options. To update, run the `options_page` test with NOKV_BLESS=1. -->
+";
+
+const HOSTS: &str = "
+## Servers and nodes
+
+They apply all options but these, and log a warning if you set one. A gateway has no database, and applies none.
+
+| option | Redis server | node |
+|---|---|---|
 ";
 
 /// Renders the manual's configuration page as Markdown.
@@ -51,6 +61,10 @@ pub fn page() -> String {
         let kind = field.kind.name();
         // Writing to a string cannot fail.
         let _ = writeln!(out, "| `{}` | {kind} | {default} | {doc} |", field.name);
+    }
+    out.push_str(HOSTS);
+    for (name, [server, node]) in TREATMENTS {
+        let _ = writeln!(out, "| `{name}` | {server} | {node} |");
     }
     out
 }

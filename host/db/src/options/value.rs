@@ -159,7 +159,9 @@ fn whole_number(value: &DeValue<'_>, kind: OptionKind) -> Parsed<u128> {
             u128::from_str_radix(number.as_str().trim_start_matches('+'), number.radix())
                 .map_err(|_| format!("{number} is too large"))
         }
-        DeValue::String(text) if kind == OptionKind::Bytes => with_unit(text, &BYTE_UNITS, "64MiB"),
+        DeValue::String(text) if kind == OptionKind::Bytes => {
+            super::size::parse_size(text).map(u128::from).map_err(|why| format!("cannot be {text:?}: {why}"))
+        }
         other if kind == OptionKind::Bytes => Err(wrong("a size in bytes, such as 4096 or \"64MiB\"", other)),
         other => Err(wrong("a whole number", other)),
     }

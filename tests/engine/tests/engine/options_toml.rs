@@ -85,6 +85,13 @@ fn times_are_texts_with_units() {
 }
 
 #[test]
+fn sizes_take_the_units_of_flags() {
+    for text in ["64MB", "64MiB", "64mb", "0.0625G"] {
+        assert_eq!(parse(&format!("block_cache_bytes = {text:?}")).block_cache_bytes, 64 << 20);
+    }
+}
+
+#[test]
 fn a_ratio_may_be_a_whole_number() {
     assert_eq!(parse("value_log_gc_skip_score = 4").value_log_gc_skip_score, 4.0);
     assert_eq!(parse("value_log_gc_skip_score = 2.5e0").value_log_gc_skip_score, 2.5);
@@ -96,15 +103,16 @@ fn mistakes_name_key_file_and_line() {
     let cases = [
         ("no_such_option = 1", "t.toml:3: no_such_option is not an option"),
         ("block_byte = 1", "t.toml:3: block_byte is not an option; did you mean block_bytes?"),
-        ("block_bytes = \"4KB\"", "t.toml:3: block_bytes must be a whole number with a unit"),
-        ("block_bytes = \"4096\"", "t.toml:3: block_bytes must be a whole number with a unit"),
-        ("block_bytes = \"1.5KiB\"", "t.toml:3: block_bytes must be a whole number with a unit"),
-        ("block_bytes = \"-4KiB\"", "t.toml:3: block_bytes must not be negative"),
+        ("block_bytes = \"4KX\"", "t.toml:3: block_bytes cannot be \"4KX\": write a number"),
+        ("block_bytes = \"-4KiB\"", "t.toml:3: block_bytes cannot be \"-4KiB\""),
         ("block_bytes = -4096", "t.toml:3: block_bytes must not be negative"),
         ("block_bytes = 4096.0", "t.toml:3: block_bytes must be a size in bytes"),
         ("block_bytes = true", "t.toml:3: block_bytes must be a size in bytes"),
         ("block_bytes = 1", "t.toml:3: block_bytes must be between"),
-        ("block_bytes = \"99999999999999TiB\"", "t.toml:3: block_bytes must be at most"),
+        (
+            "block_bytes = \"99999999999999TiB\"",
+            "t.toml:3: block_bytes cannot be \"99999999999999TiB\": it is too large",
+        ),
         ("num_compactors = \"4\"", "t.toml:3: num_compactors must be a whole number, not the string"),
         ("num_compactors = \"4KiB\"", "t.toml:3: num_compactors must be a whole number, not the string"),
         ("hot_ring_bits = 256", "t.toml:3: hot_ring_bits must be at most 255"),

@@ -289,6 +289,23 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
 }
 
 impl<B: Backend> Session<'_, B> {
+    /// Adapts the database options to a server, and names those that it does not simply apply.
+    fn adapt_options(&mut self, args: &RedisArgs) {
+        let Some(options) = &mut self.config else { return };
+        if self.is_gateway {
+            for field in
+                nokv_db::OPTION_FIELDS.iter().filter(|field| field.value(options) != field.default_value())
+            {
+                tracing::warn!(target: LOG_TARGET, "the option {} has no effect: a gateway has no database", field.name);
+            }
+            return;
+        }
+        for warning in nokv_db::internal::Host::Server.adapt(options) {
+            tracing::warn!(target: LOG_TARGET, "{warning}");
+        }
+        options.sync_writes &= args.sync.is_none();
+    }
+
     /// Divides the memory budget, and sizes the database by its share.
     fn divide_memory(&mut self, config: &Config, budget: Budget, has_backup: bool) -> Result<memory::Shares> {
         let parts = if has_backup { Parts::default().backup() } else { Parts::default() }.redis(config);
@@ -319,6 +336,7 @@ impl<B: Backend> Session<'_, B> {
         }
         let wanted = config.port;
         args.service.start_log_of(&mut config)?;
+        self.adapt_options(args);
         let backup = backup::Settings::of(&config, self.is_gateway)?;
         let shares = self.divide_memory(&config, Budget::new(args.budget.memory), backup.is_some())?;
         let request_bytes = shares.size_redis(&mut config);
