@@ -64,3 +64,33 @@ fn a_hot_key_and_the_stages_of_its_writes_are_reported() {
     let series = format!("nokv_redis_command_duration_seconds_count{{command=\"incr\"}} {sent}\n");
     until("the gateway has counted every command", || metrics(&of_gateway).contains(&series).then_some(()));
 }
+
+#[test]
+fn a_node_counts_only_the_keys_of_clients_and_delays_writes_above_the_limit() {
+    let (mut nodes, dir) = (Nodes::new("127.0.1.141"), tempfile::tempdir().expect("a directory"));
+    let file = dir.path().join("node.toml");
+    let options =
+        "hot_ring_enabled = true\nhot_ring_window_slot_duration = \"1h\"\nwrite_hot_key_limit = 20\n";
+    std::fs::write(&file, options).expect("a file");
+    nodes.start(1, &format!("--metrics-addr @8 --config {}", file.display()));
+    nodes.ok("cluster init --replicas 1 --pd-addr @1");
+    let server = Server::start("--pd-addr", &nodes.expand("@1"));
+    let (mut client, mut writer) = (server.connect(), server.connect());
+    let hot = || nodes.json("hot --expvar @8")["hot"].take();
+    (0..5).for_each(|_| drop(client.ask("GET read")));
+    // It ends with the first write that fails, when the server stops.
+    std::thread::spawn(move || while writer.ask("INCR busy").starts_with(':') {});
+    until("the limit is reached", || {
+        (get(&nodes.expand("@8"), "/debug/vars").1["NoKV.Stats"]["write"]["hot_key_limited"].as_u64()
+            > Some(2))
+        .then_some(())
+    });
+    assert_eq!(hot()["write_keys"], serde_json::json!([{"key": "\u{1}busy", "count": 20}]));
+    let read = hot()["read_keys"].take();
+    let read = Vec::from_iter(
+        read.as_array().expect("a list").iter().map(|hot| &hot["key"]).filter(|key| *key != "\u{1}busy"),
+    );
+    assert_eq!(read, ["\u{1}read"]);
+    assert!(client.ask("GET busy").parse::<u32>().is_ok_and(|count| count <= 20));
+    assert_eq!(client.ask("INCR other"), ":1");
+}

@@ -23,6 +23,12 @@ pub(crate) use self::head::value_head;
 
 /// The applied state that a replica reads when it evaluates commands and collects garbage.
 pub trait Data {
+    /// The store's hot-key tracker, if it is enabled.
+    #[doc(hidden)]
+    fn hot_keys(&self) -> Option<nokv_db::internal::ClientKeys> {
+        None
+    }
+
     /// Returns an owned handle to the replica's applied state, for a coprocessor request to read.
     fn applied(&self) -> Arc<dyn Applied>;
 
@@ -119,6 +125,10 @@ pub struct Page<T> {
 pub type Row = (Vec<u8>, Vec<u8>);
 
 impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
+    fn hot_keys(&self) -> Option<nokv_db::internal::ClientKeys> {
+        self.client_keys()
+    }
+
     fn applied(&self) -> Arc<dyn Applied> {
         Arc::new(self.clone())
     }

@@ -45,8 +45,9 @@ impl Group {
         }
         let Some(command) = &request.command else { return Ok(()) };
         self.timestamps.on_request(highest_timestamp(&request));
-        if !self.reads.cold.is_retry() {
-            self.stats.count(command);
+        if !self.reads.cold.is_retry() && !self.stats.admit(command, ctx.data) {
+            self.mailbox.refuse(ticket, Why::Busy(super::stats::THROTTLE_MS));
+            return Ok(());
         }
         planted::instead!(
             ExpiredKeysAreRenewed

@@ -203,7 +203,8 @@ impl Group {
             self.applied.state(),
             (at, clock_offset_ms),
             room,
-        );
+        )
+        .counted_by(self.stats.hot_keys.clone());
         let result = evaluator.run(&run.program, run_at, rows).map(|(rows, reply)| (rows.finish(), reply));
         self.leader.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());
         let result = result.map(|((effects, cache), reply)| {
@@ -221,7 +222,7 @@ impl Group {
         } else {
             self.stats.load.count_reading_units(&touched);
         }
-        touched.iter().for_each(|(lowest, _)| self.stats.busy_keys.count(lowest));
+        self.stats.count_units(&touched, &effects.writes);
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();
         }

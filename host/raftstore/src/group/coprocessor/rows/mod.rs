@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
+use nokv_db::internal::ClientKeys;
 use nokv_percolator::{Lock, unix_ms};
 use nokv_proto::internal::Arena;
 use nokv_proto::v1::{self, Mutation, MutationKind, PeerState, Value};
@@ -19,6 +20,7 @@ use super::touched::Touched;
 use crate::flush_locks::FlushLocks;
 use crate::group::NO_REGION;
 use crate::group::overlay::Overlay;
+use crate::group::stats::written_keys;
 use crate::group::tally::{Replaced, replaced};
 use crate::group::validate::Room;
 use crate::refusal::lock_of;
@@ -122,6 +124,7 @@ pub struct CoprocessorRows {
     region: u64,
     room: Room,
     obstacle: Option<Obstacle>,
+    hot_keys: Option<ClientKeys>,
 }
 
 fn value_of(write: &Mutation) -> Value {
@@ -160,7 +163,14 @@ impl CoprocessorRows {
             region: region.id,
             room,
             obstacle: None,
+            hot_keys: None,
         }
+    }
+
+    /// Counts the writes. A unit that writes a key at its limit falls back to a transaction, and waits there alone.
+    pub(super) fn counted_by(mut self, hot_keys: Option<ClientKeys>) -> Self {
+        self.hot_keys = hot_keys;
+        self
     }
 
     /// Leaves every range index incomplete.
@@ -378,6 +388,9 @@ impl CoprocessorRows {
         for write in &writes {
             self.admit(&write.key)?;
             self.spend(write.key.len() + write.value.len())?;
+        }
+        if self.hot_keys.as_ref().is_some_and(|hot| !hot.admit_writes(&written_keys(&writes))) {
+            return Err(NeedsTransaction);
         }
         self.writes.extend(
             writes
