@@ -198,6 +198,7 @@ impl Error {
                 | Self::Unavailable(_)
                 | Self::Other { kind: ErrorKind::Conflict | ErrorKind::Unavailable, .. }
         ) || self.is_no_space()
+            || matches!(self, Self::Io { source, .. } if source.kind == crate::vfs::IoErrorKind::TooManyFiles)
     }
 
     /// Whether this is a disk-full error, which leaves no partial effect. A sync that runs out of space counts as a

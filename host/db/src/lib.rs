@@ -67,16 +67,21 @@ pub use events::{Event, EventListener};
 #[doc(hidden)]
 pub use group_sync::race_for_syncs;
 pub use hot::{HotReport, HotRingReport};
-pub use index::{BuiltinCursor, BuiltinEntries, BuiltinIndex, MemTableEngine};
-pub use iter::{InternalEntry, InternalIter, InternalKey, Iter, IterOptions, split_internal_key};
+#[doc(hidden)]
+pub use index::{BuiltinCursor, BuiltinEntries};
+pub use index::{BuiltinIndex, MemTableEngine};
+#[doc(hidden)]
+pub use iter::{InternalEntry, InternalIter, InternalKey, split_internal_key};
+pub use iter::{Iter, IterOptions};
 pub use nokv_core as core;
 pub use nokv_core::clock::{Clock, ManualClock};
+#[doc(hidden)]
 pub use nokv_core::engine::watchdog::Decision as WatchdogDecision;
-pub use nokv_core::engine::{
-    CfOptions, CheckReport, GcReport, OpenReport, RaftStatus, RecordKind, ReplacedRange, TypedSection,
-    WalSegment, WalStatus,
-};
+pub use nokv_core::engine::{CfOptions, CheckReport, GcReport, OpenReport, ReplacedRange};
+#[doc(hidden)]
+pub use nokv_core::engine::{RaftStatus, RecordKind, TypedSection, WalSegment, WalStatus};
 pub use nokv_core::formats::{CfId, Kind, Seq, Version};
+#[doc(hidden)]
 pub use nokv_core::manifest::{RaftPointer, RegionEpoch, RegionMeta, RegionPeer, RegionState};
 pub use nokv_core::read::point::Value;
 pub use nokv_core::table::Compression;
@@ -84,7 +89,9 @@ pub use nokv_core::wal::{Position, RecordCounts};
 pub use nokv_core::write::WriteBatch;
 pub use nokv_core::{Error, ErrorKind, MemIndex, Result, Vfs};
 pub use nokv_vfs_std::StdFs;
-pub use options::{OPTION_FIELDS, OptionField, OptionKind, Options, page as options_page};
+pub use options::Options;
+#[doc(hidden)]
+pub use options::{OPTION_FIELDS, OptionField, OptionKind, page as options_page};
 pub use shared_cache::SharedCache;
 pub use stats::{Health, RegionMetrics, StatsCollector, StatsSnapshot};
 pub use table_writer::TableWriter;
@@ -308,6 +315,11 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         };
         let engine_options = options.to_engine(index, ids.next());
         let engine = Engine::open_with_caches(fs, &dir, engine_options, environment, cache.tables.clone())?;
+        let report = engine.open_report();
+        if !(report.clean || report.created || options.read_only) {
+            let cut_bytes = report.cut.as_ref().map_or(0, |cut| cut.bytes);
+            tracing::info!(batches = report.replayed_batches, cut_bytes, "recovered after an unclean stop");
+        }
         if options.keep_expired {
             // ORDER: apply `keep_expired` before the background threads start, or a compaction could drop expired
             // entries.

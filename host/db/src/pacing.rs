@@ -79,6 +79,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             WritePace::Delayed => self.inner.queue.debt.due().unwrap_or_else(now),
             WritePace::Stopped => now() + DEBT_MAX,
         };
+        self.inner.signals.note_throttle(self.inner.engine.monotonic_ns());
         self.inner.signals.wait_change(epoch, Some(until));
     }
 }

@@ -65,6 +65,13 @@ impl HostSignals {
         true
     }
 
+    /// Logs that writers wait for background work, at most as often as a failure.
+    pub(crate) fn note_throttle(&self, now_ns: u64) {
+        if self.should_log_failure("throttle", now_ns) {
+            tracing::info!("writes are throttled until flushes and compactions catch up");
+        }
+    }
+
     /// Records that a background step succeeded, so that its next failure is logged as an error.
     pub(crate) fn succeeded(&self, step: &str) {
         self.failing.lock().remove(step);

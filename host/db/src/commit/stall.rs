@@ -120,6 +120,7 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
                     return Ok(());
                 }
                 OWED.set(0);
+                target.signals.note_throttle(target.engine.monotonic_ns());
                 let until = now() + Duration::from_nanos(owed.min(DELAY_NS_MAX));
                 if deadline.is_some_and(|d| d < until) {
                     return Err(Error::DeadlineExceeded);
@@ -127,7 +128,10 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
                 target.signals.wait_change(epoch, Some(until));
                 return Ok(());
             }
-            Stall::Stop => target.wait_for_work(epoch, deadline)?,
+            Stall::Stop => {
+                target.signals.note_throttle(target.engine.monotonic_ns());
+                target.wait_for_work(epoch, deadline)?;
+            }
         }
         stall = target.engine.stall();
     }
