@@ -35,6 +35,26 @@
 //! | handle errors | [`Error::kind`], [`ErrorKind`] |
 //! | simulate power failures in tests | [`Db::open_on`] with the package `nokv-vfs-mem` |
 //! | write code for both an embedded database and a cluster | [`CoreApi`] |
+//! | serve a database to Redis clients | `Bound` and `Config` in the module `redis` |
+//! | use a cluster, or run one of its nodes | `Client` and `Node` in the module `cluster` |
+//!
+//! # Cargo features
+//!
+//! | feature | default | adds |
+//! |---|---|---|
+//! | `art`, `skiplist` | yes | the memtable indexes; a database needs one |
+//! | `lz4`, `zstd` | `lz4` | compression |
+//! | `mmap` | yes | memory-mapped writes of the log |
+//! | `metrics` | yes | an HTTP server for statistics and health checks |
+//! | `redis` | yes | the Redis-compatible server |
+//! | `cli` | yes | the program `nokv` |
+//! | `typed` | no | tables with typed keys and serde values |
+//! | `client` | no | the client of a cluster |
+//! | `cluster` | no | that client, and nodes |
+//! | `tls` | no | encrypted connections |
+//! | `s3`, `encryption` | no | backups in S3 and encrypted backups, in the program |
+//!
+//! `zstd`, `tls` and `s3` need a C compiler.
 //!
 //! # Durability
 //!

@@ -19,7 +19,7 @@ from ._errors import (
     UnavailableError,
     UnsupportedError,
 )
-from ._nokv import Scan
+from ._nokv import Scan, __version__
 from ._server import Server, serve
 
 __all__ = [
@@ -45,5 +45,6 @@ __all__ = [
     "Transaction",
     "UnavailableError",
     "UnsupportedError",
+    "__version__",
     "serve",
 ]

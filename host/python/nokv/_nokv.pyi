@@ -6,7 +6,9 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar, final, overload
 
 from typing_extensions import Self, disjoint_base  # noqa: UP035
 
-__all__ = ["Attempts", "Batch", "Db", "Scan", "Snapshot", "Transaction"]
+__all__ = ["Attempts", "Batch", "Db", "Scan", "Snapshot", "Transaction", "__version__"]
+
+__version__: str
 
 _T = TypeVar("_T")
 _Row_co = TypeVar("_Row_co", covariant=True)

@@ -28,6 +28,7 @@ use pyo3::prelude::*;
 fn _nokv(module: &Bound<'_, PyModule>) -> PyResult<()> {
     error::load_classes(module.py())?;
     fork::register_hooks(module)?;
+    module.add("__version__", nokv_db::internal::VERSION)?;
     module.add_class::<attempts::Attempts>()?;
     module.add_class::<batch::Batch>()?;
     module.add_class::<db::Db>()?;
