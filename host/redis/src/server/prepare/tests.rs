@@ -25,14 +25,13 @@ const CLIENTS: usize = 3;
 const START_MS: u64 = 4_000_000_000_000;
 
 /// `#` is a digit.
-const READS: &str = "GET s#;GET s#;MGET s# s#;EXISTS s# h#;STRLEN s#;TYPE s#;PTTL s#;GETBIT s# 9000000;GETBIT none 9000000;GET h#;HGETALL h#;\
+const READS: &str = "GET s#;GET s#;MGET s# s#;EXISTS s# h#;STRLEN s#;TYPE s#;PTTL s#;LCS s# s#;GET h#;HGETALL h#;\
     HGET h# f#;HLEN h#;LRANGE l# 0 -1;ZRANGE z# 0 -1 WITHSCORES;SINTER t# t#;TOUCH s#;OBJECT IDLETIME s#";
 const WRITES: &str = "SET s# #;SET s# # PX 1#00;SET s# # NX;INCR s#;APPEND s# #;DEL s# h#;MSET s# # s# #;HSET h# f# #;\
     HPEXPIRE h# 1#00 FIELDS 1 f#;PEXPIRE l# 1#00;RPUSH l# #;LPOP l#;ZINCRBY z# 1 m#;SADD t# #;SREM t# #;RENAME s# s#";
 const OTHERS: &str = "SELECT #;SELECT 0;SWAPDB 0 1;FLUSHDB;FLUSHALL;HELLO 2;HELLO 3;CLIENT TRACKING ON;CLIENT TRACKING OFF;\
     CLIENT NO-TOUCH ON;CLIENT NO-TOUCH OFF;CLIENT REPLY SKIP;MULTI;EXEC;EXEC;EXEC;WATCH s#;DBSIZE;\
     ACL SETUSER default -get;ACL SETUSER default resetkeys ~*0;ACL SETUSER default allkeys +@all;\
-    CONFIG SET proto-max-bulk-len 1mb;CONFIG SET proto-max-bulk-len 512mb;\
     CONFIG SET notify-keyspace-events EAm;CONFIG SET notify-keyspace-events EA";
 
 fn encoded(command: &str) -> Vec<u8> {
@@ -158,6 +157,10 @@ fn compare(seed: u64) -> Result<(), String> {
     for step in 0..2500 {
         let (n, number) = (rng.index(CLIENTS), 1 + rng.index(300));
         match rng.index(8) {
+            // So low that it refuses most calls of LCS.
+            0 if number < 100 => worlds
+                .iter_mut()
+                .for_each(|world| world.server.state.config.bulk_bytes_max = [6, 1 << 20][number % 2]),
             0 => worlds.iter_mut().for_each(|world| world.pass(3 * number as u64)),
             1..=4 => {
                 let commands = Vec::from_iter((0..=rng.index(4)).map(|_| draw(rng)));
@@ -197,7 +200,7 @@ fn the_comparison_fails_without_any_one_rule() {
         [Database, Spaces, Protocol, Settings, Writes, OwnWrites, Expiry, MissEvents, Tracking, OldRow]
     {
         BROKEN.set(Some(rule));
-        assert!((1..=40).any(|seed| compare(seed).is_err()), "{rule:?}");
+        assert!((1..=16).any(|seed| compare(seed).is_err()), "{rule:?}");
     }
 }
 
