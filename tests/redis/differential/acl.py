@@ -350,15 +350,10 @@ class Round:
         self.history.append(f"aclfile: {lines}")
         for side in self.sides:
             side.file.write_text("".join(f"{line}\n" for line in [ADMIN, *lines]))
-        is_gateway = self.sides[1].is_gateway
-        if is_gateway:
+        if self.sides[1].is_gateway:
             # A gateway reads the file with the value of its own configuration.
             self.call(self.admin, ["CONFIG", "SET", "acl-pubsub-default", "resetchannels"])
-        if self.call(self.admin, ["ACL", "LOAD"]) == Status(b"OK") and not is_gateway:
-            # A single server disconnects all users but `default`.
-            redis = self.admin.clients[0]
-            for user in set(redis.must("ACL", "USERS")) - {b"default"}:
-                redis.must("CLIENT", "KILL", "USER", user)
+        self.call(self.admin, ["ACL", "LOAD"])
         self.admin.close()
         self.admin.clients = [side.admin() for side in self.sides]
 
