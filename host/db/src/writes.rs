@@ -8,6 +8,13 @@ use super::commit::CommitParams;
 use super::transaction::Attempts;
 use super::{Db, Expiry, SCRATCH, Transaction, WriteOptions, WriteSnapshot};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    Ordinary,
+    Paced,
+    Replica,
+}
+
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Sets `key` to `value`.
     ///
@@ -135,13 +142,19 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # Errors
     /// As [`Db::write`].
     pub fn write_for_more(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
-        self.write_batch(batch, options, false)
+        self.write_batch(batch, options, Writer::Ordinary)
     }
 
     /// Like [`Db::write_for_more`], for a caller that follows [`Db::write_pace`].
     #[doc(hidden)]
     pub fn write_paced(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
-        self.write_batch(batch, options, true)
+        self.write_batch(batch, options, Writer::Paced)
+    }
+
+    /// Like [`Db::write_paced`], for a write that another database has accepted. `write_hot_key_limit` does not apply.
+    #[doc(hidden)]
+    pub fn write_replicated(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
+        self.write_batch(batch, options, Writer::Replica)
     }
 
     #[inline(never)]
@@ -149,7 +162,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         &self,
         mut batch: WriteBatch,
         options: &WriteOptions,
-        is_paced: bool,
+        writer: Writer,
     ) -> Result<(Seq, WriteBatch)> {
         self.check(CfId::DEFAULT)?;
         let mut checked = CfId::DEFAULT;
@@ -163,7 +176,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             self.check_conflicts_are_detected()?;
             self.inner.engine.precheck_ranges(&mut batch)?;
         }
-        let seq = self.commit(&batch, options, is_paced)?;
+        let seq = self.commit(&batch, options, writer)?;
         batch.clear();
         Ok((seq, batch))
     }
@@ -174,7 +187,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let mut batch = SCRATCH.try_with(|scratch| scratch.take()).unwrap_or_default();
         batch.clear();
         fill(&mut batch)?;
-        self.commit(&batch, &WriteOptions::default(), false)?;
+        self.commit(&batch, &WriteOptions::default(), Writer::Ordinary)?;
         // Keep only small batches for reuse, or every thread that once wrote a large value would retain its buffer.
         if batch.bytes() <= 64 << 10 {
             batch.clear();
@@ -220,7 +233,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 
     #[inline]
-    fn commit(&self, batch: &WriteBatch, options: &WriteOptions, is_paced: bool) -> Result<Seq> {
+    fn commit(&self, batch: &WriteBatch, options: &WriteOptions, writer: Writer) -> Result<Seq> {
         let _admitted = self.inner.admission.admit(options.deadline)?;
         let mut entered = self.enter()?;
         if options.disable_wal && options.sync == Some(true) {
@@ -229,7 +242,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
         let sync = options.sync.unwrap_or(self.inner.options.sync_writes) && !options.disable_wal;
         let inner = &*self.inner;
-        let params = CommitParams { sync, scale: inner.hot.admit(batch)?, no_wait: false, is_paced };
+        let scale = if writer == Writer::Replica { 1 } else { inner.hot.admit(batch)? };
+        let params = CommitParams { sync, scale, no_wait: false, is_paced: writer != Writer::Ordinary };
         inner.queue.check(batch)?;
         if !inner.engine.times_next_write() {
             return entered.watch(|| inner.queue.commit(&self.target(), batch, options, params));

@@ -21,10 +21,14 @@ fn client_key(row: &[u8]) -> Option<&[u8]> {
     CLIENT_SPACES.contains(row.first()?).then(|| attached::owner(row))
 }
 
-/// The distinct client keys that `mutations` write, in order.
+/// The distinct client keys that `mutations` write, in order. Each change of a collection writes its key, so its
+/// elements do not count: a large transaction would throttle itself.
 pub(super) fn written_keys(mutations: &[Mutation]) -> Vec<&[u8]> {
     let written = mutations.iter().filter(|mutation| mutation.kind() != MutationKind::Check);
-    let mut keys = Vec::from_iter(written.filter_map(|mutation| client_key(&mutation.key)));
+    let mut keys = Vec::from_iter(
+        written
+            .filter_map(|mutation| client_key(&mutation.key).filter(|key| key.len() == mutation.key.len())),
+    );
     keys.sort_unstable();
     keys.dedup();
     keys

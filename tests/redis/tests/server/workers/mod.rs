@@ -335,3 +335,27 @@ fn the_option_sync_writes_syncs_each_write_before_its_reply() {
     assert_eq!(server.ask("SET k v"), "OK");
     assert_eq!(server.db.durable_seq(), server.db.published_seq());
 }
+
+#[test]
+fn expiry_stays_within_max_batch_count() {
+    let options = nokv_db::Options { max_batch_count: 16, ..nokv_db::Options::new("db") };
+    let server = Server::start_with("enable-debug-command yes", options);
+    server.store(&["DEBUG SET-ACTIVE-EXPIRE 0"]);
+    (0..100).for_each(|n| server.store(&[&format!("SET k{n} v PX 1")]));
+    server.store(&["DEBUG SET-ACTIVE-EXPIRE 1"]);
+    server.until("INFO stats", "expired_keys:100\r");
+}
+
+#[test]
+fn write_hot_key_limit_does_not_stop_a_replica() {
+    let options = nokv_db::Options {
+        hot_ring_enabled: true,
+        write_hot_key_limit: 10,
+        hot_ring_window_slots: 0,
+        ..nokv_db::Options::new("db")
+    };
+    let server = server("");
+    let replica = Server::start_with(&format!("replicaof 127.0.0.1 {}", server.at.port()), options);
+    (0..30).for_each(|_| replica.until("GET hot", &server.ask("INCR hot")));
+    server.assert_equals_replica(&replica);
+}

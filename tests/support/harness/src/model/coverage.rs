@@ -11,7 +11,10 @@ use crate::small_db::files;
 
 const EXEMPT_METHODS: &[(&str, &str)] = &[
     ("open open_on open_private checkpoint_private", "they add only a default or file permissions"),
-    ("info write_snapshot background_limit_waits approximate_size wal_status hot_report", "statistics"),
+    (
+        "info write_snapshot background_limit_waits approximate_size wal_status hot_report client_keys",
+        "statistics",
+    ),
     ("write_pace wait_for_write_pace write_scale hot_step attempts", "they decide only when a write runs"),
     ("wal raft_status regions set_region set_regions remove_region", "Raft state: the cluster's simulation"),
     ("open_table drop_table table_names is_chunked", "encodings above the modelled calls"),

@@ -154,6 +154,9 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             },
             (1, Route::Unlogged) => db.apply(batch),
             (0, _) => db.write_for_more(batch, &options).map(|(seq, _)| seq),
+            (1, _) if batch.len().is_multiple_of(2) => {
+                db.write_replicated(batch, &options).map(|(seq, _)| seq)
+            }
             (1, _) => db.write_paced(batch, &options).map(|(seq, _)| seq),
             _ => db.write(
                 batch,

@@ -167,7 +167,7 @@ impl CoprocessorRows {
         }
     }
 
-    /// Counts the writes. A unit that writes a key at its limit falls back to a transaction, and waits there alone.
+    /// Counts the writes. A unit that writes a key at its limit falls back to a transaction, so that the others go on.
     pub(super) fn counted_by(mut self, hot_keys: Option<ClientKeys>) -> Self {
         self.hot_keys = hot_keys;
         self

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use nokv_core::engine::{CompressedValue, ReadMode};
-use nokv_core::formats::redis::Kind;
+use nokv_core::formats::redis::{Kind, SYSTEM_MASTER};
 use nokv_core::formats::{KeyRef, Seq};
 use nokv_core::read::ReadBudget;
 use nokv_core::write::WriteBatch;
@@ -279,7 +279,15 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             batch.require_unchanged(location.cf, location.key(key, &mut scratch), Seq(since));
         }
         let is_small = batch.bytes() <= KEPT_BYTES_MAX;
-        let write = |batch| self.db.write_paced(batch, &UNSYNCED);
+        let is_exempt =
+            self.db.options().write_hot_key_limit > 0 && changes.has_put(Table::System, SYSTEM_MASTER);
+        let write = |batch| {
+            if is_exempt {
+                self.db.write_replicated(batch, &UNSYNCED)
+            } else {
+                self.db.write_paced(batch, &UNSYNCED)
+            }
+        };
         match self.ledger.commit(self.location_of(Table::System).cf, changes, batch, write) {
             Ok((seq, batch)) => {
                 if is_small {

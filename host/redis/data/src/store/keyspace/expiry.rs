@@ -201,6 +201,17 @@ impl Keyspace {
         Ok(done)
     }
 
+    /// Leaves half of a batch for the next key and the counters.
+    fn is_step_full(&self) -> bool {
+        let changes = self.txn.changes();
+        if self.is_remote {
+            return changes.bytes() > STEP_BYTES_MAX;
+        }
+        let writes = changes.tables().map(|(_, writes)| writes.len()).sum::<usize>() + changes.ranges().len();
+        let limit = self.txn.backend().batch_limit();
+        writes as u64 > limit.writes / 2 || changes.bytes() as u64 > limit.bytes / 2
+    }
+
     fn expire_due_of(&mut self, space: u8, limit: usize) -> Answer<usize> {
         let mut due = Vec::new();
         let mut next = (u64::MAX, Vec::new());
@@ -227,7 +238,7 @@ impl Keyspace {
         // ORDER: advance first. Expiring hash fields adds the hash's next row, which may sort before this position.
         self.due.move_to(space, next);
         for (time, key, row) in &due {
-            if self.is_remote && self.txn.changes().bytes() > STEP_BYTES_MAX {
+            if self.is_step_full() {
                 self.due.add(space, *time, key);
                 break;
             }
