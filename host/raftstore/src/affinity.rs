@@ -67,6 +67,14 @@ pub fn encode<'a>(prefixes: impl Iterator<Item = &'a [u8]>) -> Bytes {
     stored.into()
 }
 
+/// The stored prefixes that `keeps` accepts; `None` if it accepts all.
+pub(crate) fn retained(stored: &[u8], keeps: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
+    let kept = encode(decode(stored).filter(|prefix| keeps(prefix)));
+    // A proposal without bytes changes nothing. Every release decodes a lone length as no prefix.
+    (decode(&kept).count() < decode(stored).count())
+        .then(|| if kept.is_empty() { Bytes::from_static(&[1]) } else { kept })
+}
+
 /// A weighted majority vote for a hot key.
 #[derive(Debug, Default, Clone, Copy)]
 struct Vote {
@@ -96,6 +104,10 @@ pub struct Detector {
 }
 
 impl Detector {
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
+        self.learned.retain(|prefix| keeps(prefix));
+    }
+
     /// Counts a unit, given its lowest and highest row.
     pub fn count(&mut self, low: &[u8], high: &[u8]) {
         if low == high {

@@ -81,18 +81,25 @@ fn cluster_erase_needs_every_node_and_leaves_no_deleted_value_on_any() {
 }
 
 #[test]
-fn cluster_erase_removes_cursors_and_reports_a_bound_with_a_deleted_name_until_it_is_merged() {
+fn cluster_erase_removes_cursors_and_affinities_and_reports_a_bound_with_a_deleted_name_until_it_is_merged() {
     let mut nodes = Nodes::new("127.0.1.231");
     nodes.start(1, "");
     nodes.ok("cluster init --replicas 1 --cluster @1");
     let server = Server::start("--cluster", &nodes.expand("@1"));
-    let names = ["bQzXwVuTsRpOnMlK", "cJiHgFeDcBaYxWvU"].map(str::to_owned);
-    let ([in_cursor, in_bound], mut redis) = (&names, server.connect());
+    let names = ["bQzXwVuTsRpOnMlK", "cJiHgFeDcBaYxWvU", "mZyXqPoNbVcRtGhJ"].map(str::to_owned);
+    let ([in_cursor, in_bound, in_affinity], mut redis) = (&names, server.connect());
     redis.ask(&format!("MSET a 1 {in_cursor} 1 {in_bound} 1 kept 1"));
     nodes.ok("cluster split kept --cluster @1");
     let region = nodes.json(&format!("cluster split {in_bound} --cluster @1"))["region"].take();
+    (0..500)
+        .for_each(|_| assert_eq!(redis.ask(&format!("MSET {in_affinity} 1 {in_affinity}:cart 1")), "+OK"));
+    // Leaders store their affinities once a split is near.
+    nodes.ok("cluster set split-size 64MiB --cluster @1");
+    // The lengths of the list and of the prefix, and its key space.
+    let stored = [format!("\x12\x11\x01{in_affinity}")];
+    wait_until("the affinity is stored", || !files_with(&nodes.workdir(1), &stored).is_empty());
     assert!(!redis.ask("SCAN 0 COUNT 1").starts_with("[0 "));
-    assert_eq!(redis.ask(&format!("DEL {in_cursor} {in_bound}")), ":2");
+    assert_eq!(redis.ask(&format!("DEL {in_cursor} {in_bound} {in_affinity} {in_affinity}:cart")), ":4");
     let erase = || nodes.json("cluster erase --cluster @1 --timeout 5m")["stale_bounds"].take();
     assert_eq!(erase(), serde_json::json!([region]));
     nodes.ok(&format!("cluster merge {region} --cluster @1"));

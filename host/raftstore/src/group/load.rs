@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn a_split_separates_queues_but_never_the_keys_of_one_queue() {
         let script = |queue: u32, job: u32| [format!("bull:{queue}:{job}"), format!("bull:{queue}:wait")];
-        assert_eq!(split_key_of_units(|n| vec![script(n % 2, n), script(1 - n % 2, n)]), "bull:1:");
+        assert_eq!(split_key_of_units(|n| vec![script(n % 2, n), script(1 - n % 2, n)]), "bull:1");
         assert_eq!(split_key_of_units(|n| vec![script(0, n)]), "");
         let job = |n: u32| [0; 2].map(|_| format!("bull:0:{}", 100 + n * 7 % 100));
         assert_ne!(split_key_of_units(|n| vec![job(n)]), "", "single keys can be separated");

@@ -85,6 +85,12 @@ impl Group {
         all.filter(move |prefix| affinity::reaches(self.region(), prefix))
     }
 
+    /// Forgets the learned affinities that `keeps` rejects. If it rejects a stored one, returns the list to propose.
+    pub(crate) fn retain_affinities(&mut self, keeps: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
+        self.stats.affinities.retain(&keeps);
+        affinity::retained(&self.state().affinities, keeps)
+    }
+
     /// Proposes new affinities. They travel with a safe point of 0, which changes nothing in an older release.
     pub(crate) fn propose_affinities(&mut self, affinities: Bytes) {
         self.check_leadership();

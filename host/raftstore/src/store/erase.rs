@@ -9,8 +9,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use nokv_db::core::engine::{Erasure, ErasureStep};
-use nokv_db::{Db, MemIndex, Vfs};
+use nokv_db::core::engine::{Erasure, ErasureStep, prefix_end};
+use nokv_db::{Db, IterOptions, MemIndex, Vfs};
 use nokv_proto::v1::{CollectedRegion, Erase, EraseProgress};
 
 use super::{Outbox, Reclaim, Store};
@@ -106,7 +106,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.shorten_history_for_erasure(now);
             }
             let leaders = self.groups().filter(|group| group.region().id != control::REGION);
-            let collected = leaders.filter_map(|group| group.collected_up_to(erase.up_to)).collect();
+            let mut collected =
+                Vec::from_iter(leaders.filter_map(|group| group.collected_up_to(erase.up_to)));
+            collected.retain(|of| {
+                erase.up_to == 0 || of.region.as_ref().is_none_or(|region| self.erase_affinities(region.id))
+            });
             return EraseProgress { collected, ..EraseProgress::default() };
         }
         if let Some(erasing) = self.erasing.as_ref().filter(|erasing| erasing.up_to == erase.up_to) {
@@ -122,6 +126,24 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let waits_for = if lags { "a replica is catching up" } else { "" }.to_owned();
         EraseProgress { waits_for, ..EraseProgress::default() }
+    }
+
+    /// An affinity can be the whole name of a key. Drops those without rows, and returns whether the stored ones are clean.
+    fn erase_affinities(&mut self, region: u64) -> bool {
+        let Some(group) = self.groups.get_mut(&region) else { return false };
+        // An affinity is only a hint, so one whose rows cannot be read goes too.
+        let has_rows = |prefix: &[u8]| {
+            let range =
+                IterOptions { lower: Some(prefix.to_vec()), upper: prefix_end(prefix), ..Default::default() };
+            self.db.iter(range).is_ok_and(|mut rows| rows.rewind().is_ok() && rows.valid())
+        };
+        let Some(kept) = group.retain_affinities(has_rows) else { return true };
+        if self.wake_all(region)
+            && let Some(group) = self.groups.get_mut(&region)
+        {
+            group.propose_affinities(kept);
+        }
+        false
     }
 
     /// Call at each tick.
