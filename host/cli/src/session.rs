@@ -74,6 +74,14 @@ impl<'a, B: Backend> Session<'a, B> {
         {
             let mut dir = redis::database_of(&config);
             if let Some(path) = &config.options_file {
+                if let Some(other) =
+                    cli.config.as_deref().filter(|other| redis::is_toml(other) && other != path)
+                {
+                    self.note(&format!(
+                        "the options in {} are ignored, because nokv-options names another file",
+                        other.display()
+                    ))?;
+                }
                 dir = dir.or(self.load_options(path, &cli.command)?);
             }
             self.redis_config = Some(config);

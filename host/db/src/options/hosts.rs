@@ -30,10 +30,12 @@ use Treatment::{Applied, Mapped, Overridden};
 
 const NO_LIMIT: &str = "0, since a replica must apply every write";
 const RAFT_GROUPS: &str = "Raft groups the writes";
+const MUST_WRITE: Treatment = Mapped("it stops if it has to write, usually at its start");
 const CONFLICTS: Treatment = Overridden("always on", |o| o.detect_conflicts = true);
 
 /// The treatments by a server and by a node.
 pub(super) const TREATMENTS: &[(&str, [Treatment; 2])] = &[
+    ("read_only", [MUST_WRITE, MUST_WRITE]),
     ("create_if_missing", [Overridden("always on", |o| o.create_if_missing = true), Applied]),
     (
         "mem_table_bytes",
@@ -59,7 +61,13 @@ pub(super) const TREATMENTS: &[(&str, [Treatment; 2])] = &[
     ("max_batch_bytes", [Applied, Overridden(NO_LIMIT, |o| o.max_batch_bytes = 0)]),
     ("write_batch_wait", [Applied, Overridden(RAFT_GROUPS, |o| o.write_batch_wait = Duration::ZERO)]),
     ("detect_conflicts", [CONFLICTS, CONFLICTS]),
-    ("write_hot_key_limit", [Applied, Mapped("the leader delays further writes to the key")]),
+    (
+        "write_hot_key_limit",
+        [
+            Mapped("it counts commits, except those of replication"),
+            Mapped("it counts attempts to commit, and delays further ones with all that share them"),
+        ],
+    ),
     (
         "hot_write_burst_threshold",
         [

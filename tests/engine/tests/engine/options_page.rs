@@ -20,7 +20,9 @@ fn the_page_is_made_from_the_table() {
 fn every_option_stands_in_the_page_once() {
     let page = nokv_db::options_page();
     for field in nokv_db::OPTION_FIELDS {
-        let rows = page.lines().filter(|line| line.starts_with(&format!("| `{}` |", field.name)));
+        let rows = page
+            .lines()
+            .filter(|line| line.starts_with(&format!("| `{}` | {} |", field.name, field.kind.name())));
         assert_eq!(rows.count(), 1, "{}", field.name);
     }
 }

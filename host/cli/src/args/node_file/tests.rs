@@ -92,7 +92,7 @@ fn a_mistake_names_its_line_and_the_remedy() {
         ("zone = 'a'\nadvertize = 'x'", 2, "did you mean advertise?"),
         ("listen_addr = 'x'", 1, "addr?"),
         ("join = [\n'a:1',\n]\n\nblock_cache = 1", 5, "did you mean block_cache_bytes?"),
-        ("zone = 'a'\n\nblock_cache_bytes = 'lots'", 3, "block_cache_bytes must be"),
+        ("zone = 'a'\n\nblock_cache_bytes = 'lots'", 3, "block_cache_bytes cannot be"),
         ("zone = 'a'\nValueThreshold = 1", 2, "is named value_threshold_bytes here"),
         ("\nsplit_bytes = '1KiB'", 2, "split_bytes cannot be \"1KiB\": it must be at least 1MiB"),
         ("history = 15", 1, "history cannot be \"15\""),

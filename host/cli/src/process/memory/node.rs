@@ -34,8 +34,13 @@ impl Parts {
 impl Shares {
     /// Sizes the node's engine and buffers, and returns the limits that its options have no field for.
     pub(crate) fn size_node(&self, options: &mut NodeOptions) -> RaftMemory {
-        options.database.mem_table_bytes = options.database.mem_table_bytes.max(MEM_TABLE_BYTES_MIN);
+        let given = options.database.mem_table_bytes;
+        options.database.mem_table_bytes = given.max(MEM_TABLE_BYTES_MIN);
         self.size_engine(&mut options.database);
+        // The node raises it again, with a warning.
+        if given < MEM_TABLE_BYTES_MIN {
+            options.database.mem_table_bytes = given;
+        }
         options.client_bytes.get_or_insert(self.of(Part::NodeClients) / 2);
         options.max_clients.get_or_insert(self.of(Part::Connections) / CONNECTION_BYTES);
         let memory = RaftMemory::within(self.of(Part::Raft));

@@ -146,7 +146,7 @@ fn print(out: &mut dyn Write, directory: &Directory, entries: &[Entry]) -> io::R
     writeln!(out)?;
     if let Some((cert, key)) = first(Role::Node) {
         writeln!(out, "Node:          --cluster-ca {ca} --cluster-cert {cert} --cluster-key {key}")?;
-        if app.is_some() {
+        if directory.certificate_path(REDIS_CA).exists() {
             writeln!(
                 out,
                 "Redis server:  --tls-ca-cert-file {redis_ca} --tls-cert-file {cert} --tls-key-file {key}"
