@@ -27,9 +27,9 @@ CORES = os.cpu_count() or 1
 SETTINGS = {"NoKV": "--io-threads", "Kvrocks": "--workers"}
 
 
-def start(args: argparse.Namespace, stack: contextlib.ExitStack, cap: MemoryCap, name: str, threads: int) -> RedisServer:
+def start(args: argparse.Namespace, stack: contextlib.ExitStack, cap: MemoryCap, name: str, count: int) -> RedisServer:
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="nokv-bench-")))
-    command = [*server_command(name, args, cap, folder / "db"), SETTINGS[name], threads]
+    command = [*server_command(name, args, cap, folder / "db"), SETTINGS[name], count]
     server = RedisServer(stack, cap.wrap(command), folder / "log")
     Writer(server.port, VALUE_BYTES).write(range(args.keys), 1)
     settle([server])
