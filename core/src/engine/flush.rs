@@ -74,6 +74,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Runs a claimed flush and records its result.
     pub(crate) fn run_flush(&self, memtable: Arc<Memtable<I>>) -> Result<()> {
         self.schedule.flushing.set();
+        // While flushes follow each other and compactions hold the other threads, no other step gets to this.
+        self.retired.free_memtables();
         let mut result = self.flush_memtable(&memtable);
         if planted::is(Bug::FailedFlushForgotten) && result.is_err() {
             result = planted::wrong::failed_flush_forgotten(self, &memtable);

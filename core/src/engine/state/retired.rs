@@ -148,11 +148,16 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
                 && retired.memtables.is_empty())
     }
 
+    /// Frees the memtables that no reader holds.
+    pub(crate) fn free_memtables(&self) {
+        self.lists.lock().memtables.retain(|m| Arc::strong_count(m) > 1);
+    }
+
     /// Frees the memtables and deletes the tables that no reader holds.
     pub(crate) fn remove_tables(&self, directory: &Directory<V>) -> Result<()> {
+        self.free_memtables();
         let mut gone = {
             let mut retired = self.lists.lock();
-            retired.memtables.retain(|m| Arc::strong_count(m) > 1);
             let (gone, kept) = core::mem::take(&mut retired.tables)
                 .into_iter()
                 .partition::<Vec<_>, _>(|t| Arc::strong_count(t) == 1);

@@ -19,6 +19,7 @@ mod family_options;
 mod fault;
 mod fault_found;
 mod flush_values;
+mod flushed_memtables;
 mod full_volume;
 mod glimpse;
 mod golden;
