@@ -35,8 +35,12 @@ struct Source {
 }
 
 impl Source {
-    /// Has two tables, of which the newer overwrites and deletes rows of the older, a value log, and a WAL.
     fn new() -> Self {
+        Self::filled_by(fill)
+    }
+
+    /// Has two tables, of which the newer overwrites and deletes rows of the older, a value log, and a WAL.
+    fn filled_by(fill: fn(&mut Bench, &str)) -> Self {
         let fs = MemFs::new();
         let db = open(&fs);
         db.set_cf(db.create_cf("own").expect("a family"), b"k", b"v").expect("a write");
@@ -163,7 +167,13 @@ fn after_each_of_200_flipped_bits_keys_equal_their_source_or_are_reported() {
 
 #[test]
 fn a_wrong_bit_in_any_byte_of_the_manifest_is_corrected() {
-    let source = Source::new();
+    // Each plan reads all rows, and the manifest lists only their files.
+    let source = Source::filled_by(|bench, tag| {
+        for n in 0..4 {
+            assert_eq!(bench.run(&format!("SET large{tag}{n} {}", tag.repeat(3600))), "+OK");
+        }
+    });
+    assert_eq!(files(&source.fs, "db", ""), files(&Source::new().fs, "db", ""));
     let path = files(&source.fs, "db", "MANIFEST").remove(0);
     for at in 0..nokv_core::formats::bytes::used_len(&source.fs.contents(&path).expect("a file")) {
         let fs = source.fs.kill_clone();
