@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_take_units_and_bare_numbers_are_parse_size() {
+    fn sizes_take_units_and_bare_numbers_are_bytes() {
         for (text, size) in [
             ("0", 0),
             ("1048576", 1 << 20),

@@ -172,9 +172,9 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
         if let Some((kind, came)) = share.timed {
             self.answered.push(Answered::new(kind, came, &answer));
         } else if let Answer::StatusAnswer(status) = &mut answer
-// A brief status has no settings.
-&& status.settings.is_some()
+            && status.settings.is_some()
         {
+            // A brief status, which has no settings, gets none.
             let with_keys = authorize::covers_all(&self.filter.caller, Level::Read);
             status.diagnostics = Some(self.calls.inputs.diagnostics.recent(Instant::now(), with_keys).into());
         }

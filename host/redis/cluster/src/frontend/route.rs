@@ -416,10 +416,9 @@ fn untracked(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
     let is_broadcast = matches!(tracks.mode, nokv_redis::server::tracking::Mode::Broadcast(_));
     let is_tracked = |unit: &Pending| {
         let has_prefix = || is_broadcast && unit.keys.iter().any(|(_, key)| state.tracking.has(key));
-        unit.flags.has(Flags::READ) && (client.tracks_reads() || has_prefix())
-|| invalidates(state, unit)
-// A script need not declare its keys.
-|| unit.flags.has(Flags::SCRIPT) && client.uses_tracking()
+        let registers = unit.flags.has(Flags::READ) && (client.tracks_reads() || has_prefix());
+        // A script need not declare its keys.
+        registers || invalidates(state, unit) || (unit.flags.has(Flags::SCRIPT) && client.uses_tracking())
     };
     // A pipeline with both kinds shares transactions, which takes fewer rounds than changing routes.
     let ahead = &units[..units.len().min(BATCH_MAX)];
