@@ -53,7 +53,7 @@ pub(super) fn failure(error: &BackupError, dir: &Path) -> Failure {
         BackupError::Files(nokv_db::Error::Io { source, .. })
             if source.kind == nokv_db::core::vfs::IoErrorKind::NotFound =>
         {
-            "check the name of the directory; a backup that lacks a file cannot be restored"
+            "check the name of the directory, or put the missing file back from a copy"
         }
         BackupError::Files(_) => "check the directory and that no other process uses it, then try again",
         BackupError::NoBackup(_) => "nokv cluster backups lists the completed backups",
