@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::Instant;
 
 use nokv_core::{MemIndex, Vfs};
-use nokv_db::Db;
+use nokv_db::{CfId, Db};
 use nokv_net::conditions::{Condition, Severity};
 use serde_json::{Value as Json, json};
 
@@ -95,7 +95,23 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
         if self.db.is_closed() {
             return None;
         }
-        serde_json::to_value(self.db.stats()).ok()
+        let (hot, families) = (self.db.hot_report(), self.db.cfs());
+        let mut stats = serde_json::to_value(self.db.stats_with(hot.clone())).ok()?;
+        for (list, ring) in [
+            ("/hot/read_keys", hot.read),
+            ("/hot/write_keys", hot.write),
+            ("/engine/value_log_hot/keys", hot.value_log),
+        ] {
+            let entries = stats.pointer_mut(list).and_then(Json::as_array_mut).into_iter().flatten();
+            for (entry, hot) in entries.zip(ring.unwrap_or_default().top) {
+                if let Some((name, _)) =
+                    families.iter().find(|(_, id)| *id == hot.key.cf && *id != CfId::DEFAULT)
+                {
+                    entry["cf"] = name.as_str().into();
+                }
+            }
+        }
+        Some(stats)
     }
 
     fn conditions(&self) -> Vec<Condition> {

@@ -505,3 +505,16 @@ fn every_metric_in_the_manual_exists() {
     let unknown: Vec<&String> = mentioned.iter().filter(|name| !exists(name) && !is_crate(name)).collect();
     assert!(unknown.is_empty(), "docs/monitor.md names metrics that do not exist: {unknown:#?}");
 }
+
+#[test]
+fn a_hot_key_outside_the_default_column_family_names_its_family() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let options = Options { hot_ring_enabled: true, hot_ring_window_slots: 0, ..Options::new(dir.path()) };
+    let db = Db::open(options).expect("a database");
+    db.set(b"k", b"v").expect("a write");
+    db.set_cf(db.create_cf("users").expect("a family"), b"k", b"v").expect("a write");
+    let server = serve(&db, "0").expect("a server");
+    let vars: Json = serde_json::from_str(&get(server.local_addr(), "/debug/vars").body).expect("JSON");
+    let expected = json!([{"key": "k", "count": 1}, {"key": "k", "count": 1, "cf": "users"}]);
+    assert_eq!(vars["NoKV.Stats"]["hot"]["write_keys"], expected);
+}

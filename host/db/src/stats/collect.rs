@@ -36,8 +36,13 @@ pub(super) fn ratio(part: u64, of: u64) -> f64 {
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Computes a snapshot of the database's statistics. Does not wait for background work or syncs.
     pub fn stats(&self) -> StatsSnapshot {
+        self.stats_with(self.hot_report())
+    }
+
+    /// Like [`Db::stats`], for a caller that also needs the column families of the hot keys.
+    #[doc(hidden)]
+    pub fn stats_with(&self, hot_report: HotReport) -> StatsSnapshot {
         let e = self.engine().stats();
-        let hot_report = self.hot_report();
         let write = self.write_stats(hot_report.hot_key_limited);
         let rings = [&hot_report.read, &hot_report.write, &hot_report.value_log];
         let hot_bytes = rings.into_iter().flatten().map(|ring| ring.memory_bytes).sum();
