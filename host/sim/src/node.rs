@@ -63,6 +63,7 @@ pub(crate) struct Node {
     pub(crate) automatic_splits: AutomaticSplits,
     /// See [`crate::World::retain_logs`].
     pub(crate) log_cache_bytes: Option<usize>,
+    pub(crate) write_hot_key_limit: u32,
     /// The fault injected into the disk, if any.
     pub(crate) disk: Disk,
     /// Whether reads beside the event loop hang.
@@ -115,6 +116,7 @@ impl Node {
             utilization: None,
             automatic_splits: AutomaticSplits::default(),
             log_cache_bytes: None,
+            write_hot_key_limit: 0,
             disk: Disk::Well,
             reads_hang: false,
             set_aside: None,
@@ -141,9 +143,14 @@ impl Node {
         self.set_disk(Disk::Well);
         self.incarnation += 1;
         self.workers = SimWorkers::new(seed);
+        let options = Options {
+            hot_ring_enabled: self.write_hot_key_limit > 0,
+            write_hot_key_limit: self.write_hot_key_limit,
+            ..options(self.clock.clone(), seed, world.mem_table_bytes)
+        };
         // Not the shared `TestDb`: `World::store` publicly returns a store on `MemFs`.
-        let db: Db<MemFs, BuiltinIndex> =
-            Db::open_on(self.fs.clone(), options(self.clock.clone(), seed, world.mem_table_bytes))?;
+        let db: Db<MemFs, BuiltinIndex> = Db::open_on(self.fs.clone(), options)?;
+        db.client_keys();
         let (address, zone) =
             (self.address(), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
         let options = StoreOptions {

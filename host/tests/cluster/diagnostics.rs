@@ -86,6 +86,10 @@ fn a_node_counts_only_the_keys_of_clients_and_delays_writes_above_the_limit() {
         .then_some(())
     });
     assert_eq!(hot()["write_keys"], serde_json::json!([{"key": "\u{1}busy", "count": 20}]));
+    for command in ["hot --expvar @8", "top --once --expvar @8"] {
+        let shown = nodes.ok(command);
+        assert!(shown.split_whitespace().any(|word| word == "busy"), "{shown}");
+    }
     let read = hot()["read_keys"].take();
     let read = Vec::from_iter(
         read.as_array().expect("a list").iter().map(|hot| &hot["key"]).filter(|key| *key != "\u{1}busy"),
@@ -93,4 +97,22 @@ fn a_node_counts_only_the_keys_of_clients_and_delays_writes_above_the_limit() {
     assert_eq!(read, ["\u{1}read"]);
     assert!(client.ask("GET busy").parse::<u32>().is_ok_and(|count| count <= 20));
     assert_eq!(client.ask("INCR other"), ":1");
+}
+
+#[test]
+fn top_and_hot_name_the_same_key_of_another_database() {
+    let (mut nodes, dir) = (Nodes::new("127.0.2.141"), tempfile::tempdir().expect("a directory"));
+    let file = dir.path().join("node.toml");
+    std::fs::write(&file, "hot_ring_enabled = true\n").expect("a file");
+    nodes.start(1, &format!("--metrics-addr @8 --config {}", file.display()));
+    nodes.ok("cluster init --replicas 1 --pd-addr @1");
+    let server = Server::start("--pd-addr", &nodes.expand("@1"));
+    let mut client = server.connect();
+    assert_eq!(client.ask("SELECT 3"), "+OK");
+    for command in ["top --once --pd-addr @1", "top --once --expvar @8", "hot --expvar @8"] {
+        until(command, || {
+            (0..100).for_each(|_| assert!(client.ask("INCR busy").starts_with(':')));
+            nodes.ok(command).contains("redis: busy ").then_some(())
+        });
+    }
 }

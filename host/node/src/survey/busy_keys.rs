@@ -11,7 +11,7 @@ const KEYS_MAX: usize = 10;
 /// Keys below this rate are left out: they cause no load, and each would become a time series.
 const PER_SECOND_MIN: u64 = 5;
 
-/// A key, and a lower bound on its accesses.
+/// A key, and an estimate of its accesses.
 #[derive(Debug, Clone)]
 pub struct BusyKey {
     /// The cluster key; a long key is truncated.

@@ -1042,7 +1042,7 @@ pub struct BusyKey {
     pub key: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "2")]
     pub region: u64,
-    /// A lower bound on the number of accesses.
+    /// An estimate of the number of accesses.
     #[prost(uint64, tag = "3")]
     pub count: u64,
 }

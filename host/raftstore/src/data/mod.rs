@@ -23,7 +23,7 @@ pub(crate) use self::head::value_head;
 
 /// The applied state that a replica reads when it evaluates commands and collects garbage.
 pub trait Data {
-    /// The store's hot-key tracker, if it is enabled.
+    /// The store's hot-key tracker.
     #[doc(hidden)]
     fn hot_keys(&self) -> Option<nokv_db::internal::ClientKeys> {
         None
@@ -126,7 +126,7 @@ pub type Row = (Vec<u8>, Vec<u8>);
 
 impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     fn hot_keys(&self) -> Option<nokv_db::internal::ClientKeys> {
-        self.client_keys()
+        Some(self.client_keys())
     }
 
     fn applied(&self) -> Arc<dyn Applied> {

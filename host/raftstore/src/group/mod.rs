@@ -51,7 +51,6 @@ use crate::refusal::refused;
 mod applied;
 mod apply;
 pub(crate) mod background;
-mod busy_keys;
 mod call;
 mod clear;
 pub(crate) mod cold_reads;

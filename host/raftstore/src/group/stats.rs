@@ -5,7 +5,6 @@ use nokv_proto::attached;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Mutation, MutationKind, Prewrite, Write};
 
-use super::busy_keys::BusyKeys;
 use super::load::Load;
 use super::validate::keys_of;
 use crate::affinity::Detector;
@@ -21,24 +20,17 @@ fn client_key(row: &[u8]) -> Option<&[u8]> {
     CLIENT_SPACES.contains(row.first()?).then(|| attached::owner(row))
 }
 
-/// The distinct client keys that `mutations` write, in order. Each change of a collection writes its key, so its
+/// The client keys that `mutations` write. Each change of a collection writes its key, so its
 /// elements do not count: a large transaction would throttle itself.
-pub(super) fn written_keys(mutations: &[Mutation]) -> Vec<&[u8]> {
+pub(super) fn written_keys(mutations: &[Mutation]) -> impl Iterator<Item = &[u8]> + Clone {
     let written = mutations.iter().filter(|mutation| mutation.kind() != MutationKind::Check);
-    let mut keys = Vec::from_iter(
-        written
-            .filter_map(|mutation| client_key(&mutation.key).filter(|key| key.len() == mutation.key.len())),
-    );
-    keys.sort_unstable();
-    keys.dedup();
-    keys
+    written.filter_map(|mutation| client_key(&mutation.key).filter(|key| key.len() == mutation.key.len()))
 }
 
 #[derive(Default)]
 pub(crate) struct Statistics {
     pub load: Load,
     pub affinities: Detector,
-    pub busy_keys: BusyKeys,
     pub(super) hot_keys: Option<ClientKeys>,
 }
 
@@ -48,31 +40,22 @@ impl Statistics {
     pub(super) fn admit(&mut self, command: &Command, data: &dyn Data) -> bool {
         self.hot_keys = self.hot_keys.take().or_else(|| data.hot_keys());
         match (&self.hot_keys, command) {
-            (Some(hot), Command::Get(_)) => {
-                keys_of(command).filter_map(client_key).for_each(|key| hot.count_read(key))
-            }
+            (_, Command::Get(_)) => self.count_reads(keys_of(command)),
             (
                 Some(hot),
                 Command::Write(Write { mutations, .. }) | Command::Prewrite(Prewrite { mutations, .. }),
-            ) if !hot.admit_writes(&written_keys(mutations)) => return false,
+            ) if !hot.admit_writes(written_keys(mutations)) => return false,
             _ => {}
         }
         if !matches!(command, Command::Run(_)) {
             self.load.count_keys(keys_of(command));
         }
-        if matches!(command, Command::Get(_) | Command::Write(_) | Command::Prewrite(_)) {
-            keys_of(command).for_each(|key| self.busy_keys.count(key));
-        }
         true
     }
 
-    /// Counts the units of a coprocessor request by their lowest keys. The tracker has counted their `writes` already.
-    pub(super) fn count_units(&mut self, units: &[(&[u8], &[u8])], writes: &[Mutation]) {
-        units.iter().for_each(|(lowest, _)| self.busy_keys.count(lowest));
+    pub(super) fn count_reads<'k>(&self, rows: impl Iterator<Item = &'k [u8]>) {
         if let Some(hot) = &self.hot_keys {
-            let (written, keys) =
-                (written_keys(writes), units.iter().filter_map(|(lowest, _)| client_key(lowest)));
-            keys.filter(|key| written.binary_search(key).is_err()).for_each(|key| hot.count_read(key));
+            hot.count_reads(rows.filter_map(client_key));
         }
     }
 }

@@ -169,7 +169,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             let mut out = Outbox::default();
             self.store.apply_on(&mut self.workers, now, &mut out)?;
             let activity = self.store.take_activity();
-            stages.finished(&mut self.store, &activity);
+            stages.finished(&self.store, &activity);
             if idle_flush.is_due(Instant::now(), activity.applied_bytes) {
                 self.store.flush_at_next_tick();
             }

@@ -12,7 +12,7 @@ use crate::store::activity::Activity;
 
 /// At most this many commits are timed at once, because each is checked in every iteration.
 const COMMITS_MAX: usize = 32;
-/// Interval between collections of the regions' most requested keys.
+/// Interval between samples of the most requested keys. A sample counts one second.
 const KEYS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct StageTimer {
@@ -39,7 +39,7 @@ impl StageTimer {
     }
 
     /// Call after [`Store::apply_on`].
-    pub fn finished<V: Vfs, I: MemIndex>(&mut self, store: &mut Store<V, I>, activity: &Activity) {
+    pub fn finished<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, activity: &Activity) {
         if activity.applied_bytes > 0 {
             self.diagnostics.record(Timed::Apply, self.since.elapsed());
         }
@@ -48,7 +48,7 @@ impl StageTimer {
         }
         if self.since >= self.next_keys {
             self.next_keys = self.since + KEYS_INTERVAL;
-            self.diagnostics.update(self.since, store.take_busy_keys());
+            self.diagnostics.update(self.since, store.busy_keys());
         }
     }
 

@@ -8,7 +8,7 @@ use nokv_proto::v1::BusyKey;
 #[cfg(feature = "server")]
 use super::Store;
 #[cfg(feature = "server")]
-use crate::group::{control, raft::LogPosition};
+use crate::{group::raft::LogPosition, region::covers};
 
 /// Counts since the driver last took them.
 #[derive(Debug, Default)]
@@ -40,17 +40,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Some(group.raft().committed() >= entry.index)
     }
 
-    /// Returns each data region's most requested keys since the last call.
-    pub(crate) fn take_busy_keys(&mut self) -> Vec<BusyKey> {
-        let mut found = Vec::new();
-        for region in self.run_queue.running().copied().filter(|region| *region != control::REGION) {
-            let Some(group) = self.groups.get_mut(&region) else { continue };
-            found.extend(group.stats.busy_keys.take().map(|(key, count)| BusyKey {
-                key: key.into(),
-                region,
-                count,
-            }));
-        }
-        found
+    /// The most requested keys, with their accesses in one second. A key can be listed twice.
+    pub(crate) fn busy_keys(&self) -> Vec<BusyKey> {
+        /// A longer key is named by its prefix.
+        const KEY_BYTES_MAX: usize = 128;
+        let locate = |(mut key, count): (Vec<u8>, u64)| {
+            let mut regions = self.run_queue.running().filter_map(|id| Some(self.groups.get(id)?.region()));
+            let region = regions.find(|region| region.version > 0 && covers(region, &key))?.id;
+            key.truncate(KEY_BYTES_MAX);
+            Some(BusyKey { key: key.into(), region, count })
+        };
+        self.db.client_keys().rates().into_iter().filter_map(locate).collect()
     }
 }

@@ -20,6 +20,7 @@ mod gateway;
 mod gateway_status;
 mod groups;
 mod history;
+mod hot_keys;
 mod lab;
 mod latency;
 mod lists;

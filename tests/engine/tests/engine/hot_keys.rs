@@ -311,3 +311,36 @@ fn the_ten_hottest_are_listed_in_order_with_a_cap_of_a_hundredth_of_the_keys() {
     // Two generations, each with places for the cap rounded up to groups, a window and the key's bytes.
     assert!(read.memory_bytes < 2 * (cap * 120 + 4096), "{}", read.memory_bytes);
 }
+
+#[test]
+fn client_keys_with_a_hundredth_of_the_accesses_are_ranked_by_their_steady_rates() {
+    let shapes: [fn(&mut Options); 5] = [
+        |o| o.hot_ring_enabled = false,
+        |_| {},
+        |o| o.hot_ring_window_slot_duration = Duration::from_secs(3600),
+        |o| (o.hot_ring_window_slots, o.hot_ring_decay_interval) = (0, Duration::from_secs(1)),
+        |o| (o.hot_ring_window_slots, o.hot_ring_rotation_interval) = (0, Duration::from_secs(1)),
+    ];
+    for (at, shape) in shapes.into_iter().enumerate() {
+        let clock = clock();
+        let mut options = Options { background_threads: false, seed: Some(1), ..options(&clock) };
+        shape(&mut options);
+        let db = open(options);
+        let keys = db.client_keys();
+        let read = |key: &[u8]| keys.count_reads([key].into_iter());
+        for step in 0..490_u32 {
+            (0..99).for_each(|n| read(&(100 * step + n).to_be_bytes()));
+            read(&[b'r'; 2000]);
+            assert!(keys.admit_writes([&b"w"[..]].into_iter()));
+            clock.advance_ms(10);
+            if step % 100 == 99 {
+                db.hot_step();
+            }
+        }
+        db.hot_step();
+        let (names, rates): (Vec<_>, Vec<_>) = keys.rates().into_iter().unzip();
+        assert_eq!(names, [&[b'r'; 1024][..], b"w"], "shape {at}");
+        assert!(rates.iter().all(|rate| (85..=100).contains(rate)), "shape {at}: {rates:?}");
+        assert_eq!(db.hot_report().read.is_some(), db.options().hot_ring_enabled);
+    }
+}

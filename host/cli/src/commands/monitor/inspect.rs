@@ -88,6 +88,10 @@ impl<B: Backend> Session<'_, B> {
     /// `nokv hot`: prints the most frequently read and written keys, and statistics of the hot-key trackers.
     pub(crate) fn hot(&mut self, dir: Option<&Path>, args: &RemoteArgs) -> Result<()> {
         let mut vars = self.running(dir, args, "hot keys are counted in memory")?;
+        #[cfg(feature = "cluster")]
+        if !self.json {
+            super::hot_keys::name_for_clients(&mut vars);
+        }
         let mut stats = part(&mut vars, STATS_KEY);
         let hot = part(&mut stats, "hot");
         let of_values = stats.get_mut("engine").map_or(Json::Null, |engine| part(engine, "value_log_hot"));

@@ -222,7 +222,7 @@ impl Group {
         } else {
             self.stats.load.count_reading_units(&touched);
         }
-        self.stats.count_units(&touched, &effects.writes);
+        self.stats.count_reads(effects.touched.read_keys());
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();
         }

@@ -144,6 +144,6 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
     let help = "Commands that the region serves, for the ten busiest regions.";
     gauge(text, "nokv_cluster_region_commands_per_second", help, "region", &busiest);
     let keys = survey.busy_keys().into_iter().map(|busy| (boundary(&busy.key), busy.per_second as f64));
-    let help = "A lower bound on the accesses to the key, for up to ten keys with at least five per second.";
+    let help = "An estimate of the accesses to the key, for up to ten keys with at least five per second.";
     gauge(text, "nokv_cluster_key_accesses_per_second", help, "key", &keys.collect::<Vec<_>>());
 }

@@ -31,6 +31,8 @@ impl Model {
 
     /// Records a new sample. Missing fields are 0.
     pub(super) fn take(&mut self, mut vars: Json, at: Instant) {
+        #[cfg(feature = "cluster")]
+        crate::commands::monitor::hot_keys::name_for_clients(&mut vars);
         let mut part = |key| vars.get_mut(key).map_or(Json::Null, Json::take);
         match serde_json::from_value(part(STATS_KEY)) {
             Ok(stats) => {

@@ -389,8 +389,11 @@ impl CoprocessorRows {
             self.admit(&write.key)?;
             self.spend(write.key.len() + write.value.len())?;
         }
-        if self.hot_keys.as_ref().is_some_and(|hot| !hot.admit_writes(&written_keys(&writes))) {
+        if self.hot_keys.as_ref().is_some_and(|hot| !hot.admit_writes(written_keys(&writes))) {
             return Err(NeedsTransaction);
+        }
+        if !writes.is_empty() {
+            self.touched.note_write();
         }
         self.writes.extend(
             writes

@@ -10,9 +10,11 @@
 //! 1. A batch is admitted or throttled as a whole, before any of it is written. Throttling undoes the counts of the
 //!    batch's earlier keys.
 //! 2. All times come from the database's clock.
-//! 3. A node stores a client's key in several rows, so its leaders do the counting, through [`ClientKeys`].
+//! 3. A node counts through [`ClientKeys`] instead.
 
-use std::sync::Arc;
+mod clients;
+
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nokv_core::clock::Clock;
@@ -23,6 +25,7 @@ use nokv_core::hotring::{HotKey, RingOptions, RingStats, RotatingRing};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
+pub use self::clients::ClientKeys;
 use super::Db;
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -104,6 +107,11 @@ pub(crate) struct HotRings {
     limited: AtomicU64,
     /// Only [`ClientKeys`] counts reads and writes.
     is_for_clients: AtomicBool,
+    /// What [`ClientKeys`] uses if tracking is off.
+    small: OnceLock<Arc<Self>>,
+    /// The busiest keys of clients as of the last maintenance step.
+    rates: Mutex<clients::Rates>,
+    start_ns: u64,
     /// The most frequently read keys as of the last maintenance step.
     read_most: Mutex<Arc<[KeyBuf]>>,
 }
@@ -122,6 +130,9 @@ impl HotRings {
             options,
             limited: AtomicU64::new(0),
             is_for_clients: AtomicBool::new(false),
+            small: OnceLock::new(),
+            rates: Mutex::default(),
+            start_ns: now,
             read_most: Mutex::default(),
         }
     }
@@ -200,6 +211,10 @@ impl HotRings {
         for ring in [&self.read, &self.write, &self.value_log].into_iter().flatten() {
             ring.maintain(now, unix_s);
         }
+        if self.is_for_clients.load(Ordering::Relaxed) {
+            let rates = self.rank();
+            *self.rates.lock() = rates;
+        }
         let Some(read) = &self.read else { return };
         let mut top = read.top_n(self.top_k(), now);
         top.retain(|hot| hot.count >= WARM_COUNT_MIN);
@@ -256,45 +271,7 @@ impl Heat for HotRings {
     }
 }
 
-/// Counts the keys of client requests in a database's trackers. They are keys of the default column family.
-#[derive(Clone)]
-pub struct ClientKeys(Arc<HotRings>);
-
-// A panic can only leave a count wrong.
-impl std::panic::UnwindSafe for ClientKeys {}
-impl std::panic::RefUnwindSafe for ClientKeys {}
-
-impl ClientKeys {
-    /// Counts a read.
-    pub fn count_read(&self, key: &[u8]) {
-        if let Some(ring) = &self.0.read {
-            ring.record(KeyRef::new(CfId::DEFAULT, key), self.0.now(ring));
-        }
-    }
-
-    /// Counts the writes of one request. Returns false and counts none if a key has reached `write_hot_key_limit`.
-    pub fn admit_writes(&self, keys: &[&[u8]]) -> bool {
-        let Some(ring) = &self.0.write else { return true };
-        let (now, limit) = (self.0.now(ring), u64::from(self.0.options.write_limit));
-        let keys = keys.iter().map(|key| KeyRef::new(CfId::DEFAULT, key));
-        if limit > 0 && keys.clone().any(|key| ring.frequency(key, now) >= limit) {
-            self.0.limited.fetch_add(1, Ordering::Relaxed);
-            return false;
-        }
-        keys.for_each(|key| ring.record(key, now));
-        true
-    }
-}
-
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Hands the counting of reads and writes to the caller, for good. `None` without `hot_ring_enabled`.
-    #[doc(hidden)]
-    pub fn client_keys(&self) -> Option<ClientKeys> {
-        let hot = Some(&self.inner.hot).filter(|hot| hot.options.enabled)?;
-        hot.is_for_clients.store(true, Ordering::Relaxed);
-        Some(ClientKeys(hot.clone()))
-    }
-
     /// Returns a snapshot of the hot-key trackers. Takes time proportional to the number of tracked keys.
     pub fn hot_report(&self) -> HotReport {
         self.inner.hot.report()

@@ -1,0 +1,121 @@
+//! A node's hot-key tracker. A node stores a client's key in several rows, so its leaders do the counting.
+//!
+//! The cluster always reports its busiest keys. Without `hot_ring_enabled` they come from small rings that serve nothing
+//! else: the statistics would also name keys that are rarely used.
+
+use std::sync::Arc;
+
+use nokv_core::formats::{CfId, KeyRef};
+use nokv_core::hotring::{HotKey, REPORTED_KEY_BYTES_MAX, RingOptions};
+use nokv_core::{MemIndex, Vfs};
+
+use super::{HotOptions, HotRings, RotatingOptions};
+use crate::Db;
+use crate::sync::atomic::Ordering;
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// Keys with their accesses per second. A key that is both read and written is listed twice.
+pub(super) type Rates = Vec<(Vec<u8>, u64)>;
+
+/// As much of a key as a ring can name.
+fn prefix(key: &[u8]) -> &[u8] {
+    key.get(..REPORTED_KEY_BYTES_MAX).unwrap_or(key)
+}
+
+impl RotatingOptions {
+    /// The longest time that the counts can cover at `now`, in a ring that was created at `start`.
+    fn span_ns(&self, start: u64, now: u64) -> u64 {
+        let RingOptions { window_slots, window_slot_ns, decay_interval_ns, .. } = self.ring;
+        let forgotten_after = match now.checked_rem(window_slot_ns).filter(|_| window_slots > 0) {
+            Some(open) => window_slot_ns.saturating_mul(u64::from(window_slots - 1)).saturating_add(open + 1),
+            // Each decay at least halves a count.
+            None => decay_interval_ns.saturating_mul(2),
+        };
+        let limits = [forgotten_after, self.rotation_ns.saturating_mul(2)];
+        limits.into_iter().filter(|ns| *ns > 0).fold(now.saturating_sub(start).max(SECOND_NS), u64::min)
+    }
+}
+
+impl HotRings {
+    /// Rings that find each key with a hundredth of the accesses.
+    fn small(&self) -> Self {
+        let (seed, window_slot_ns) = (self.options.shape.ring.seed, SECOND_NS / 4);
+        let ring = RingOptions { node_cap: 256, window_slots: 8, window_slot_ns, seed, ..Default::default() };
+        let shape = RotatingOptions { ring, rotation_ns: 0 };
+        let options = HotOptions {
+            enabled: true,
+            shape,
+            top_k: 0,
+            value_log_threshold: 0,
+            write_limit: 0,
+            ..self.options
+        };
+        Self::new(options, self.clock.clone())
+    }
+
+    /// Looks at every tracked key.
+    pub(super) fn rank(&self) -> Rates {
+        let now = self.clock.monotonic_ns();
+        let span_ns = self.options.shape.span_ns(self.start_ns, now);
+        let top =
+            [&self.read, &self.write].into_iter().flatten().flat_map(|ring| ring.top_n(self.top_k(), now));
+        let rate = |hot: HotKey| (hot.key.user_key.to_vec(), hot.count.saturating_mul(SECOND_NS) / span_ns);
+        top.filter(|hot| hot.count > 1).map(rate).filter(|(_, rate)| *rate > 0).collect()
+    }
+}
+
+/// Counts the keys of client requests. They are keys of the default column family.
+#[derive(Clone)]
+pub struct ClientKeys(Arc<HotRings>);
+
+// A panic can only leave a count wrong.
+impl std::panic::UnwindSafe for ClientKeys {}
+impl std::panic::RefUnwindSafe for ClientKeys {}
+
+impl ClientKeys {
+    /// Counts the reads of one request.
+    pub fn count_reads<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        if let Some(ring) = &self.0.read {
+            let now = self.0.now(ring);
+            keys.for_each(|key| ring.record(KeyRef::new(CfId::DEFAULT, prefix(key)), now));
+        }
+    }
+
+    /// Counts the writes of one request. Returns false and counts none if a key has reached `write_hot_key_limit`.
+    pub fn admit_writes<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) -> bool {
+        let Some(ring) = &self.0.write else { return true };
+        let (now, limit) = (self.0.now(ring), u64::from(self.0.options.write_limit));
+        // Keys must not share a limit.
+        let keys = keys.map(|key| KeyRef::new(CfId::DEFAULT, if limit > 0 { key } else { prefix(key) }));
+        if limit > 0 && keys.clone().any(|key| ring.frequency(key, now) >= limit) {
+            self.0.limited.fetch_add(1, Ordering::Relaxed);
+            return false;
+        }
+        keys.for_each(|key| ring.record(key, now));
+        true
+    }
+
+    /// The most read and the most written keys, with their accesses per second.
+    pub fn rates(&self) -> Rates {
+        // The database's own rings can be large, so its maintenance step ranks them.
+        if self.0.is_for_clients.load(Ordering::Relaxed) {
+            self.0.rates.lock().clone()
+        } else {
+            self.0.rank()
+        }
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Db<V, I> {
+    /// Hands the counting of reads and writes to the caller, for good.
+    #[doc(hidden)]
+    pub fn client_keys(&self) -> ClientKeys {
+        let hot = &self.inner.hot;
+        if !hot.options.enabled {
+            return ClientKeys(hot.small.get_or_init(|| Arc::new(hot.small())).clone());
+        }
+        hot.is_for_clients.store(true, Ordering::Relaxed);
+        ClientKeys(hot.clone())
+    }
+}

@@ -1,0 +1,65 @@
+//! Writes that `write_hot_key_limit` delays on the nodes.
+
+use nokv_sim::Faults;
+
+use super::groups::{connect, numbered};
+use super::lab::Lab;
+
+/// Writes of one key in the default window of two seconds.
+const LIMIT: u32 = 10;
+
+fn refusals(lab: &Lab) -> u64 {
+    lab.clients.world.running().map(|store| store.db().hot_report().hot_key_limited).sum()
+}
+
+#[test]
+fn writes_above_the_limit_are_delayed_and_take_effect_once() {
+    const BOTH: &str = "EVAL \"redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])\" 2 a d";
+    for faults in [Faults::NONE, Faults::SOME] {
+        let mut lab = Lab::with_regions(3);
+        lab.clients.world.limit_hot_writes(LIMIT);
+        lab.restart_all();
+        let (_, redis) = lab.gateway();
+        let clients = connect(&mut lab, 3);
+        lab.clients.world.set_faults(faults);
+        let mut counts = Vec::new();
+        for _ in 0..30 {
+            let answers = numbered(&mut lab, &clients, &[&["INCR a"], &[BOTH], &["INCR a"]]);
+            let answers = answers.into_iter().flat_map(|(answers, _)| answers);
+            counts.extend(answers.map(|answer| answer.expect("a count").number()));
+        }
+        counts.sort_unstable();
+        assert_eq!(counts, Vec::from_iter(1..=90));
+        assert!(refusals(&lab) > 0);
+        assert_eq!([lab.number(&redis, "GET a"), lab.number(&redis, "GET d")], [90, 30]);
+    }
+}
+
+#[test]
+fn a_key_at_its_limit_delays_neither_its_reads_nor_the_writes_of_its_neighbors() {
+    let mut lab = Lab::with_regions(3);
+    lab.clients.world.limit_hot_writes(LIMIT);
+    lab.restart_all();
+    let (_, redis) = lab.gateway();
+    let clients = connect(&mut lab, 3);
+    lab.clients.run(5_000);
+    (1..=LIMIT).for_each(|count| assert_eq!(lab.number(&redis, "INCR a"), u64::from(count)));
+    let answers = numbered(&mut lab, &clients, &[&["INCR a"], &["GET a"], &["INCR a2"]]);
+    assert!(answers.iter().all(|(answers, _)| answers[0].is_ok()), "{answers:?}");
+    assert_eq!(Vec::from_iter(answers.iter().map(|(_, ms)| *ms > 500)), [true, false, false], "{answers:?}");
+}
+
+#[test]
+fn each_command_of_a_batch_counts_as_one_read_or_one_write() {
+    let mut lab = Lab::with_regions(1);
+    lab.clients.world.limit_hot_writes(LIMIT);
+    lab.restart_all();
+    let (_, redis) = lab.gateway();
+    lab.ask(&redis, "SET a 0").expect("a write");
+    lab.clients.run(5_000);
+    lab.pipeline(&redis, &["INCR a", "GET a", "SET a 5 NX", "INCR a", "GET a"]);
+    let report = lab.clients.world.running().next().expect("a store").db().hot_report();
+    let counts = [report.read, report.write]
+        .map(|ring| Vec::from_iter(ring.expect("a ring").top.iter().map(|hot| hot.count)));
+    assert_eq!(counts, [[3], [2]]);
+}
