@@ -112,7 +112,7 @@ fn top_and_hot_name_the_same_key_of_another_database() {
     for command in ["top --once --pd-addr @1", "top --once --expvar @8", "hot --expvar @8"] {
         until(command, || {
             (0..100).for_each(|_| assert!(client.ask("INCR busy").starts_with(':')));
-            nodes.ok(command).contains("redis: busy ").then_some(())
+            nodes.ok(command).contains(r"redis: \x03busy ").then_some(())
         });
     }
 }
