@@ -34,6 +34,10 @@ pub(crate) fn run(
     (out, err): (&mut dyn Write, &mut dyn Write),
     draw: bool,
 ) -> Result<()> {
+    if matches!(cli.command, Command::Hot(_) | Command::Pins(_)) {
+        let next = "pass a node's metrics address with --expvar instead";
+        return Err(Failure::new("this command asks one process, not a cluster", "--pd-addr", next));
+    }
     if !takes_cluster(&cli.command) {
         let next = "pass a directory with --workdir instead";
         return Err(Failure::new("this command works on files, not on a cluster", "--pd-addr", next));

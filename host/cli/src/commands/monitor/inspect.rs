@@ -100,9 +100,9 @@ impl<B: Backend> Session<'_, B> {
             return self.answer(&answer);
         }
         if screen::is_empty(&answer) {
-            return self
-                .print(&["no hot keys: no key was read or written, or counting is off (hot_ring_enabled)"
-                    .to_owned()]);
+            return self.print(&[
+                "no hot keys: no key was used recently, or counting is off (hot_ring_enabled)".to_owned(),
+            ]);
         }
         self.print(&screen::lines(&answer, now()))
     }

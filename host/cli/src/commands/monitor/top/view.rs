@@ -173,7 +173,7 @@ fn hot_keys(lines: &mut Vec<Line>, stats: &StatsSnapshot, rows: usize) {
     };
     let (reads, writes) = (&stats.hot.read_keys, &stats.hot.write_keys);
     if reads.is_empty() && writes.is_empty() {
-        lines.push(("none: no key was accessed, or hot_ring_enabled is off".to_owned(), Style::Plain));
+        lines.push(("none: no key was used recently, or hot_ring_enabled is off".to_owned(), Style::Plain));
     }
     for at in 0..reads.len().max(writes.len()).min(rows) {
         lines.push((pair(key(reads, at), key(writes, at)), Style::Plain));
