@@ -145,7 +145,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_batch(batch, options, Writer::Ordinary)
     }
 
-    /// Like [`Db::write_for_more`], for a caller that follows [`Db::write_pace`].
+    /// Like [`Db::write_for_more`], for a server that follows [`Db::write_pace`]. It needs preconditions, so
+    /// `detect_conflicts` does not apply.
     #[doc(hidden)]
     pub fn write_paced(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
         self.write_batch(batch, options, Writer::Paced)
@@ -173,7 +174,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             }
         }
         if batch.is_conditional() {
-            self.check_conflicts_are_detected()?;
+            if writer == Writer::Ordinary {
+                self.check_conflicts_are_detected()?;
+            }
             self.inner.engine.precheck_ranges(&mut batch)?;
         }
         let seq = self.commit(&batch, options, writer)?;

@@ -132,3 +132,14 @@ fn a_snapshot_moves_only_when_it_catches_up_or_commits() {
     assert!(embedded.db.engine().open_snapshots().is_empty());
     assert_eq!(keys(cursor).unwrap(), ["expired", "a"]);
 }
+
+#[test]
+fn commit_checks_its_conditions_although_detect_conflicts_is_off() {
+    let options = Options { background_threads: false, detect_conflicts: false, ..Options::new("db") };
+    let embedded = Embedded::new(open_db(MemFs::new(), options).unwrap()).unwrap();
+    let mut conditions = Conditions::default();
+    conditions.push(TABLE, b"a", set(&embedded, "a", "1"));
+    embedded.commit(&puts(["a"], b"2", 0), &conditions).unwrap();
+    assert!(matches!(embedded.commit(&puts(["a"], b"3", 0), &conditions), Err(CommitError::Conflict)));
+    assert_eq!(get(&embedded, "a"), Ok(Some("2".into())));
+}
