@@ -68,6 +68,7 @@ enum Extra {
     None,
     Copies,
     LastingFaults,
+    WriteLimit,
 }
 
 fn options() -> ClusterOptions {
@@ -81,6 +82,15 @@ impl Plan {
     /// Returns the first violation found.
     pub fn run(&self) -> Result<Report, Failure> {
         self.execute(None)
+    }
+
+    /// Like [`Plan::run`], on stores with a low `write_hot_key_limit`.
+    ///
+    /// # Errors
+    /// Returns the first violation found.
+    #[doc(hidden)]
+    pub fn run_with_write_limit(&self) -> Result<Report, Failure> {
+        self.execute_with(None, Extra::WriteLimit)
     }
 
     fn execute(&self, workload: Option<&dyn Workload>) -> Result<Report, Failure> {
@@ -158,6 +168,12 @@ struct Simulation {
 impl Simulation {
     fn run(&mut self, workload: Option<&dyn Workload>, extra: Extra) -> Result<Report, Violation> {
         let opened = self.within_deadline(Client::open_accounts)?;
+        if extra == Extra::WriteLimit {
+            let world = &mut self.clients.world;
+            world.limit_hot_writes(2 + self.rng.below(8) as u32);
+            (1..=self.stores).for_each(|id| world.kill(id));
+            (1..=self.stores).for_each(|id| world.start(id));
+        }
         let plan = self.plan.clone();
         let mut injector =
             FaultInjector::new(&plan, self.recorder.clone(), Rng::new(self.rng.next()), self.stores);
@@ -185,6 +201,10 @@ impl Simulation {
         tally.add("all: operations", observed.answered);
         tally.add("all: simulated seconds", world.time() / 1000);
         tally.add("clients: changes from feeds", observed.feed_changes.len() as u64);
+        if extra == Extra::WriteLimit {
+            let refusals = world.running().map(|store| store.db().hot_report().hot_key_limited);
+            tally.add("cluster: writes delayed since the last start", refusals.sum());
+        }
         tally.add_world(world.counts());
         Ok(Report { tally, print: world.fingerprint() })
     }

@@ -1,12 +1,24 @@
 //! Writes that `write_hot_key_limit` delays on the nodes.
 
+use std::pin::pin;
+
+use futures_util::future::{Either, select};
+use nokv_client::Net;
 use nokv_sim::Faults;
 
+use super::gateway::Connection;
 use super::groups::{connect, numbered};
 use super::lab::Lab;
 
 /// Writes of one key in the default window of two seconds.
 const LIMIT: u32 = 10;
+
+fn limited(stores: u64) -> Lab {
+    let mut lab = Lab::with_regions(stores);
+    lab.clients.world.limit_hot_writes(LIMIT);
+    lab.restart_all();
+    lab
+}
 
 fn refusals(lab: &Lab) -> u64 {
     lab.clients.world.running().map(|store| store.db().hot_report().hot_key_limited).sum()
@@ -16,9 +28,7 @@ fn refusals(lab: &Lab) -> u64 {
 fn writes_above_the_limit_are_delayed_and_take_effect_once() {
     const BOTH: &str = "EVAL \"redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])\" 2 a d";
     for faults in [Faults::NONE, Faults::SOME] {
-        let mut lab = Lab::with_regions(3);
-        lab.clients.world.limit_hot_writes(LIMIT);
-        lab.restart_all();
+        let mut lab = limited(3);
         let (_, redis) = lab.gateway();
         let clients = connect(&mut lab, 3);
         lab.clients.world.set_faults(faults);
@@ -37,9 +47,7 @@ fn writes_above_the_limit_are_delayed_and_take_effect_once() {
 
 #[test]
 fn a_key_at_its_limit_delays_neither_its_reads_nor_the_writes_of_its_neighbors() {
-    let mut lab = Lab::with_regions(3);
-    lab.clients.world.limit_hot_writes(LIMIT);
-    lab.restart_all();
+    let mut lab = limited(3);
     let (_, redis) = lab.gateway();
     let clients = connect(&mut lab, 3);
     lab.clients.run(5_000);
@@ -51,9 +59,7 @@ fn a_key_at_its_limit_delays_neither_its_reads_nor_the_writes_of_its_neighbors()
 
 #[test]
 fn each_command_of_a_batch_counts_as_one_read_or_one_write() {
-    let mut lab = Lab::with_regions(1);
-    lab.clients.world.limit_hot_writes(LIMIT);
-    lab.restart_all();
+    let mut lab = limited(1);
     let (_, redis) = lab.gateway();
     lab.ask(&redis, "SET a 0").expect("a write");
     lab.clients.run(5_000);
@@ -62,4 +68,25 @@ fn each_command_of_a_batch_counts_as_one_read_or_one_write() {
     let counts = [report.read, report.write]
         .map(|ring| Vec::from_iter(ring.expect("a ring").top.iter().map(|hot| hot.count)));
     assert_eq!(counts, [[3], [2]]);
+}
+
+#[test]
+fn a_delayed_write_whose_client_leaves_has_no_effect() {
+    let mut lab = limited(3);
+    let (_, redis) = lab.gateway();
+    for write in ["SET a 99", "MSET a 99 d 99", "EVAL \"return redis.call('SET', KEYS[1], 99)\" 1 a"] {
+        lab.clients.run(5_000);
+        let last = (0..LIMIT).map(|_| lab.number(&redis, "INCR a")).max();
+        let (net, before) = (lab.cluster.net().clone(), refusals(&lab));
+        let mut connection = Connection::to(&lab.ports[0]).expect("it listens");
+        let is_answered = lab.wait(async move {
+            matches!(
+                select(pin!(connection.ask(write.to_owned())), pin!(net.sleep(300))).await,
+                Either::Left(_)
+            )
+        });
+        assert!(!is_answered && refusals(&lab) > before, "{write}");
+        lab.clients.run(5_000);
+        assert_eq!((Some(lab.number(&redis, "GET a")), lab.number(&redis, "EXISTS d")), (last, 0), "{write}");
+    }
 }

@@ -165,6 +165,16 @@ fn simulations_are_not_hurt_by_copies() {
     assert!((1..=4).map(|seed| run(seed).tally.get("fault: Copy")).sum::<u64>() > 0);
 }
 
+/// `NOKV_WRITE_LIMITS` sets the number of seeds.
+#[test]
+fn simulations_pass_under_a_write_limit() {
+    let seeds = std::env::var("NOKV_WRITE_LIMITS").map_or(3, |seeds| seeds.parse().expect("a number"));
+    let run =
+        |seed| Plan::from_seed(seed, 400).run_with_write_limit().unwrap_or_else(|what| panic!("{what}"));
+    let delayed = |seed| run(seed).tally.get("cluster: writes delayed since the last start");
+    assert!((1..=seeds).map(delayed).sum::<u64>() > 0);
+}
+
 #[test]
 fn locks_hold_through_new_leaders_restarts_and_clock_steps() {
     use Part::{ClockJump, ClockStep, Delay, Kill, LeaderMoves, Leases, Pause};
