@@ -65,7 +65,7 @@ pub(super) const TREATMENTS: &[(&str, [Treatment; 2])] = &[
         "write_hot_key_limit",
         [
             Mapped("it counts commits, except those of replication"),
-            Mapped("it counts attempts to commit, and delays further ones with all that share them"),
+            Mapped("it counts commit attempts; further writes wait, as do commands batched with them"),
         ],
     ),
     (

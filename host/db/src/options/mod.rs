@@ -300,7 +300,7 @@ options! {
     hot_ring_window_slots: usize = 8, "HotRingWindowSlots";
     /// Duration of one window slot; zero = default.
     hot_ring_window_slot_duration: Duration = Duration::from_millis(250), "HotRingWindowSlotDuration";
-    /// Maximum writes to one key within the window; more fail with `HotKeyWriteThrottle`. 0 = no limit.
+    /// Maximum writes to one key within the window; more fail with `HotKeyWriteThrottle`. Needs `hot_ring_enabled`. 0 = no limit.
     write_hot_key_limit: u32 = 0, "WriteHotKeyLimit";
     /// Writes to one key within the window above which its writers get larger group commits; 0 = never.
     hot_write_burst_threshold: u32 = 8, "HotWriteBurstThreshold";
