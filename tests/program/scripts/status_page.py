@@ -107,11 +107,15 @@ def picture(page, name):
         page.screenshot(path=SHOTS / f"{name}.png", full_page=True)
 
 
-def look_at_server(browser):
+def hot_key_flags():
     config = DATA / "hot.toml"
     config.write_text("hot_ring_enabled = true\n")
+    return ["--config", str(config)]
+
+
+def look_at_server(browser):
     complaints = []
-    flags = ["--addr", "127.0.0.1:0", "--metrics-addr", "0", "--config", str(config)]
+    flags = ["--addr", "127.0.0.1:0", "--metrics-addr", "0", *hot_key_flags()]
     with running("redis", "redis", "--workdir", str(DATA / "db"), *flags) as server:
         url = server.find(r"(http://127\.0\.0\.1:\d+)")
         with Load(server.find(r"serves .* at (127\.0\.0\.1:\d+)")):
@@ -167,7 +171,7 @@ def assert_named(page):
 def look_at_cluster(browser):
     complaints = []
     directory = DATA / "cluster"
-    flags = ["--redis-addr", "127.0.0.1:0", "--metrics-addr", "0"]
+    flags = ["--redis-addr", "127.0.0.1:0", "--metrics-addr", "0", *hot_key_flags()]
     with running("cluster", "cluster", "--workdir", str(directory), *flags) as cluster:
         url = cluster.find(r"(http://127\.0\.0\.1:\d+)")
         told = json.loads((directory / "cluster.json").read_text())
@@ -179,6 +183,7 @@ def look_at_cluster(browser):
             expect(page.locator("#regions tbody tr")).to_have_count(2)
             page.get_by_role("button", name="Node 2").click()
             expect(page.locator("#space-title")).to_have_text("Space on disk of node 2")
+            expect(page.locator("#hot")).to_contain_text("Most written")
             assert_fits(phone)
             assert_fits(page)
             picture(page, "cluster")

@@ -335,7 +335,7 @@ function space({ entries, lsm, engine }, isCluster) {
   ];
 }
 
-function hot({ read_keys, write_keys, read_ring, write_ring }, isCluster) {
+function hot({ read_keys, write_keys, read_ring, write_ring }) {
   if (!read_ring && !write_ring) {
     return empty("Hot keys are not counted: start with ", h("code", null, "hot_ring_enabled = true"), " in the file of ", h("code", null, "--config"), ".");
   }
@@ -345,9 +345,9 @@ function hot({ read_keys, write_keys, read_ring, write_ring }, isCluster) {
     return table(null, [[title, "wrap"], ["accesses"], ["", "bars"]], keys.slice(0, 8).map((hot) =>
       [h("code", null, name(hot)), count(hot.count), bar([[tone, hot.count]], most)]));
   };
-  const read = list("Most read", read_keys, "a", "No key was read yet.");
-  // The nodes of a cluster count reads only.
-  return isCluster ? read : h("div", { class: "pair" }, read, list("Most written", write_keys, "b", "No key was written yet."));
+  return h("div", { class: "pair" },
+    list("Most read", read_keys, "a", "No key was read recently."),
+    list("Most written", write_keys, "b", "No key was written recently."));
 }
 
 /** Formats a key: truncates long keys, and escapes non-text bytes and invisible characters as `\xff`. */
@@ -430,7 +430,7 @@ function render() {
   const none = empty("No node reports statistics.");
   fill(place("percentiles"), stats.engine ? percentiles(stats.engine.latency) : none);
   fill(place("space"), stats.engine ? space(stats, vars["NoKV.Cluster"]) : none);
-  fill(place("hot"), stats.engine ? hot(node?.hot ?? vars["NoKV.Cluster"]?.hot ?? stats.hot, vars["NoKV.Cluster"]) : none);
+  fill(place("hot"), stats.engine ? hot(node?.hot ?? vars["NoKV.Cluster"]?.hot ?? stats.hot) : none);
   fill(place("work"), stats.engine ? work(stats) : none);
 }
 

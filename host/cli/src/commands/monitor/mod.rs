@@ -1,7 +1,7 @@
 //! Commands that show the state of a database or of a running process, and change nothing.
 
 #[cfg(feature = "cluster")]
-mod hot_keys;
+pub(crate) mod hot_keys;
 pub(crate) mod inspect;
 pub(crate) mod options;
 pub(crate) mod regions;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nokv_client::{Client, ClusterError, ClusterOptions, Wire, space};
-use nokv_db::stats::HotKeyStat;
 use nokv_metrics::internal::Need;
 use nokv_metrics::{HEALTH_KEY, STATS_KEY};
 use nokv_net::conditions::{Condition, Severity};
@@ -21,6 +20,7 @@ use serde_json::{Value as Json, json};
 use super::metrics;
 use super::report::activity::recent_json;
 use super::report::{Report, state};
+use crate::commands::monitor::hot_keys;
 use crate::commands::monitor::remote::Endpoint;
 
 mod shared;
@@ -58,23 +58,10 @@ pub(crate) struct View {
     vars: Mutex<BTreeMap<u64, Json>>,
 }
 
-/// Returns the `hot` section of a node's statistics, translated to user keys. A node stores each key in several column
-/// families and has internal keys too; only the cluster's `default` column family is shown.
+/// Returns the `hot` section of a node's statistics, with the keys named as in `nokv hot`.
 pub(crate) fn hot(stats: &Json) -> Json {
     let mut hot = stats["hot"].clone();
-    for list in ["read_keys", "write_keys"] {
-        let Some(keys) = hot.get_mut(list) else { continue };
-        let keys_of_node: Vec<HotKeyStat> = serde_json::from_value(keys.take()).unwrap_or_default();
-        let mut found: Vec<HotKeyStat> = Vec::new();
-        for HotKeyStat { key, count } in keys_of_node {
-            let Some(key) = space::default_key(&key) else { continue };
-            // The list is sorted by count, so the first occurrence of a key is the one to keep.
-            if found.iter().all(|known| known.key != key) {
-                found.push(HotKeyStat { key: key.to_vec(), count });
-            }
-        }
-        *keys = json!(found);
-    }
+    hot_keys::name_section(&mut hot);
     hot
 }
 
@@ -272,10 +259,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hot_keys_are_those_of_users() {
+    fn hot_names_the_keys_of_every_family() {
         let key = |key: &str, count: u32| json!({"key": key, "count": count});
-        let keys = [key("p\0", 9), key("\u{1}a", 5), key("\u{1}a", 5), key("\u{1}b", 2)];
+        let keys = [key("\u{1}a", 5), key("\u{2}a", 2)];
         let shown = hot(&json!({"hot": {"read_keys": keys, "read_ring": {"nodes": 3}}}));
-        assert_eq!(shown, json!({"read_keys": [key("a", 5), key("b", 2)], "read_ring": {"nodes": 3}}));
+        assert_eq!(
+            shown,
+            json!({"read_keys": [key("a", 5), key("family 1: a", 2)], "read_ring": {"nodes": 3}})
+        );
     }
 }
