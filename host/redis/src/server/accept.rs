@@ -95,11 +95,9 @@ pub(super) fn start(
     client.life.socket = Some(socket.clone());
     let client = Rc::new(RefCell::new(client));
     state.clients.insert(id, client.clone());
-    match tls {
+    match tls.cloned() {
         None => serve(shared.clone(), client.clone(), socket, thread),
-        Some(tls) => {
-            tokio::task::spawn_local(encrypt(tls.clone(), shared.clone(), client.clone(), socket, thread))
-        }
+        Some(tls) => tokio::task::spawn_local(encrypt(tls, shared.clone(), client.clone(), socket, thread)),
     };
     Some(client)
 }
