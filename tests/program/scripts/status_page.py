@@ -168,6 +168,17 @@ def assert_named(page):
             assert name.strip(), f"a {role} has no name"
 
 
+def wait_for_written_key(page):
+    """Only the key's leader counts it, so this looks at each node in turn."""
+    key = page.locator("#hot table", has_text="Most written").get_by_text(MARKUP)
+    for attempt in range(60):
+        page.get_by_role("button", name=f"Node {attempt % 3 + 1}").click()
+        page.wait_for_timeout(250)
+        if key.count():
+            return
+    raise AssertionError("no node shows the written key")
+
+
 def look_at_cluster(browser):
     complaints = []
     directory = DATA / "cluster"
@@ -183,7 +194,7 @@ def look_at_cluster(browser):
             expect(page.locator("#regions tbody tr")).to_have_count(2)
             page.get_by_role("button", name="Node 2").click()
             expect(page.locator("#space-title")).to_have_text("Space on disk of node 2")
-            expect(page.locator("#hot")).to_contain_text("Most written")
+            wait_for_written_key(page)
             assert_fits(phone)
             assert_fits(page)
             picture(page, "cluster")
