@@ -307,7 +307,16 @@ fn a_lock_that_these_clients_cannot_ask_about_is_removed_for_them() {
             command: Some(v1::request::Command::Prewrite(prewrite)),
             ..v1::Request::default()
         };
-        let answer = cluster.net().call(&address, request).await.expect("an answer").answer;
+        let answer = loop {
+            match cluster.net().call(&address, request.clone()).await.expect("an answer").answer {
+                Some(v1::response::Answer::Refusal(v1::Refusal {
+                    why: Some(v1::refusal::Why::Busy(ms)),
+                })) => {
+                    cluster.net().sleep(ms.into()).await;
+                }
+                answer => break answer,
+            }
+        };
         assert!(matches!(answer, Some(v1::response::Answer::Prewritten(_))), "{answer:?}");
         assert_eq!(old.get("a").await.as_deref(), Some(&b"1"[..]));
         old.write(vec![put("a", "3")], &["a"]).await;
