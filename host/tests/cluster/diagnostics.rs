@@ -86,6 +86,7 @@ fn a_node_counts_only_the_keys_of_clients_and_delays_writes_above_the_limit() {
         .then_some(())
     });
     assert_eq!(hot()["write_keys"], serde_json::json!([{"key": "\u{1}busy", "count": 20}]));
+    assert!(hot()["write_ring"]["clamps"].as_u64() > Some(2));
     for command in ["hot --expvar @8", "top --once --expvar @8"] {
         let shown = nodes.ok(command);
         assert!(shown.split_whitespace().any(|word| word == "busy"), "{shown}");
@@ -115,4 +116,5 @@ fn top_and_hot_name_the_same_key_of_another_database() {
             nodes.ok(command).contains(r"redis: \x03busy ").then_some(())
         });
     }
+    assert!(nodes.run("hot --cluster @1").expect_err("it asks one node").contains("--expvar"));
 }

@@ -88,7 +88,9 @@ impl ClientKeys {
         let (now, limit) = (self.0.now(ring), u64::from(self.0.options.write_limit));
         // Keys must not share a limit.
         let keys = keys.map(|key| KeyRef::new(CfId::DEFAULT, if limit > 0 { key } else { prefix(key) }));
-        if limit > 0 && keys.clone().any(|key| ring.frequency(key, now) >= limit) {
+        // Only a key at its limit is touched here, so that the ring counts the refusal.
+        let is_refused = |key| ring.frequency(key, now) >= limit && ring.touch_and_clamp(key, limit, now).1;
+        if limit > 0 && keys.clone().any(is_refused) {
             self.0.limited.fetch_add(1, Ordering::Relaxed);
             return false;
         }

@@ -301,7 +301,7 @@ pub struct WriteStatsSnapshot {
     pub batches_total: i64,
     /// Whether writes are currently delayed or stopped by a write stall.
     pub throttle_active: bool,
-    /// Batches rejected because of `write_hot_key_limit`.
+    /// Batches rejected because of `write_hot_key_limit`. A node counts each attempt of a delayed write.
     pub hot_key_limited: u64,
 }
 

@@ -203,7 +203,7 @@ impl Simulation {
         tally.add("clients: changes from feeds", observed.feed_changes.len() as u64);
         if extra == Extra::WriteLimit {
             let refusals = world.running().map(|store| store.db().hot_report().hot_key_limited);
-            tally.add("cluster: writes delayed since the last start", refusals.sum());
+            tally.add("cluster: attempts refused since the last start", refusals.sum());
         }
         tally.add_world(world.counts());
         Ok(Report { tally, print: world.fingerprint() })

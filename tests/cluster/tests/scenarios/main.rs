@@ -171,7 +171,7 @@ fn simulations_pass_under_a_write_limit() {
     let seeds = std::env::var("NOKV_WRITE_LIMITS").map_or(3, |seeds| seeds.parse().expect("a number"));
     let run =
         |seed| Plan::from_seed(seed, 400).run_with_write_limit().unwrap_or_else(|what| panic!("{what}"));
-    let delayed = |seed| run(seed).tally.get("cluster: writes delayed since the last start");
+    let delayed = |seed| run(seed).tally.get("cluster: attempts refused since the last start");
     assert!((1..=seeds).map(delayed).sum::<u64>() > 0);
 }
 
