@@ -140,7 +140,6 @@ fn decode<M: Message + Default>(row: &[u8]) -> Result<M> {
 /// # Errors
 /// Returns the engine's error if the read fails.
 pub fn identity<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Option<StoreIdentity>> {
-    // Read the store's identity row directly from the engine, so that hot-key statistics do not count the read.
     db.engine()
         .get(KeyRef::new(FAMILY, IDENTITY), Version::MAX)?
         .map(|entry| decode(&entry.value))

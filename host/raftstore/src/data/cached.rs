@@ -8,8 +8,8 @@ use nokv_db::core::formats::KeyRef;
 use nokv_db::core::read::ReadBudget;
 use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{FinalStatus, Lock};
+use nokv_proto::Bytes;
 use nokv_proto::v1::{OldLock, Value};
-use nokv_proto::{Bytes, RESTORE_MARK};
 
 use super::{Data, Page, Row, decode_lock, value_head};
 use crate::group::coprocessor::{Applied, outcome_of};
@@ -47,15 +47,7 @@ impl<V: Vfs, I: MemIndex> NonBlocking for Db<V, I> {
         version: Version,
     ) -> Result<Option<Entry>> {
         let mode = ReadMode::NonBlocking(budget);
-        let uncounted = || self.engine().get_with_expired_in(mode, KeyRef::new(cf, key), version);
-        if cf == CfId::WRITE || key == RESTORE_MARK {
-            return Ok(uncounted()?.map(Entry::from));
-        }
-        // Only the lookup of the newest entry feeds the hot-key statistics, and that entry is usually the wanted one.
-        match self.get_stored_in(mode, cf, key)? {
-            Some(newest) if newest.version > version => Ok(uncounted()?.map(Entry::from)),
-            newest => Ok(newest),
-        }
+        Ok(self.engine().get_with_expired_in(mode, KeyRef::new(cf, key), version)?.map(Entry::from))
     }
 
     fn try_newest(&self, budget: &Arc<ReadBudget>, key: &[u8]) -> Result<u64> {

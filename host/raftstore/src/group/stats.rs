@@ -1,4 +1,4 @@
-//! A replica's request statistics, for load-based splits and for the report of hot keys.
+//! A replica's request statistics, for load-based splits, the report of hot keys and `write_hot_key_limit`.
 
 use nokv_db::internal::ClientKeys;
 use nokv_proto::attached;

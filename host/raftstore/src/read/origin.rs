@@ -46,7 +46,6 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     }
 
     fn restore_mark(&self) -> Result<Option<Value>> {
-        // Read directly from the engine, so that hot-key statistics do not count this row.
         let entry =
             self.db.engine().get(KeyRef::new(CfId::DEFAULT, RESTORE_MARK), Version::MAX)?.map(Entry::from);
         entry.map(|entry| value_of(&entry.value, entry.version.0, entry.meta)).transpose()
