@@ -307,16 +307,13 @@ fn a_lock_that_these_clients_cannot_ask_about_is_removed_for_them() {
             command: Some(v1::request::Command::Prewrite(prewrite)),
             ..v1::Request::default()
         };
-        let answer = loop {
-            match cluster.net().call(&address, request.clone()).await.expect("an answer").answer {
-                Some(v1::response::Answer::Refusal(v1::Refusal {
-                    why: Some(v1::refusal::Why::Busy(ms)),
-                })) => {
-                    cluster.net().sleep(ms.into()).await;
-                }
-                answer => break answer,
-            }
-        };
+        let mut answer = None;
+        for _ in 0..10_000 {
+            answer = cluster.net().call(&address, request.clone()).await.expect("an answer").answer;
+            let Some(v1::response::Answer::Refusal(refusal)) = &answer else { break };
+            let Some(v1::refusal::Why::Busy(ms)) = refusal.why else { break };
+            cluster.net().sleep(ms.into()).await;
+        }
         assert!(matches!(answer, Some(v1::response::Answer::Prewritten(_))), "{answer:?}");
         assert_eq!(old.get("a").await.as_deref(), Some(&b"1"[..]));
         old.write(vec![put("a", "3")], &["a"]).await;
