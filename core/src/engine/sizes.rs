@@ -1,4 +1,4 @@
-//! Range size estimates from table indexes. Memtables are not counted.
+//! Range size estimates from table indexes, and from samples of their value pointers. Memtables are not counted.
 
 use alloc::vec::Vec;
 
@@ -12,6 +12,23 @@ use crate::vfs::Vfs;
 
 /// Maximum number of split candidates. Beyond it, blocks are grouped.
 const SPLIT_CANDIDATES_MAX: usize = 4096;
+/// Blocks whose values are more than this fraction of the range are divided at their keys.
+const PIECE_SHARE: u64 = 16;
+
+fn is_within(key: KeyRef<'_>, lower: KeyRef<'_>, upper: Option<&[u8]>) -> bool {
+    key.cf == lower.cf && lower <= key && upper.is_none_or(|upper| key.user_key < upper)
+}
+
+/// The separated values of a table in `lower..upper`. One block can point to very much, so those at the bounds are read.
+fn value_bytes_in<V: Vfs>(table: &Arc<Table<V>>, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<u64> {
+    let (mut blocks, mut sum) = (table.blocks_in(lower, upper)?, 0);
+    for block in [blocks.next(), blocks.next_back()].into_iter().flatten() {
+        table.visit_values(block, true, &mut |key, bytes| {
+            sum += if is_within(key, lower, upper) { bytes } else { 0 }
+        })?;
+    }
+    Ok(sum + table.value_bytes_of(blocks)?)
+}
 
 /// Estimates the table and value-log bytes of `lower..upper`.
 pub(super) fn approximate_size<V: Vfs>(
@@ -22,8 +39,12 @@ pub(super) fn approximate_size<V: Vfs>(
 ) -> u64 {
     let lower = KeyRef::new(cf, lower);
     let bytes_of = |table: &Arc<Table<V>>| {
-        let values: u64 = table.meta().props.live.iter().map(|live| live.bytes).sum();
-        ((table.meta().file_bytes + values) as f64 * table.share_of(lower, upper)) as u64
+        let share = table.share_of(lower, upper);
+        let evenly = |bytes: u64| (bytes as f64 * share) as u64;
+        let is_cut = share > 0.0 && table.has_many_values() && !table.lies_in(lower, upper);
+        // A table that cannot be read still has a size. `middle_key` reports the error.
+        let values = is_cut.then(|| value_bytes_in(table, lower, upper).ok()).flatten();
+        evenly(table.meta().file_bytes) + values.unwrap_or_else(|| evenly(table.value_bytes()))
     };
     tables.tables().map(bytes_of).sum()
 }
@@ -41,13 +62,19 @@ pub(super) fn middle_key<V: Vfs>(
         blocks += table.blocks_in(from, upper)?.len();
     }
     let stride = blocks / SPLIT_CANDIDATES_MAX + 1;
+    let piece_bytes_max = approximate_size(tables, cf, lower, upper) / PIECE_SHARE;
     let mut pieces: Vec<(Vec<u8>, u64)> = Vec::new();
     for table in tables.tables() {
-        let values: u64 = table.meta().props.live.iter().map(|live| live.bytes).sum();
-        table.pieces(from, upper, stride, &mut |key, bytes| {
-            // Assume that separated values are spread evenly over the blocks.
-            let share = bytes as f64 / table.meta().file_bytes.max(1) as f64;
-            pieces.push((key, bytes + (values as f64 * share) as u64));
+        table.pieces(from, upper, stride, &mut |piece| {
+            let values = table.value_bytes_of(piece.blocks.clone())?;
+            let is_divided = values > piece_bytes_max;
+            for block in piece.blocks.filter(|_| is_divided) {
+                table.visit_values(block, true, &mut |key, bytes| {
+                    pieces.extend(is_within(key, from, upper).then(|| (key.user_key.to_vec(), bytes)));
+                })?;
+            }
+            pieces.extend(piece.behind.map(|key| (key, piece.bytes + if is_divided { 0 } else { values })));
+            Ok(())
         })?;
     }
     pieces.sort_unstable();

@@ -31,6 +31,7 @@ mod ring;
 mod salvage;
 mod sizes;
 mod slots;
+mod value_sizes;
 pub(crate) mod values;
 mod verify;
 mod warm;

@@ -50,6 +50,7 @@ pub struct Table<V: Vfs> {
     pub(crate) all_values_expire: AtomicBool,
     pub(super) loaded: Lazy<Loaded>,
     pub(super) filter: Lazy<TableFilter>,
+    pub(super) value_profile: Lazy<super::value_sizes::ValueProfile>,
 }
 
 /// What is read on first use and kept.
@@ -158,6 +159,7 @@ impl<V: Vfs> Table<V> {
             all_values_expire: AtomicBool::new(false),
             loaded: Lazy::new(),
             filter: Lazy::new(),
+            value_profile: Lazy::new(),
         }
     }
 

@@ -11,6 +11,14 @@ use crate::error::Result;
 use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
+/// Adjacent data blocks.
+pub(crate) struct Piece {
+    pub(crate) blocks: Range<usize>,
+    pub(crate) bytes: u64,
+    /// The separator after them, if it is in the same column family.
+    pub(crate) behind: Option<Vec<u8>>,
+}
+
 /// The end of `lower..upper`. An open range ends with its column family.
 fn end_of<'k>(lower: KeyRef<'_>, upper: Option<&'k [u8]>) -> Option<KeyRef<'k>> {
     let next_family = || Some(KeyRef::new(CfId(lower.cf.0.checked_add(1)?), b""));
@@ -76,7 +84,7 @@ impl<V: Vfs> Table<V> {
         Ok(IndexReader::new(ReadTier::Disk, true).of_block(&open, block)?.key_behind(block))
     }
 
-    /// Visits the blocks of `lower..upper` in groups of `stride`, with each group's upper separator key and size.
+    /// Visits the blocks of `lower..upper` in groups of `stride`.
     ///
     /// # Errors
     /// As [`Table::blocks_in`].
@@ -85,7 +93,7 @@ impl<V: Vfs> Table<V> {
         lower: KeyRef<'_>,
         upper: Option<&[u8]>,
         stride: usize,
-        visit: &mut dyn FnMut(Vec<u8>, u64),
+        visit: &mut dyn FnMut(Piece) -> Result<()>,
     ) -> Result<()> {
         let blocks = self.blocks_in(lower, upper)?;
         if blocks.is_empty() {
@@ -98,9 +106,8 @@ impl<V: Vfs> Table<V> {
             let partition = reader.of_block(&open, last)?;
             let (at, len) = self.block_extent(&partition, last)?;
             let end = at + len as u64;
-            if let Some(key) = partition.key_behind(last).filter(|key| key.cf == lower.cf) {
-                visit(key.user_key, end - start);
-            }
+            let behind = partition.key_behind(last).filter(|key| key.cf == lower.cf).map(|key| key.user_key);
+            visit(Piece { blocks: first..last + 1, bytes: end - start, behind })?;
             start = end;
         }
         Ok(())

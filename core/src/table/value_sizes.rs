@@ -1,0 +1,129 @@
+//! Where in a table's key range its separated values are.
+//!
+//! The file records only their total. So a sample of blocks is read, once for each table, and refined where neighbours differ.
+//! A denser sample follows only if the result misses the known total, which takes a few large values among many small ones.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use nokv_formats::vlog::record_len;
+use nokv_formats::{KeyRef, Kind};
+
+use super::{CursorOptions, Table};
+use crate::compact::garbage::{share, stored_bytes};
+use crate::error::Result;
+use crate::memtable::separated_bytes;
+use crate::splitmix::mix;
+use crate::sync::Arc;
+use crate::vfs::Vfs;
+
+/// The blocks of the first sample, and the most that a refinement adds.
+const SAMPLED_BLOCKS: usize = 32;
+/// A sample may miss the total by this fraction of the table and its values.
+const ERROR_SHARE: u64 = 16;
+/// A profile resolves this fraction of the values.
+const RESOLUTION: u64 = 1024;
+
+/// Ascending block numbers from 0 to the end, each with the value bytes before it. Blocks between two have equal shares.
+pub(super) struct ValueProfile(Vec<(usize, u64)>);
+
+impl ValueProfile {
+    /// Interpolates the value bytes of some blocks, the first and the last among them.
+    fn new(sample: &BTreeMap<usize, u64>) -> Self {
+        let (mut points, mut total, mut last) = (Vec::new(), 0u64, (0, 0u64));
+        for (&block, &bytes) in sample {
+            total += last.1.midpoint(bytes) * (block - last.0) as u64;
+            points.extend([(block, total), (block + 1, total + bytes)]);
+            (total, last) = (total + bytes, (block + 1, bytes));
+        }
+        let step = |point: &(usize, u64)| share(RESOLUTION, point.1, total);
+        let ends = points.chunk_by(|a, b| step(a) == step(b)).flat_map(|run| [run[0], run[run.len() - 1]]);
+        let mut points = Vec::from_iter(ends);
+        points.dedup();
+        Self(points)
+    }
+
+    fn total(&self) -> u64 {
+        self.0.last().map_or(0, |(_, bytes)| *bytes)
+    }
+
+    fn before(&self, block: usize) -> u64 {
+        let next = self.0.partition_point(|(at, _)| *at <= block);
+        match self.0.get(next.wrapping_sub(1)).zip(self.0.get(next)) {
+            Some((low, high)) => {
+                low.1 + share(high.1 - low.1, (block - low.0) as u64, (high.0 - low.0) as u64)
+            }
+            None => self.total(),
+        }
+    }
+}
+
+impl<V: Vfs> Table<V> {
+    /// Whether it matters to a size where its separated values are.
+    pub(crate) fn has_many_values(&self) -> bool {
+        self.value_bytes() > self.meta().file_bytes / ERROR_SHARE
+    }
+
+    /// Visits the keys of a block that have separated values, with the size of each record.
+    pub(crate) fn visit_values(
+        self: &Arc<Self>,
+        block: usize,
+        fill_cache: bool,
+        visit: &mut dyn FnMut(KeyRef<'_>, u64),
+    ) -> Result<()> {
+        self.cursor(CursorOptions { fill_cache, read_ahead: 0 }).visit_block(block, &mut |key, entry| {
+            if entry.kind == Kind::Pointer {
+                visit(key, record_len(key.user_key.len(), 0) + separated_bytes(&entry));
+            }
+        })
+    }
+
+    /// Estimates the separated values of `blocks`.
+    pub(crate) fn value_bytes_of(self: &Arc<Self>, blocks: Range<usize>) -> Result<u64> {
+        if blocks.is_empty() || !self.has_many_values() {
+            return Ok(share(self.value_bytes(), blocks.len() as u64, self.blocks()? as u64));
+        }
+        let profile = self.value_profile.get_or_try(|| self.sample_values())?;
+        Ok(share(
+            self.value_bytes(),
+            profile.before(blocks.end) - profile.before(blocks.start),
+            profile.total(),
+        ))
+    }
+
+    fn sample_values(self: &Arc<Self>) -> Result<ValueProfile> {
+        let (blocks, mut sample) = (self.blocks()?, BTreeMap::new());
+        let read = |block| {
+            let mut sum = 0;
+            self.visit_values(block, false, &mut |_, bytes| sum += bytes).map(|()| sum)
+        };
+        let mut stride = blocks.div_ceil(SAMPLED_BLOCKS);
+        loop {
+            let irregular = (0..blocks).step_by(stride).map(|at| at + mix(at as u64) as usize % stride);
+            let wanted = Vec::from_iter(
+                irregular.chain([0, blocks - 1]).filter(|at| *at < blocks && !sample.contains_key(at)),
+            );
+            wanted.iter().try_for_each(|block| self.start_read(*block))?;
+            for block in wanted {
+                sample.insert(block, read(block)?);
+            }
+            for _ in 0..SAMPLED_BLOCKS {
+                let gaps = sample.iter().zip(sample.iter().skip(1));
+                let worst =
+                    gaps.map(|((a, x), (b, y))| (x.abs_diff(*y) * (b - a - 1) as u64, a.midpoint(*b))).max();
+                let Some((_, block)) = worst.filter(|(error, _)| *error > self.value_bytes() / RESOLUTION)
+                else {
+                    break;
+                };
+                sample.insert(block, read(block)?);
+            }
+            let profile = ValueProfile::new(&sample);
+            if stride == 1 || profile.total().abs_diff(self.value_bytes()) <= stored_bytes(self) / ERROR_SHARE
+            {
+                return Ok(profile);
+            }
+            stride = stride.div_ceil(4);
+        }
+    }
+}
