@@ -94,6 +94,8 @@ pub(crate) struct Survey {
     /// How many column families had been dropped.
     pub(crate) families_dropped: usize,
     pub(crate) hidden: u64,
+    /// Whether `hidden` includes values that were replaced by ones of a similar size.
+    pub(crate) has_overwrites: bool,
     pub(crate) expiries: Expiries,
 }
 

@@ -57,6 +57,18 @@ pub trait Relocate {
     fn separate(&mut self, _: KeyRef<'_>, _: &EntryRef<'_>) -> Result<Option<ValuePtr>> {
         Ok(None)
     }
+
+    /// Whether a cancellation would waste more than the rest of the merge costs.
+    #[doc(hidden)]
+    fn is_worth_finishing(&self) -> bool {
+        false
+    }
+
+    /// Writes the values that are still buffered. Called after the last entry.
+    #[doc(hidden)]
+    fn write_out(&mut self) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// Moves nothing.
@@ -206,7 +218,10 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
             covering = ranges.all.covering(key);
         }
         stats.entries_in += 1;
-        if stats.entries_in % CANCEL_CHECK_ENTRIES == 0 && (job.is_cancelled)() {
+        if stats.entries_in % CANCEL_CHECK_ENTRIES == 0
+            && (job.is_cancelled)()
+            && !relocate.is_worth_finishing()
+        {
             return Err(Error::Busy("the database is closing"));
         }
         let fate = if job.dropped.contains_key(&key.cf) {
@@ -245,6 +260,7 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
         stats.entries_out += u64::from(matches!(fate, Fate::Keep | Fate::KeepAsDelete));
         new_key = entries.next()?;
     }
+    relocate.write_out()?;
     out.finish()?;
     stats.dropped = filter.dropped().max(ranges.dropped);
     Ok(stats)

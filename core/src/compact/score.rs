@@ -61,7 +61,8 @@ pub fn scores<T: TableInfo>(version: &Version<T>, busy: &BusySet, opts: &PickOpt
         debt_bytes: 0,
     };
     let values: [u64; LEVELS] = core::array::from_fn(|n| levels[n].value_bytes());
-    let all_values = values.iter().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
+    // The tables count too: their rewrite is the price of finding the shadowed values.
+    let all_values = values.iter().chain(&whole).fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
     let deepest = (0..LEVELS).rev().find(|n| values[*n] > 0).unwrap_or(0);
     for (n, level) in levels.iter().enumerate() {
         let ingest = || level.ingest.iter().filter(free);

@@ -115,18 +115,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let _watch = self.health.panics.watch();
         let result = match work {
             Work::Flush(memtable) => return self.run_flush(memtable),
-            Work::Compact(claim) => {
-                self.schedule.compactions.fetch_add(1, Ordering::AcqRel);
-                let result = self.run_compaction(claim, &|| false);
-                self.schedule.compactions.fetch_sub(1, Ordering::AcqRel);
-                result
-            }
-            Work::Collect(step) => self.run_collect(step),
+            Work::Compact(claim) => self.schedule.merging(|| self.run_compaction(claim, &|| false)),
+            Work::Collect(step) => self.schedule.merging(|| self.run_collect(step)),
             Work::RemoveRetired => {
                 let result = self.remove_retired();
-                if self.is_disk_small() {
-                    self.measure_free_bytes();
-                }
+                self.note_space_freed();
                 self.schedule.removing.clear();
                 result
             }
@@ -226,7 +219,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // Memtables are small on a small disk, so they show little of the garbage.
         let replaced =
             if self.is_disk_small() { self.gc.growth.appended().saturating_mul(2) } else { replaced };
-        let by_garbage = self.gc.growth.debt(replaced);
+        let by_garbage = match self.gc.unmoved_bytes() {
+            0 => self.gc.growth.debt(replaced),
+            // What was written since the sweep began is the next one's garbage.
+            _ => self.gc.growth.debt(replaced.max(self.gc.growth.appended())).max(self.sweep_debt()),
+        };
         let share = by_level0.max(by_sealed).max(by_garbage).min(1.0);
         if share <= 0.0 {
             return Stall::None;

@@ -14,9 +14,10 @@ use core::ops::RangeInclusive;
 pub use nokv_formats::names::table as table_name;
 use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
-use crate::compact::run::{self, Job, OlderTables, Relocate, Stay};
+use crate::compact::run::{self, Job, OlderTables, Relocate};
 use crate::compact::{Choice, Input, LevelHeat, LevelSet, Picker, Pressure, Reason, Scores, Ticket, scores};
 use crate::engine::Engine;
+use crate::engine::gc::Relocator;
 use crate::engine::outputs::NewTables;
 use crate::engine::tree::TreeChange;
 use crate::error::{Error, Result};
@@ -43,6 +44,8 @@ pub(super) enum Task {
     /// Only sample this input, to learn whether the compaction is worthwhile.
     Survey(TableId),
     RemoveDeadTables,
+    /// Writers wait for space, and the view with this id has no compaction left.
+    ReviewSpace(u64),
 }
 
 impl Claim {
@@ -85,7 +88,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let optional = || picker.for_scans(&pressure).or_else(|| picker.join_small(self.table_bytes()));
         let (choice, task) = match urgent.or_else(|| optional().filter(fits)) {
             Some(choice) => (self.split_oversized(&view.tables, choice), Task::Compact),
-            None => self.pick_reclaim(&view.tables, &picker, &pressure)?,
+            None => match self.pick_reclaim(&view.tables, &picker, &pressure) {
+                Some(found) => found,
+                None => {
+                    let claim = Claim { choice: Choice::Idle, token: None, task: Task::ReviewSpace(view.id) };
+                    return (install.busy.running() == 0 && self.space.review.claim()).then_some(claim);
+                }
+            },
         };
         let token = install.busy.claim(&view.tables, &choice)?;
         Some(Claim { choice, token: Some(token), task })
@@ -176,6 +185,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Task::Compact => self.compact(&claim.choice, is_cancelled),
             Task::Survey(table) => self.survey_table(table),
             Task::RemoveDeadTables => self.remove_dead_tables(),
+            Task::ReviewSpace(view) => return self.review_space(view),
         };
         // ORDER: after the counters, because this ends the wait of a manual compaction.
         match claim.token {
@@ -191,8 +201,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let result = match choice {
             Choice::Idle => Ok(()),
             Choice::Move { tables, to, .. } => self.move_tables(tables, *to),
-            Choice::Merge { inputs, to, .. } => {
-                let merged = self.merge_tables(inputs, *to, &mut Stay, is_cancelled);
+            Choice::Merge { inputs, to, reason } => {
+                let level0 = self.view.load().tables.levels()[0].tables.len();
+                let helps_gc =
+                    *reason != Reason::Manual && to.level > 0 && level0 < self.options.level0_slowdown_tables;
+                let victims = if helps_gc { self.gc.moving() } else { Vec::new() };
+                let mut relocator = Relocator::new(self, inputs, &victims, false, is_cancelled);
+                let merged = self.merge_tables(inputs, *to, &mut relocator, is_cancelled);
                 self.note_merge(&merged);
                 merged
             }

@@ -10,29 +10,39 @@ use nokv_formats::{CfId, EntryRef, KeyRef, Kind, ValuePtr, Version};
 
 use super::separate::Separator;
 use crate::compact::run::Relocate;
-use crate::engine::{Engine, Separated};
+use crate::engine::Engine;
+use crate::engine::gc::Uninstalled;
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
+
+/// A sweep should rewrite at most this many bytes of tables for each byte that it frees.
+const SWEEP_PRICE_MAX: u64 = 4;
+
+/// A failed flush cannot take its values back. And if most data is in tables, values are cheaper there too, unless the disk
+/// can hold the garbage that pays for a sweep.
+fn has_space_to_separate<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> bool {
+    let table_bytes = engine.view().tables.file_bytes();
+    !engine.health.is_out_of_space()
+        && engine.measure_free_bytes() / 2 >= engine.memtables_bytes()
+        && (table_bytes <= engine.vlog.file_bytes()
+            || table_bytes / SWEEP_PRICE_MAX <= engine.garbage_bytes_max())
+}
 
 /// The values that one flush separates. Keep it until the flush's tables are in the view, or given up.
 pub(super) struct FlushValues<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     thresholds: BTreeMap<CfId, usize>,
     /// Set from the first value on.
-    started: Option<(Separator<'e, V, I>, Separated<'e, V, I>)>,
+    started: Option<(Separator<'e, V, I>, Uninstalled<'e, V, I>)>,
     /// The bytes that the rate limit has yet to count.
     unpaced_bytes: u64,
 }
 
 impl<'e, V: Vfs, I: MemIndex> FlushValues<'e, V, I> {
-    /// Separates nothing on a disk that is nearly full, because a failed flush cannot take its values back.
     pub(super) fn new(engine: &'e Engine<V, I>) -> Self {
         let mut thresholds = engine.family_options.flush_thresholds();
-        if engine.is_short_of_space()
-            || engine.is_disk_small()
-            || engine.space.last_free_bytes() / 2 < engine.reserve_bytes()
-        {
+        if !thresholds.is_empty() && !has_space_to_separate(engine) {
             thresholds.clear();
         }
         Self { engine, thresholds, started: None, unpaced_bytes: 0 }
@@ -59,9 +69,7 @@ impl<V: Vfs, I: MemIndex> Relocate for FlushValues<'_, V, I> {
         }
         let engine = self.engine;
         let (separator, _) = self.started.get_or_insert_with(|| {
-            let sealed = engine.vlog.segments().into_iter().filter(|segment| !segment.head);
-            engine.gc.limit_automatic(Some(sealed.map(|segment| segment.id()).collect()));
-            (Separator::new(engine), engine.register_in_flight())
+            (Separator::buffered(engine, engine.options.io_buffer_bytes), Uninstalled::new(engine))
         });
         let ptr = separator.append(key, entry.version, entry.value)?;
         self.unpaced_bytes += record_len(key.user_key.len(), ptr.stored_len());
@@ -70,12 +78,16 @@ impl<V: Vfs, I: MemIndex> Relocate for FlushValues<'_, V, I> {
         }
         Ok(Some(ptr))
     }
+
+    fn write_out(&mut self) -> Result<()> {
+        self.started.as_mut().map_or(Ok(()), |(separator, _)| separator.write_out())
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Drop for FlushValues<'_, V, I> {
     fn drop(&mut self) {
-        if let Some((separator, _in_flight)) = self.started.take().filter(|_| !crate::sync::is_unwinding()) {
-            self.engine.gc.limit_automatic(None);
+        if let Some((separator, _uninstalled)) = self.started.take().filter(|_| !crate::sync::is_unwinding())
+        {
             separator.finish();
         }
     }

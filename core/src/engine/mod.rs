@@ -36,6 +36,7 @@ use crate::vlog::ValueLog;
 use crate::wal::BatchLog;
 use crate::write::publish::Publisher;
 
+mod account;
 mod appends;
 mod background;
 mod changes;

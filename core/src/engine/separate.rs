@@ -13,7 +13,7 @@ use crate::index::MemIndex;
 use crate::sync::Arc;
 use crate::table::family::ByFamily;
 use crate::vfs::Vfs;
-use crate::vlog::{SegmentInfo, StoredValue};
+use crate::vlog::{BulkAppender, SegmentInfo, StoredValue};
 use crate::write::WriteBatch;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -53,12 +53,20 @@ pub(super) struct Separator<'e, V: Vfs, I: MemIndex> {
     families: Arc<ByFamily>,
     default_threshold: usize,
     appended_bytes: u64,
+    appender: BulkAppender<'e, V>,
 }
 
 impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
+    /// Writes each value at once.
     pub(super) fn new(engine: &'e Engine<V, I>) -> Self {
+        Self::buffered(engine, 0)
+    }
+
+    /// Needs [`Separator::write_out`] before its pointers are used.
+    pub(super) fn buffered(engine: &'e Engine<V, I>, buffer_bytes: usize) -> Self {
+        let appender = BulkAppender::new(&engine.vlog, buffer_bytes);
         let (families, default_threshold) = (engine.family_options.all(), engine.options.separate_from());
-        Self { engine, families, default_threshold, appended_bytes: 0 }
+        Self { engine, families, default_threshold, appended_bytes: 0, appender }
     }
 
     fn is_large(&self, op: &Op<'_>) -> bool {
@@ -88,10 +96,14 @@ impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
         let codec = self.families.of(key.cf).compression.unwrap_or(engine.options.table.compression);
         let compressed = engine.compress_value(codec, value)?;
         let value = StoredValue { bytes: compressed.as_deref().unwrap_or(value), value_len: value.len() };
-        let appended = engine.vlog.append_stored(key, version, value, engine.heat.is_hot(key));
+        let appended = self.appender.append(key, version, value, engine.heat.is_hot(key));
         let ptr = appended.inspect_err(|error| engine.note_value_log_error(error))?;
         self.appended_bytes += record_len(key.user_key.len(), ptr.stored_len());
         Ok(ptr)
+    }
+
+    pub(super) fn write_out(&mut self) -> Result<()> {
+        self.appender.write_out().inspect_err(|error| self.engine.note_value_log_error(error))
     }
 
     /// Accounts for the appended values.

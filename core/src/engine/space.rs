@@ -12,12 +12,14 @@
 //!    writer that outruns them waits instead of being refused.
 //! 6. On a small disk, level 0 is compacted while the result still fits, and writers wait for that.
 //! 7. Files and compactions are small enough for the reserve: see `step_sizes`.
+//! 8. Nothing is refused while space can be reclaimed: see `account`.
 
 use alloc::string::ToString;
 
 use nokv_formats::Kind;
 
 use crate::engine::Engine;
+use crate::engine::account::Review;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
@@ -34,6 +36,8 @@ const SEGMENT_SHARE: u64 = 16;
 /// A memtable with its separated values holds at most this many such segments.
 const MEMTABLE_SEGMENTS: u64 = 2;
 
+const RECLAIMING: Error = Error::Busy("background work is about to free space");
+
 /// Cached free space state.
 #[derive(Default)]
 pub(crate) struct Space {
@@ -47,16 +51,26 @@ pub(crate) struct Space {
     is_crowded: AtomicBool,
     /// The bitwise complement of the free bytes at the last check, so that the default is no limit.
     not_free_bytes: AtomicU64,
+    /// Likewise of the spare bytes.
+    not_spare_bytes: AtomicU64,
     /// The size of the tables and the value log at the last check.
     stored_bytes: AtomicU64,
     /// If the last merge ran out of space, the free bytes from which it is worth another try; otherwise 0.
     retry_from_bytes: AtomicU64,
+    /// See [`Engine::set_host_reserve`].
+    pub(super) host_reserve_bytes: AtomicU64,
+    pub(super) review: Review,
 }
 
 impl Space {
     #[inline]
     pub(super) fn has_merge_run_out(&self) -> bool {
         self.last_free_bytes() < self.retry_from_bytes.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(super) fn last_spare_bytes(&self) -> u64 {
+        !self.not_spare_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn last_stored_bytes(&self) -> u64 {
@@ -70,25 +84,33 @@ impl Space {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    pub(super) fn memtables_bytes(&self) -> u64 {
+        self.view.load().memtables().map(|m| m.memory_bytes().saturating_sub(m.filter_bytes()) as u64).sum()
+    }
+
     /// The reserve for background work: enough to flush all memtables and run one compaction, plus a margin.
     pub(super) fn reserve_bytes(&self) -> u64 {
-        let memtables: u64 = self
-            .view
-            .load()
-            .memtables()
-            .map(|memtable| memtable.memory_bytes().saturating_sub(memtable.filter_bytes()) as u64)
-            .sum();
         // A cluster node must apply what is committed, so it refuses new data by a reserve of its own.
         let step = if self.wal.log().is_some_and(|log| log.has_groups()) { 0 } else { self.step_bytes() };
-        (memtables + step).saturating_add(RESERVE_MARGIN_BYTES.min(self.options.wal_segment_bytes))
+        (self.memtables_bytes() + step)
+            .saturating_add(RESERVE_MARGIN_BYTES.min(self.options.wal_segment_bytes))
     }
 
     /// Checks that `bytes` of new data may be written.
     ///
     /// # Errors
-    /// [`IoErrorKind::NoSpace`] if the write would use the reserve.
+    /// [`Error::Busy`] while space is being reclaimed for it; [`IoErrorKind::NoSpace`] if it would use the reserve.
     #[inline]
     pub(crate) fn check_free_space(&self, bytes: u64) -> Result<()> {
+        // ORDER: `may_reclaim` before the measurement that refuses, which a step that ends meanwhile would outdate.
+        if self.space.last_spare_bytes() > 0 && self.take_free_space(bytes).is_ok() {
+            return Ok(());
+        }
+        if self.may_reclaim() { Err(RECLAIMING) } else { self.take_free_space(bytes) }
+    }
+
+    #[inline]
+    fn take_free_space(&self, bytes: u64) -> Result<()> {
         let take = |budget_bytes: u64| budget_bytes.checked_sub(bytes);
         match self.space.budget_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
             Ok(_) => Ok(()),
@@ -99,13 +121,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn measure_free_bytes(&self) -> u64 {
         let free_bytes = self.directory.free_bytes();
         self.space.not_free_bytes.store(!free_bytes, Ordering::Relaxed);
-        self.wal.retention.note_free_bytes(free_bytes);
-        self.retired.limit_holds(free_bytes, self.reserve_bytes());
         if let Some(log) = self.wal.log().filter(|_| free_bytes != u64::MAX) {
             log.set_size_limit(free_bytes / SEGMENT_SHARE);
             self.space.stored_bytes.store(self.measure_stored_bytes(), Ordering::Relaxed);
             self.vlog.set_size_limit(self.segment_bytes());
         }
+        let reserve_bytes = self.reserve_bytes();
+        let headroom =
+            self.space_share().min(self.options.wal_segment_bytes.saturating_mul(MEMTABLE_SEGMENTS));
+        let spare_bytes = free_bytes.saturating_sub(reserve_bytes + headroom + self.gc.unmoved_bytes());
+        self.space.not_spare_bytes.store(!spare_bytes, Ordering::Relaxed);
+        self.wal.retention.note_spare_bytes(spare_bytes.max(headroom / MEMTABLE_SEGMENTS));
+        self.retired.limit_holds(free_bytes, reserve_bytes);
         free_bytes
     }
 
@@ -171,12 +198,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// full size, for the deletes that free some.
     #[inline]
     pub(super) fn is_full(&self, active: &Memtable<I>) -> bool {
-        let bytes = active.memory_bytes();
-        bytes >= self.options.memtable_bytes
-            || ((bytes.saturating_sub(active.filter_bytes()) as u64 + active.value_bytes())
-                >= self.space_share()
-                && !active.is_empty()
-                && !self.health.is_out_of_space())
+        active.memory_bytes() >= self.options.memtable_bytes
+            || (self.unflushed_bytes(active) >= self.space_share() && !self.health.is_out_of_space())
+    }
+
+    /// The size of a memtable's entries and separated values.
+    #[inline]
+    pub(super) fn unflushed_bytes(&self, memtable: &Memtable<I>) -> u64 {
+        let bytes = memtable.memory_bytes().saturating_sub(memtable.filter_bytes()) as u64;
+        if memtable.is_empty() { 0 } else { bytes + memtable.value_bytes() }
     }
 
     #[cold]
@@ -200,32 +230,25 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.is_short.load(Ordering::Relaxed) || self.health.is_out_of_space()
     }
 
+    /// Whether writers wait for space, or are refused.
+    pub(super) fn lacks_spare_space(&self) -> bool {
+        self.usable_bytes() == 0 || self.is_short_of_space()
+    }
+
     /// Is the next log segment to be made now?
     pub(super) fn wants_log_segment(&self) -> bool {
         let Some(log) = self.wal.log().filter(|log| log.wants_next()) else { return false };
         self.measure_free_bytes();
         let flush_waits = self.has_flush_work() && self.health.is_out_of_space();
-        let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
+        let is_short = flush_waits || self.take_free_space(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
         !is_short
-    }
-
-    fn is_merging(&self) -> bool {
-        self.schedule.compactions.load(Ordering::Acquire) > 0
-    }
-
-    /// Whether a background step is about to delete files. It cannot take long: its output must fit the little space left.
-    fn work_may_free_space(&self) -> bool {
-        let is_flushing = self.has_flush_work() || self.schedule.flushing.is_set();
-        (is_flushing || self.is_merging() || self.retired.has_removable() || self.schedule.removing.is_set())
-            && !self.health.is_out_of_space()
     }
 
     /// Whether [`Engine::wal_reserve_error`] may make a writer wait.
     #[inline]
     pub(super) fn writers_wait_for_space(&self) -> bool {
-        self.level0_crowds_disk()
-            || (self.space.log_is_short.load(Ordering::Relaxed) && self.work_may_free_space())
+        self.level0_crowds_disk() || (self.space.last_spare_bytes() == 0 && self.may_reclaim())
     }
 
     /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds `commit`.
@@ -239,14 +262,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Some(Error::Busy("a compaction is about to free space"));
         }
         self.space.is_crowded.store(false, Ordering::Relaxed);
+        // A writer with unpublished values must get through, since GC waits for it. It has waited before it wrote them.
+        if self.space.last_spare_bytes() == 0 && self.in_flight.is_empty() && self.may_reclaim() {
+            return Some(RECLAIMING);
+        }
         if !self.space.log_is_short.load(Ordering::Relaxed) {
             return None;
         }
         let log = self.wal.log().filter(|log| log.is_running_out())?;
         // ORDER: before the measurement, which a step that ends meanwhile would outdate.
-        let may_wait = self.work_may_free_space();
+        let may_wait = self.may_reclaim();
         let full = self.refresh_free_space(log.next_bytes()).err()?;
-        Some(if may_wait { Error::Busy("background work is about to free space") } else { full })
+        Some(if may_wait { RECLAIMING } else { full })
     }
 
     /// Whether batches marked with [`WriteBatch::use_reserve`] may still use the WAL's reserve.

@@ -77,7 +77,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether a compaction must wait for the space that another step is about to release.
     pub(super) fn waits_for_room(&self, busy: &BusySet) -> bool {
         self.space.last_free_bytes() / 4 < self.step_bytes()
-            && (busy.running() > 0 || self.schedule.removing.is_set())
+            && (busy.running() > 0 || self.retired.has_removable() || self.schedule.removing.is_set())
     }
 
     /// Whether a table of this size could not be rewritten on a full volume.

@@ -25,6 +25,10 @@ pub struct SegmentUse {
 }
 
 impl SegmentUse {
+    pub(crate) const fn id(&self) -> (u16, u32) {
+        (self.bucket, self.segment)
+    }
+
     /// Unreferenced bytes.
     pub fn dead(&self) -> u64 {
         self.bytes.saturating_sub(self.live)

@@ -1,4 +1,4 @@
-//! The segments of the value log, and appends to them.
+//! The segments of the value log.
 //!
 //! Thread-safe; see [`super`].
 //!
@@ -10,9 +10,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::panic::AssertUnwindSafe;
 
-use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX, key_hash};
+use nokv_formats::key::key_hash;
 use nokv_formats::value_ptr::COMPRESSED_POSITION_END;
-use nokv_formats::vlog::{Record, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
+use nokv_formats::vlog::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use nokv_formats::{CfId, KeyRef, ValuePtr, Version};
 
 use super::bucket::{Bucket, Segment};
@@ -26,9 +26,8 @@ use crate::read::budget::{Loader, ReadTier};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile};
 
-/// Limits on the number and size of pooled encoding buffers.
+/// The number of pooled encoding buffers.
 const SPARE_BUFFERS: usize = 8;
-const SPARE_BUFFER_BYTES: usize = 1 << 20;
 /// Maximum number of unreported rotation events.
 const ROTATIONS_KEPT: usize = 64;
 
@@ -103,7 +102,7 @@ pub struct ValueLog<V: Vfs> {
     retired: Mutex<BTreeMap<(u16, u32), u64>>,
     /// Shared with loaders. A panic leaves at most a file closed.
     pub(super) sealed: AssertUnwindSafe<Arc<SealedFiles<V>>>,
-    buffers: Mutex<heapless::Vec<Vec<u8>, SPARE_BUFFERS>>,
+    pub(super) buffers: Mutex<heapless::Vec<Vec<u8>, SPARE_BUFFERS>>,
     /// Segments that the previous process may not have synced, with the offset from which to rewrite them before a
     /// sync.
     pub(super) not_settled: Mutex<BTreeMap<(u16, u32), u64>>,
@@ -238,65 +237,13 @@ impl<V: Vfs> ValueLog<V> {
         .inspect(|_| self.note_logged())
     }
 
-    /// Call after [`ValueLog::append_stored`], before its pointer enters the WAL.
+    /// Call after an append, before its pointer enters the WAL.
     pub(crate) fn note_logged(&self) {
         self.logged.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// As [`ValueLog::append`], for a value that may be compressed.
-    pub(crate) fn append_stored(
-        &self,
-        key: KeyRef<'_>,
-        version: Version,
-        StoredValue { bytes: value, value_len }: StoredValue<'_>,
-        hot: bool,
-    ) -> Result<ValuePtr> {
-        if key.user_key.len() > KEY_BYTES_MAX {
-            return Err(Error::KeyTooLarge(key.user_key.len()));
-        }
-        if value_len > VALUE_BYTES_MAX {
-            return Err(Error::ValueTooLarge(value_len));
-        }
-        self.check_alive()?;
-        let (stored_len, is_compressed) = (value.len() as u32, value.len() < value_len);
-        let bucket = self.bucket_of(key, hot);
-        let Some(state) = self.buckets.get(usize::from(bucket)) else { return Err(Error::Closed) };
-        let len = record_len(key.user_key.len(), stored_len);
-        let (segment, offset) = self.reserve(bucket, len)?;
-        let mut buffer = self.buffers.lock().pop().unwrap_or_default();
-        buffer.clear();
-        let location = RecordLocation { bucket, segment: segment.number, offset };
-        let (record, file) = (Record { key, version, value }, &segment.file);
-        record.encode_stored_head(is_compressed, location, &mut buffer);
-        let written = if value.len() <= SPARE_BUFFER_BYTES {
-            buffer.extend_from_slice(value);
-            file.write_at(&buffer, offset)
-        } else {
-            // Avoid copying a large value. A crash between the two writes leaves only unreferenced bytes.
-            file.write_at(&buffer, offset).and_then(|()| file.write_at(value, offset + buffer.len() as u64))
-        };
-        let written = written.at("write", &segment.path);
-        segment.written.fetch_add(1, Ordering::Release);
-        if buffer.capacity() <= SPARE_BUFFER_BYTES {
-            // The buffer is dropped if the pool is full.
-            let _ = self.buffers.lock().push(buffer);
-        }
-        if let Err(error) = written {
-            if !error.is_no_space() {
-                self.dead.store(true, Ordering::Release);
-            }
-            let mut state = state.lock();
-            if state.head.as_ref().is_some_and(|head| head.number == segment.number) {
-                state.seal();
-            }
-            return Err(error);
-        }
-        let ptr = ValuePtr { bucket, segment: segment.number, offset, value_len: value_len as u32 };
-        Ok(if is_compressed { ptr.compressed_to(stored_len) } else { ptr })
-    }
-
     /// Reserves `len` bytes in the bucket's head, rotating it if needed.
-    fn reserve(&self, bucket: u16, len: u64) -> Result<(Arc<Segment<V>>, u64)> {
+    pub(super) fn reserve(&self, bucket: u16, len: u64) -> Result<(Arc<Segment<V>>, u64)> {
         let at = usize::from(bucket);
         let (Some(state), Some(turn)) = (self.buckets.get(at), self.creation_locks.get(at)) else {
             return Err(Error::Closed);

@@ -24,6 +24,7 @@
 //!
 //! Nothing points to a record before b: log records and tables that hold pointers are synced afterwards.
 
+mod append;
 mod bucket;
 mod discard;
 mod files;
@@ -32,15 +33,18 @@ mod plan;
 mod read;
 mod sample;
 mod sealed;
+mod sweep;
 mod sync;
 #[cfg(test)]
 mod tests;
 mod value;
 
+pub(crate) use append::BulkAppender;
 pub use discard::{SegmentUse, discard_stats, pick_victims};
 pub(crate) use files::list_segments;
 pub use files::{bucket_dir, segment_path};
 pub use log::{Rotation, SegmentInfo, ValueLog, ValueLogOptions};
 pub use plan::{GcLoad, GcOptions, GcPlan, flush_first, goal_of, jobs_of, pick_automatic};
 pub use sample::{SampleLimit, Sampled};
+pub(crate) use sweep::SweepLimits;
 pub(crate) use value::{StoredValue, compress, decode_value};

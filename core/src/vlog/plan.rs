@@ -1,23 +1,13 @@
-//! Value-log GC policy: when to run, with what concurrency, and on which segments.
-//!
-//! All functions are pure.
-//!
-//! # Which segments
-//! A segment is collected once its garbage ratio reaches `discard_ratio`. That alone is a weak bound: at 0.5, space
-//! amplification can stay just below 2. So the *whole log* also has a target garbage ratio, [`goal_of`] = 0.4 x
-//! `discard_ratio` (by default 0.2, a space amplification of 1.25). While the log exceeds it, GC takes the segments
-//! with the highest ratios, however low. The highest is at least the average, so for a target g, freeing a byte
-//! relocates at most (1 - g) / g bytes (4 by default), and far fewer with skewed overwrites.
+//! Value-log GC policy: when to run, and with what concurrency. Pure. `sweep` chooses the segments.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::discard::{SegmentUse, dead_order};
+use super::discard::SegmentUse;
+use super::sweep::SweepLimits;
 
 /// The whole log's target garbage ratio, as a fraction of the discard ratio.
 const GOAL_OF_RATIO: f64 = 0.4;
-/// A head is sealed for GC only once it reaches `1 / HEAD_SHARE` of the segment size.
-const HEAD_SHARE: u64 = 16;
 /// A memtable is flushed for GC only if it may shadow at least `1 / FLUSH_SHARE` of the segment size.
 const FLUSH_SHARE: u64 = 16;
 /// Approximate limit on the live bytes that one job relocates, in segments.
@@ -112,37 +102,14 @@ pub fn goal_of(discard_ratio: f64) -> u64 {
     (discard_ratio.clamp(0.0, 1.0) * GOAL_OF_RATIO * 1000.0) as u64
 }
 
-/// A head without live values needs no rewrite, so this fraction of a segment is enough.
-const DEAD_HEAD_SHARE: u64 = 1024;
-
-/// Picks victims for automatic GC, highest garbage ratio first. A head qualifies from a sixteenth of
+/// Picks victims without regard to tables or free space, highest garbage ratio first. A head qualifies from a sixteenth of
 /// `segment_bytes`; the caller must seal it.
 pub fn pick_automatic(stats: &[SegmentUse], discard_ratio: f64, segment_bytes: u64) -> Vec<SegmentUse> {
-    let at_least = ((discard_ratio.clamp(0.0, 1.0) * 1000.0) as u64).max(1);
-    let goal = goal_of(discard_ratio);
-    let mut bytes: u64 = stats.iter().map(|s| s.bytes).sum();
-    let mut dead: u64 = stats.iter().map(SegmentUse::dead).sum();
-    let mut order: Vec<SegmentUse> = stats.to_vec();
-    order.retain(|s| s.dead() > 0 || s.bytes == 0);
-    order.retain(|s| {
-        !s.head || s.bytes >= segment_bytes / if s.live == 0 { DEAD_HEAD_SHARE } else { HEAD_SHARE }
-    });
-    order.sort_by_key(dead_order);
-    let mut taken = Vec::new();
-    for s in order {
-        let above_goal = u128::from(dead) * 1000 > u128::from(bytes) * u128::from(goal);
-        if s.dead_per_mille() < at_least && !above_goal {
-            break;
-        }
-        bytes = bytes.saturating_sub(s.dead());
-        dead = dead.saturating_sub(s.dead());
-        taken.push(s);
-    }
-    taken
+    SweepLimits::new(discard_ratio, segment_bytes).pick(stats, &[])
 }
 
 /// Groups `picked` into one job per bucket, keeping the order. Each job gets at least one segment and up to about
-/// two segments' worth of live bytes. The rest wait for a later pass, with fresher statistics.
+/// two segments' worth of live bytes. The engine sets no such limit: it bounds each step instead.
 pub fn jobs_of(picked: &[SegmentUse], segment_bytes: u64) -> BTreeMap<u16, Vec<SegmentUse>> {
     let mut jobs: BTreeMap<u16, Vec<SegmentUse>> = BTreeMap::new();
     for s in picked {

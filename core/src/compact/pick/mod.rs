@@ -31,7 +31,7 @@ use nokv_formats::{KeyRef, Seq, TableMeta};
 use super::busy::BusySet;
 use super::choice::{Choice, Input, LevelSet, PickOptions, Reason};
 use super::cuts::is_too_wide;
-use super::garbage::{Garbage, sum};
+use super::garbage::{Garbage, stored_bytes, sum};
 use super::heat::LevelHeat;
 use super::score::{Scores, scores};
 use super::tiers::neighbours_to_merge;
@@ -240,10 +240,13 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let is_free = set.iter().all(|meta| !self.busy.holds(meta.id) && meta.global_seq.is_none());
         let (smallest, largest) = key_span(&set).filter(|_| is_free && set.len() >= self.opts.l0_tables)?;
         let target = self.level0_target(smallest, largest);
-        let below = self.version.levels()[usize::from(target)].overlapping(target, &(smallest..=largest));
+        let range = smallest..=largest;
+        let below = || self.version.levels()[usize::from(target)].overlapping(target, &range);
         let limit =
-            sum(below.map(|table| table.meta().file_bytes)).min(self.opts.base_bytes) / LEVEL0_OVERLAP_MAX;
-        if self.scores.level_bytes[0].saturating_add(self.scores.value_bytes[0]) > limit {
+            sum(below().map(|table| table.meta().file_bytes)).min(self.opts.base_bytes) / LEVEL0_OVERLAP_MAX;
+        let (bytes, values) = (self.scores.level_bytes[0], self.scores.value_bytes[0]);
+        if bytes > limit || bytes.saturating_add(values) > sum(below().map(stored_bytes)) / LEVEL0_OVERLAP_MAX
+        {
             return None;
         }
         let sizes: Vec<u64> = set.iter().map(|meta| meta.file_bytes).collect();

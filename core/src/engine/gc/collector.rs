@@ -9,7 +9,7 @@ use super::growth::Growth;
 use super::stats::GcCounters;
 use super::{GcStats, Job, Refusal, SegmentId};
 use crate::error::{Error, Result};
-use crate::sync::{Arc, Mutex};
+use crate::sync::{Arc, AtomicU64, Mutex, Ordering};
 use crate::vlog::{Sampled, SegmentUse};
 
 /// Schedules value-log GC jobs.
@@ -18,6 +18,8 @@ pub(crate) struct Collector {
     state: Mutex<GcState>,
     pub(super) counters: GcCounters,
     pub(crate) growth: Growth,
+    /// The live bytes that the running sweep has yet to move, at most.
+    unmoved_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -33,11 +35,13 @@ struct GcState {
     manual: usize,
     /// The victims of all jobs.
     picked: Arc<BTreeSet<SegmentId>>,
-    /// Verified victims of all jobs.
-    moving: Arc<BTreeSet<SegmentId>>,
+    /// The last barrier of the automatic jobs.
+    barrier: u64,
+    /// Sealed segments that are dead enough, but not worth a rewrite of their tables.
+    draining: Vec<SegmentId>,
     refused: BTreeMap<SegmentId, Refusal>,
-    /// See [`Collector::limit_automatic`].
-    candidates: Option<Vec<SegmentId>>,
+    /// The segment lists of each [`super::Uninstalled`], oldest first.
+    limits: Vec<Arc<Vec<SegmentId>>>,
     /// Sample counter, used to vary the start offset.
     samples: u64,
     last_sample: Option<(SegmentId, Sampled)>,
@@ -49,8 +53,6 @@ impl GcState {
             self.buckets.remove(bucket);
         }
         Arc::make_mut(&mut self.picked).retain(|(bucket, _)| !job.buckets.contains(bucket));
-        let moving = Arc::make_mut(&mut self.moving);
-        moving.retain(|id| !job.all.contains(id));
         if job.is_automatic {
             self.automatic = self.automatic.saturating_sub(1);
             self.started = self.started.saturating_sub(usize::from(job.is_started));
@@ -58,23 +60,20 @@ impl GcState {
             self.manual = self.manual.saturating_sub(1);
         }
     }
-
-    /// Excludes the segment from further GC.
-    fn refuse(&mut self, id: SegmentId, refusal: Refusal) {
-        Arc::make_mut(&mut self.moving).remove(&id);
-        self.refused.entry(id).or_insert(refusal);
-    }
 }
 
 impl Collector {
-    /// Limits automatic GC to `segments`, which are in order. A flush does that while no table references the values that
-    /// it appends, because they would pass for garbage.
-    pub(crate) fn limit_automatic(&self, segments: Option<Vec<SegmentId>>) {
-        self.state.lock().candidates = segments;
+    pub(super) fn add_limit(&self, segments: Arc<Vec<SegmentId>>) {
+        self.state.lock().limits.push(segments);
     }
 
-    pub(super) fn candidates(&self) -> Option<Vec<SegmentId>> {
-        self.state.lock().candidates.clone()
+    pub(super) fn remove_limit(&self, segments: &Arc<Vec<SegmentId>>) {
+        self.state.lock().limits.retain(|other| !Arc::ptr_eq(other, segments));
+    }
+
+    /// The segments, in order, to which automatic GC is limited.
+    pub(super) fn candidates(&self) -> Option<Arc<Vec<SegmentId>>> {
+        self.state.lock().limits.first().cloned()
     }
 
     /// Records the victims of a new job, whose buckets are reserved.
@@ -117,11 +116,15 @@ impl Collector {
     }
 
     /// Queues the jobs that have victims and returns their number. Ends the others.
-    pub(super) fn enqueue(&self, jobs: Vec<Job>) -> usize {
+    pub(super) fn enqueue(&self, jobs: Vec<Job>, live_bytes: u64) -> usize {
         let (jobs, empty): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(|job| !job.victims.is_empty());
         let count = jobs.len();
         let mut gc = self.state.lock();
-        empty.iter().for_each(|job| gc.end(job));
+        empty.iter().for_each(|job| self.end_locked(&mut gc, job));
+        if let Some(last) = jobs.last() {
+            gc.barrier = last.barrier;
+            self.unmoved_bytes.fetch_add(live_bytes, Ordering::Relaxed);
+        }
         gc.queue.extend(jobs);
         count
     }
@@ -161,24 +164,46 @@ impl Collector {
 
     /// Releases the buckets of a job.
     pub(super) fn end(&self, job: &Job) {
-        self.state.lock().end(job);
+        self.end_locked(&mut self.state.lock(), job);
+    }
+
+    fn end_locked(&self, gc: &mut GcState, job: &Job) {
+        gc.end(job);
+        if gc.automatic == 0 {
+            self.unmoved_bytes.store(0, Ordering::Relaxed);
+        }
     }
 
     /// Ends the automatic jobs that are between two steps, which frees their buckets.
     pub(crate) fn abandon_queued(&self) {
         let mut gc = self.state.lock();
-        core::mem::take(&mut gc.queue).iter().for_each(|job| gc.end(job));
+        core::mem::take(&mut gc.queue).iter().for_each(|job| self.end_locked(&mut gc, job));
     }
 
-    /// Enables relocation out of the job's verified victims.
-    pub(super) fn start_moving(&self, job: &Job) {
-        let mut gc = self.state.lock();
-        Arc::make_mut(&mut gc.moving).extend(job.victims.iter().map(|v| v.id));
+    pub(super) fn set_draining(&self, segments: Vec<SegmentId>) {
+        self.state.lock().draining = segments;
     }
 
-    /// The verified victims of all jobs.
-    pub(super) fn moving(&self) -> Arc<BTreeSet<SegmentId>> {
-        self.state.lock().moving.clone()
+    /// The segments that merges move values out of, the victims of jobs first.
+    pub(in crate::engine) fn moving(&self) -> Vec<SegmentId> {
+        let gc = self.state.lock();
+        gc.picked.iter().chain(&gc.draining).filter(|id| !gc.refused.contains_key(id)).copied().collect()
+    }
+
+    #[inline]
+    pub(in crate::engine) fn unmoved_bytes(&self) -> u64 {
+        self.unmoved_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_moved(&self, bytes: u64) {
+        let lower = |left: u64| Some(left.saturating_sub(bytes));
+        let _ = self.unmoved_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
+    }
+
+    /// The in-flight writers that the automatic jobs wait for; `None` without such jobs.
+    pub(in crate::engine) fn sweep_barrier(&self) -> Option<u64> {
+        let gc = self.state.lock();
+        (gc.automatic > 0).then_some(gc.barrier)
     }
 
     pub(super) fn next_sample_number(&self) -> u64 {
@@ -194,7 +219,7 @@ impl Collector {
 
     /// Excludes a segment from further GC.
     pub(super) fn refuse(&self, refusal: Refusal) {
-        self.state.lock().refuse((refusal.bucket, refusal.segment), refusal);
+        self.state.lock().refused.entry((refusal.bucket, refusal.segment)).or_insert(refusal);
     }
 
     pub(super) fn is_refused(&self, id: SegmentId) -> bool {

@@ -11,9 +11,9 @@
 //!
 //! 1. An automatic *job* covers one bucket; a manual job may cover all. A bucket has at most one job.
 //! 2. A writer that appended a value before its segment was sealed may publish the pointer after step a, and so may a
-//!    merge of another job that moves values. Both count as *in flight*; step b waits until all that were at step a have left.
-//! 3. A table rewrite relocates the values of all verified victims of all jobs, so concurrent jobs rewrite each
-//!    table about once.
+//!    flush or merge that moves values. Both count as *in flight*; step b waits until all that were at step a have left.
+//! 3. The jobs of a pass form one *sweep*. Each table rewrite and each compaction moves values out of the victims of all
+//!    jobs, so a table is rewritten about once. Moving is always safe; only the removal relies on the sample.
 //! 4. Buckets are reserved after the victims are picked; segments that another job freed in between are skipped.
 //!    From then on, only this job removes segments from these buckets.
 //! 5. The host calls [`Engine::gc_tick`] periodically and when [`Engine::is_collection_due`], and runs the steps
@@ -35,6 +35,7 @@ use crate::vlog::{GcPlan, SegmentUse, pick_victims};
 mod collector;
 mod growth;
 mod pass;
+mod relocate;
 pub(super) mod reuse;
 mod segments;
 mod stats;
@@ -43,7 +44,8 @@ mod verify;
 
 pub(crate) use collector::Collector;
 pub use pass::GcTick;
-pub(crate) use segments::Segments;
+pub(super) use relocate::Relocator;
+pub(crate) use segments::{Segments, Uninstalled};
 pub use stats::{GcStats, HeadInfo};
 pub(crate) use step::CollectStep;
 pub use verify::{Contradiction, Refusal};
@@ -94,8 +96,6 @@ pub(crate) struct Job {
     pub(crate) buckets: Vec<u16>,
     /// Victims not yet removed.
     pub(crate) victims: Vec<Victim>,
-    /// All victims, including removed ones.
-    all: Vec<SegmentId>,
     barrier: u64,
     verified: bool,
     is_automatic: bool,
@@ -155,7 +155,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             picked.iter().map(Victim::from).filter(|v| existing.iter().any(|s| s.id() == v.id)).collect();
         Job {
             buckets,
-            all: victims.iter().map(|v| v.id).collect(),
             victims,
             barrier,
             verified: false,

@@ -1,7 +1,5 @@
-//! Automatic value-log GC. Each pass creates at most one job per bucket.
-//!
-//! A pass starts only after all jobs of the previous one have ended. Otherwise freshly relocated values, which no
-//! table references yet, would look like garbage.
+//! Automatic value-log GC. A pass chooses the victims of all buckets together, and creates one job for each bucket. It starts
+//! only after the previous one has ended.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,7 +15,7 @@ use crate::engine::{Engine, Work};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
-use crate::vlog::{GcLoad, GcPlan, SegmentUse, flush_first, jobs_of, pick_automatic};
+use crate::vlog::{GcLoad, GcPlan, SegmentUse, SweepLimits, flush_first};
 
 /// What [`Engine::gc_tick`] did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +42,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Compactions come first, unless they may be waiting for the space that GC frees.
     fn gc_plan(&self) -> GcPlan {
-        let is_urgent = self.is_short_of_space() || self.space.has_merge_run_out();
+        let is_urgent = self.lacks_spare_space() || self.space.has_merge_run_out();
         GcPlan::new(
             &self.options.gc,
             if is_urgent { GcLoad { score: 0, backlog: 0 } } else { self.gc_load() },
@@ -65,37 +63,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.gc.has_automatic() {
             return Ok(GcTick::Running);
         }
-        let options = &self.options.gc;
-        let segment_bytes = self.gc_segment_bytes();
-        // When space is low, head segments of any size are candidates.
-        let worth_bytes = if self.is_short_of_space() { 0 } else { segment_bytes };
-        // A flush may begin or end while the segments are listed.
-        let (before, mut stats, after) =
-            (self.gc.candidates(), self.collectable_segments(), self.gc.candidates());
-        let log_bytes: u64 = stats.iter().map(|s| s.bytes).sum();
-        if flush_first(
-            self.values_hidden_by_memtable(log_bytes),
-            log_bytes,
-            options.discard_ratio,
-            worth_bytes,
-        ) {
-            // Keep the growth counter, so that another check follows the flush.
-            match self.rotate_memtable() {
-                Ok(()) | Err(Error::Busy(_)) => self.signals.work_ready(),
-                Err(error) => return Err(error),
-            }
-        } else {
-            self.gc.growth.reset(log_bytes, segment_bytes);
-        }
-        if let Some(candidates) = before.or(after) {
-            stats.retain(|s| candidates.binary_search(&(s.bucket, s.segment)).is_ok());
-        }
-        let mut picked = pick_automatic(&stats, options.discard_ratio, worth_bytes);
-        if self.is_short_of_space() || self.is_disk_small() {
-            // Live values are copied before any space is freed.
-            let mut room = self.directory.free_bytes() / 2;
-            picked.retain(|s| room.checked_sub(s.live).map(|left| room = left).is_some());
-        }
+        let picked = self.pick_sweep()?;
         if picked.is_empty() {
             return Ok(GcTick::Nothing);
         }
@@ -108,11 +76,63 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             GcPlan::Run { reduced: true, .. } => self.gc.counters.throttled(),
             GcPlan::Run { .. } => {}
         }
-        let mut jobs = jobs_of(&picked, segment_bytes);
+        let mut jobs = BTreeMap::<u16, Vec<SegmentUse>>::new();
+        picked.iter().for_each(|s| jobs.entry(s.bucket).or_default().push(*s));
         self.gc.reserve_automatic(&mut jobs);
+        let live_bytes = jobs.values().flatten().map(|s| s.live).sum();
         let jobs: Vec<Job> = jobs.values().map(|segments| self.gc_job(segments, true)).collect();
-        let count = self.gc.enqueue(jobs);
+        let count = self.gc.enqueue(jobs, live_bytes);
         Ok(if count == 0 { GcTick::Nothing } else { GcTick::Started(count) })
+    }
+
+    /// Returns the victims of the next sweep, and tells compactions which other segments to drain.
+    fn pick_sweep(&self) -> Result<Vec<SegmentUse>> {
+        self.measure_free_bytes();
+        let is_last_resort = self.lacks_spare_space();
+        let limits = SweepLimits {
+            discard_ratio: self.options.gc.discard_ratio,
+            segment_bytes: if is_last_resort { 0 } else { self.gc_segment_bytes() },
+            garbage_bytes_max: self.garbage_bytes_max(),
+            moved_bytes_max: self.sweep_bytes_max(),
+            is_last_resort,
+        };
+        // A flush may begin or end while the segments are listed.
+        let (before, mut stats, after) =
+            (self.gc.candidates(), self.collectable_segments(), self.gc.candidates());
+        let log_bytes: u64 = stats.iter().map(|s| s.bytes).sum();
+        if let Some(candidates) = before.or(after) {
+            let newer = stats.iter_mut().filter(|s| candidates.binary_search(&s.id()).is_err());
+            newer.for_each(|s| s.live = s.bytes);
+        }
+        let view = self.view();
+        let tables = Vec::from_iter(view.tables.tables().map(|t| t.meta()).filter(|t| t.props.pointers > 0));
+        let table_bytes: u64 = tables.iter().map(|table| table.file_bytes).sum();
+        let mut picked = limits.pick(&stats, &tables);
+        drop(view);
+
+        let hidden_bytes = self.values_hidden_by_memtable(log_bytes);
+        if flush_first(hidden_bytes, log_bytes + table_bytes, limits.discard_ratio, limits.segment_bytes) {
+            // Keep the growth counter, so that another check follows the flush.
+            match self.rotate_memtable() {
+                Ok(()) | Err(Error::Busy(_)) => self.signals.work_ready(),
+                Err(error) => return Err(error),
+            }
+        } else {
+            self.gc
+                .growth
+                .reset(log_bytes.min(limits.garbage_bytes_max.saturating_mul(4)), self.gc_segment_bytes());
+        }
+
+        stats.retain(|s| self.is_disk_roomy() && limits.is_worth_draining(s));
+        for head in stats.iter().filter(|s| s.head) {
+            self.vlog.seal_head(head.bucket, head.segment);
+        }
+        self.gc.set_draining(stats.iter().map(SegmentUse::id).collect());
+        // Wholly dead segments must not wait for the table rewrites of another bucket's job.
+        if !self.is_disk_roomy() && picked.iter().any(|s| s.live == 0) {
+            picked.retain(|s| s.live == 0);
+        }
+        Ok(picked)
     }
 
     /// The segment size that GC plans with. On a small disk it is half of the free space, so that GC starts in time.

@@ -6,12 +6,13 @@ use alloc::vec::Vec;
 use nokv_formats::manifest::Edit;
 
 use super::SegmentId;
-use crate::engine::Install;
 use crate::engine::state::Retired;
+use crate::engine::{Engine, Install, Separated};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::planted::{self, Bug};
 use crate::read::view::View;
+use crate::sync::Arc;
 use crate::vfs::Vfs;
 use crate::vlog::{SegmentInfo, ValueLog};
 
@@ -29,6 +30,31 @@ pub(super) fn live_bytes<V: Vfs, I: MemIndex>(view: &View<V, I>) -> BTreeMap<Seg
         }
     }
     live
+}
+
+/// Held by a flush or merge from its first append until its tables are in the view. Until then its values would pass for
+/// garbage, so automatic GC considers only the segments that were sealed before.
+pub(crate) struct Uninstalled<'e, V: Vfs, I: MemIndex> {
+    engine: &'e Engine<V, I>,
+    sealed: Arc<Vec<SegmentId>>,
+    _in_flight: Separated<'e, V, I>,
+}
+
+impl<'e, V: Vfs, I: MemIndex> Uninstalled<'e, V, I> {
+    pub(crate) fn new(engine: &'e Engine<V, I>) -> Self {
+        let sealed =
+            Arc::new(Vec::from_iter(engine.vlog.segments().iter().filter(|s| !s.head).map(SegmentInfo::id)));
+        engine.gc.add_limit(sealed.clone());
+        Self { engine, sealed, _in_flight: engine.register_in_flight() }
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Drop for Uninstalled<'_, V, I> {
+    fn drop(&mut self) {
+        if !crate::sync::is_unwinding() {
+            self.engine.gc.remove_limit(&self.sealed);
+        }
+    }
 }
 
 /// The value log's segments, as the manifest must record them.

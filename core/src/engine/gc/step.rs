@@ -1,15 +1,12 @@
 //! The steps of a job: verify, merge one table, take segments out of the manifest.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use nokv_formats::manifest::Edit;
-use nokv_formats::{KeyRef, ValuePtr, Version};
 
 use super::verify::Verifier;
-use super::{Job, SegmentId, ValueLogStep, Victim};
-use crate::compact::run::Relocate;
+use super::{Job, Relocator, SegmentId, ValueLogStep, Victim};
 use crate::compact::{Input, LevelSet, Ticket};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
@@ -41,46 +38,6 @@ impl CollectStep {
     }
 }
 
-/// Moves values out of victims.
-struct Relocator<'e, V: Vfs, I: MemIndex> {
-    engine: &'e Engine<V, I>,
-    is_cancelled: &'e dyn Fn() -> bool,
-    victims: Arc<BTreeSet<SegmentId>>,
-    moved_bytes: u64,
-    /// Reusable read buffer.
-    record: Vec<u8>,
-    /// The segment of a value that cannot be read, and why.
-    damaged: Option<(SegmentId, Error)>,
-}
-
-impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
-    fn relocate(&mut self, key: KeyRef<'_>, version: Version, ptr: &ValuePtr) -> Result<Option<ValuePtr>> {
-        let from = (ptr.bucket, ptr.segment);
-        if !self.victims.contains(&from) {
-            return Ok(None);
-        }
-        let engine = self.engine;
-        // Values can be large, so check for cancellation on each.
-        if engine.health.is_stopping() || (self.is_cancelled)() {
-            return Err(Error::Busy("the database is closing"));
-        }
-        let value = engine.vlog.read_stored(ptr, key, version, &mut self.record).inspect_err(|error| {
-            if matches!(error, Error::Corrupt { .. }) {
-                self.damaged = Some((from, error.clone()));
-            }
-        })?;
-        self.moved_bytes += value.bytes.len() as u64;
-        engine.signals.collection_io(value.bytes.len() as u64);
-        let hot = ptr.bucket < engine.options.value_log_hot_buckets;
-        let moved = engine
-            .vlog
-            .append_stored(key, version, value, hot)
-            .inspect_err(|error| engine.note_value_log_error(error))?;
-        engine.notify_rotations();
-        Ok(Some(moved))
-    }
-}
-
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next action of `job`; `None` while it is blocked by writers, flushes or compactions.
     #[inline(never)]
@@ -108,24 +65,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if view.sealed.iter().any(referenced) {
             return Ok(None);
         }
-        let is_victim = |id: &SegmentId| job.victims.iter().any(|v| v.id == *id);
-        let mut referenced: BTreeSet<SegmentId> = BTreeSet::new();
-        let mut claimed = None;
-        for input in referencing_tables(&view.tables, is_victim, &mut referenced) {
-            claimed = self.claim_rewrite(input).map(|token| (input, token));
-            if claimed.is_some() {
-                break;
-            }
-        }
+        let mut victims = Vec::from_iter(job.victims.iter().map(|v| v.id));
+        victims.sort_unstable();
+        let mut is_referenced = alloc::vec![false; victims.len()];
+        let inputs = referencing_tables(&view.tables, &victims, &mut is_referenced);
         // Remove unreferenced segments first: that frees space without needing any.
-        let free: Vec<Victim> = job.victims.iter().filter(|v| !referenced.contains(&v.id)).copied().collect();
+        let is_free = |v: &&Victim| victims.binary_search(&v.id).is_ok_and(|at| !is_referenced[at]);
+        let free: Vec<Victim> = job.victims.iter().filter(is_free).copied().collect();
         if !free.is_empty() {
-            if let Some((_, token)) = claimed {
-                self.install.lock().busy.release(token);
-            }
             return Ok(Some(Action::Remove(free)));
         }
-        Ok(claimed.map(|(input, token)| Action::Merge(input, token)))
+        if job.is_automatic && self.waits_for_room(&self.install.lock().busy) {
+            return Ok(None);
+        }
+        Ok(inputs.into_iter().find_map(|input| Some(Action::Merge(input, self.claim_rewrite(input)?))))
     }
 
     /// Runs what [`Engine::gc_next_action`] gave.
@@ -150,33 +103,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         token: Ticket,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
-        // Relocated values are unreferenced until the outputs are installed, so other jobs must wait for this one.
-        let in_flight = self.register_in_flight();
-        let victims = self.gc.moving();
-        let mut relocator = Relocator {
-            engine: self,
-            is_cancelled,
-            victims,
-            moved_bytes: 0,
-            record: Vec::new(),
-            damaged: None,
-        };
+        let candidates: Vec<_> = job.victims.iter().map(|v| v.id).chain(self.gc.moving()).collect();
+        let mut relocator = Relocator::new(self, &[input], &candidates, true, is_cancelled);
         let (level, ingest) =
             if planted::is(Bug::CollectionOnTop) { (0, false) } else { (input.level, input.ingest) };
         let level_set = LevelSet { level, ingest };
         let result = self.merge_tables(&[input], level_set, &mut relocator, is_cancelled);
-        drop(in_flight);
+        let moved_bytes = relocator.moved_bytes;
+        drop(relocator);
         self.install.lock().busy.release(token);
-        let (moved_bytes, damaged) = (relocator.moved_bytes, relocator.damaged);
-        if let (Err(_), Some((id, error))) = (&result, damaged) {
-            // Leave the corrupt segment in place and continue with the others.
-            self.counters.background_error();
-            Verifier::new(self).refuse_corrupt(id, &error);
-            return Ok(());
-        }
         result?;
         job.report.moved_bytes += moved_bytes;
-        self.gc.counters.moved(moved_bytes);
         self.signals.value_log(&ValueLogStep::Merged { moved_bytes });
         Ok(())
     }
@@ -201,7 +138,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let (bucket, segment) = v.id;
             self.signals.value_log(&ValueLogStep::Collected { bucket, segment, bytes: v.bytes });
         }
-        self.remove_retired()
+        self.remove_retired().inspect(|()| self.note_space_freed())
     }
 
     /// Reports a job whose victims were all removed or excluded.
@@ -236,19 +173,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// Returns the tables that reference a victim, and adds those victims to `referenced`.
+/// Returns the tables that reference a victim, and marks those victims. `victims` are in order.
 fn referencing_tables<V: Vfs>(
     tables: &Tables<V>,
-    is_victim: impl Fn(&SegmentId) -> bool,
-    referenced: &mut BTreeSet<SegmentId>,
+    victims: &[SegmentId],
+    is_referenced: &mut [bool],
 ) -> Vec<Input> {
     let mut found = Vec::new();
     for source in tables.sources() {
         let live = &source.table.meta().props.live;
         let mut references_any = false;
-        for id in live.iter().map(|l| (l.bucket, l.segment)).filter(&is_victim) {
+        for at in live.iter().filter_map(|l| victims.binary_search(&(l.bucket, l.segment)).ok()) {
             references_any = true;
-            referenced.insert(id);
+            is_referenced[at] = true;
         }
         if references_any {
             let id = source.table.meta().id;

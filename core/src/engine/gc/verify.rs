@@ -101,7 +101,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
         Self { view, vlog, gc, health, options, signals: &**signals }
     }
 
-    /// Verifies all victims. Drops those that fail, and enables relocation for the rest.
+    /// Verifies all victims, and drops those that fail.
     pub(super) fn verify(&self, job: &mut Job) -> Result<()> {
         let mut passed = Vec::with_capacity(job.victims.len());
         for victim in &job.victims {
@@ -115,7 +115,6 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
         }
         job.verified = true;
         job.victims = passed;
-        self.gc.start_moving(job);
         self.signals.value_log(&ValueLogStep::Started {
             buckets: job.buckets.clone(),
             segments: job.victims.len(),

@@ -14,6 +14,7 @@ use crate::engine::compaction::Task;
 use crate::engine::{Engine, Families};
 use crate::error::Result;
 use crate::index::MemIndex;
+use crate::level::TableInfo;
 use crate::read::view::{Tables, View};
 use crate::sync::Arc;
 use crate::table::Table;
@@ -25,7 +26,7 @@ mod sample;
 use dead::DeadTables;
 use sample::Sampler;
 
-/// The disk is short of space if less than this fraction of the tables' size is free.
+/// The disk is short of space if less than this fraction of the stored bytes is free.
 const SHORT_FREE_SHARE: u64 = 4;
 /// A compaction then needs only this fraction of the usual gain.
 const SHORT_GAIN_SHARE: u64 = 4;
@@ -44,6 +45,8 @@ struct Estimates {
     entry_bytes_max: EntryBytes,
     now_ms: u64,
     may_wait: bool,
+    /// The tables, in order, whose overwrites count as garbage.
+    overwriting: Vec<TableId>,
 }
 
 impl Estimates {
@@ -51,7 +54,12 @@ impl Estimates {
         let survey = table.survey.get()?;
         let is_current =
             survey.families_dropped == self.families.dropped().len() || !self.may_have_dropped(table);
-        is_current.then(|| survey.at(self.now_ms, self.may_wait))
+        (is_current && (survey.has_overwrites || !self.counts_overwrites(table)))
+            .then(|| survey.at(self.now_ms, self.may_wait))
+    }
+
+    fn counts_overwrites<V: Vfs>(&self, table: &Table<V>) -> bool {
+        self.overwriting.binary_search(&table.meta().id).is_ok()
     }
 
     fn may_have_dropped<V: Vfs>(&self, table: &Table<V>) -> bool {
@@ -60,9 +68,14 @@ impl Estimates {
 
     /// The survey's result, or an upper bound.
     fn of<V: Vfs>(&self, table: &Arc<Table<V>>) -> Garbage {
-        self.surveyed(table).unwrap_or_else(|| Garbage {
-            dropped: if self.may_have_dropped(table) { stored_bytes(table) } else { 0 },
-            ..Garbage::upper_bound(table, self.entry_bytes_max, self.now_ms)
+        self.surveyed(table).unwrap_or_else(|| {
+            let bound = Garbage::upper_bound(table, self.entry_bytes_max, self.now_ms);
+            let all_if = |is_possible| if is_possible { stored_bytes(table) } else { 0 };
+            Garbage {
+                dropped: all_if(self.may_have_dropped(table)),
+                hidden: bound.hidden.saturating_add(all_if(self.counts_overwrites(table))),
+                ..bound
+            }
         })
     }
 
@@ -74,22 +87,42 @@ impl Estimates {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn estimates(&self, tables: &Tables<V>, now_ms: u64, may_wait: bool) -> Estimates {
         let entry_bytes_max = EntryBytes::max_of(tables, self.family_options.threshold_max());
-        Estimates { families: self.families(), entry_bytes_max, now_ms, may_wait }
+        Estimates {
+            families: self.families(),
+            entry_bytes_max,
+            now_ms,
+            may_wait,
+            overwriting: self.overwriting(tables),
+        }
     }
 
-    fn is_disk_short(&self, tables: &Tables<V>) -> bool {
-        self.space.last_free_bytes() < tables.file_bytes() / SHORT_FREE_SHARE
+    /// The tables above the deepest level, if they may have overwritten more than the disk has space for. Otherwise the level
+    /// targets bound that garbage.
+    fn overwriting(&self, tables: &Tables<V>) -> Vec<TableId> {
+        if self.is_disk_roomy() {
+            return Vec::new();
+        }
+        let deepest = tables.sources().map(|source| source.level).max().unwrap_or(0).max(1);
+        let upper = || tables.sources().filter(|s| s.level < deepest || s.ingest).map(|s| s.table);
+        // Separated values are cheap to expose, and GC needs time and space for them. Others are the last resort.
+        let bytes_of = if self.lacks_spare_space() { stored_bytes } else { TableInfo::value_bytes };
+        let is_too_much = sum(upper().map(bytes_of)) > self.garbage_bytes_max();
+        let mut ids = Vec::from_iter(upper().filter(|_| is_too_much).map(|table| table.meta().id));
+        ids.sort_unstable();
+        ids
     }
 
-    fn leaves_garbage_to_writers(&self, tables: &Tables<V>) -> bool {
-        self.schedule.is_busy()
-            && !self.is_short_of_space()
-            && self.space.last_free_bytes() > self.space.last_stored_bytes().max(tables.file_bytes())
+    fn is_disk_short(&self) -> bool {
+        self.space.last_free_bytes() < self.space.last_stored_bytes() / SHORT_FREE_SHARE
+    }
+
+    fn leaves_garbage_to_writers(&self) -> bool {
+        self.schedule.is_busy() && !self.is_short_of_space() && self.is_disk_roomy()
     }
 
     /// The share of its cost that a compaction or an early flush must gain.
-    fn gain_percent(&self, tables: &Tables<V>) -> u64 {
-        self.options.pick.dead_percent / if self.is_disk_short(tables) { SHORT_GAIN_SHARE } else { 1 }
+    fn gain_percent(&self) -> u64 {
+        self.options.pick.dead_percent / if self.is_disk_short() { SHORT_GAIN_SHARE } else { 1 }
     }
 
     /// Whether [`Engine::remove_dead_tables`] has work to do.
@@ -110,8 +143,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         picker: &Picker<'_, Arc<Table<V>>>,
         pressure: &Pressure,
     ) -> Option<(Choice, Task)> {
-        let estimates = self.estimates(tables, pressure.now_ms, !self.is_disk_short(tables));
-        let (factor, waiting) = match self.leaves_garbage_to_writers(tables) {
+        let estimates = self.estimates(tables, pressure.now_ms, !self.is_disk_short());
+        let (factor, waiting) = match self.leaves_garbage_to_writers() {
             true => (BUSY_GAIN_FACTOR, &tables.levels()[0].tables[..]),
             false => (1, &[][..]),
         };
@@ -119,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             true => Garbage::default(),
             false => estimates.of(table),
         };
-        let choice = picker.reclaim(pressure, self.gain_percent(tables).saturating_mul(factor), &garbage)?;
+        let choice = picker.reclaim(pressure, self.gain_percent().saturating_mul(factor), &garbage)?;
         let mut inputs = choice.tables().into_iter().filter_map(|id| tables.find(id));
         let unknown = inputs.find(|source| estimates.needs_survey(source.table));
         Some((choice, unknown.map_or(Task::Compact, |source| Task::Survey(source.table.meta().id))))
@@ -129,7 +162,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let tables = self.view().tables.clone();
         if let Some(source) = tables.find(id) {
             let entry_bytes_max = EntryBytes::max_of(&tables, 0).mean;
-            let survey = sample::survey(&tables, &source, &self.families(), entry_bytes_max)?;
+            let counts_overwrites = self.overwriting(&tables).contains(&id);
+            let survey =
+                sample::survey(&tables, &source, &self.families(), entry_bytes_max, counts_overwrites)?;
             source.table.survey.replace(Some(Arc::new(survey)));
         }
         Ok(())
@@ -149,11 +184,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let (tables, sample) = (&*view.tables, view.active.sample());
         let full = (self.options.memtable_bytes as u64).min(self.space_share());
         let cost = (view.active.memory_bytes() as u64).max(full / FLUSH_SHARE);
-        let needed = (cost / 100).saturating_mul(self.gain_percent(tables)).max(1);
-        if sum(tables.tables().map(stored_bytes)) < needed || self.leaves_garbage_to_writers(tables) {
+        let needed = (cost / 100).saturating_mul(self.gain_percent()).max(1);
+        if sum(tables.tables().map(stored_bytes)) < needed || self.leaves_garbage_to_writers() {
             return Ok(false);
         }
-        let (sampler, largest) = (Sampler { tables, source: None }, EntryBytes::max_of(tables, 0).mean);
+        let (sampler, largest) =
+            (Sampler { tables, source: None, counts_overwrites: false }, EntryBytes::max_of(tables, 0).mean);
         let (writes, since) = sample.take(self.published());
         let new_ranges: Vec<_> = view.active.with_ranges(|ranges| {
             ranges

@@ -79,6 +79,8 @@ pub(super) struct Sampler<'a, V: Vfs> {
     pub(super) tables: &'a Tables<V>,
     /// `None` for a memtable.
     pub(super) source: Option<&'a TableSource<'a, V>>,
+    /// Whether a put counts with all that it hides, and not only if it is much smaller.
+    pub(super) counts_overwrites: bool,
 }
 
 impl<V: Vfs> Sampler<'_, V> {
@@ -118,7 +120,7 @@ impl<V: Vfs> Sampler<'_, V> {
                 cursor.next_entry()?;
             }
         }
-        Ok(if write.kind.has_value() { shrinkage(old, write.bytes) } else { old }
+        Ok(if write.kind.has_value() && !self.counts_overwrites { shrinkage(old, write.bytes) } else { old }
             .saturating_mul(write.weight))
     }
 
@@ -153,14 +155,15 @@ impl<V: Vfs> Sampler<'_, V> {
     }
 }
 
-/// Samples one table. A put is looked up only if an entry of `entry_bytes_max` would be much larger.
+/// Samples one table. Unless it `counts_overwrites`, a put is looked up only if an entry of `entry_bytes_max` would be much larger.
 pub(super) fn survey<V: Vfs>(
     tables: &Tables<V>,
     source: &TableSource<'_, V>,
     families: &Families,
     entry_bytes_max: u64,
+    counts_overwrites: bool,
 ) -> Result<Survey> {
-    let (table, sampler) = (source.table, Sampler { tables, source: Some(source) });
+    let (table, sampler) = (source.table, Sampler { tables, source: Some(source), counts_overwrites });
     let (mut expiries, mut deletes, mut puts) = (Vec::new(), Vec::new(), Vec::new());
     let (mut cursor, mut hidden) = (table.cursor(UNCACHED), 0u64);
     strata(0..table.blocks()?, TABLE_BLOCKS).try_for_each(|(block, _)| table.start_read(block))?;
@@ -176,7 +179,7 @@ pub(super) fn survey<V: Vfs>(
             if entry.expires_at != 0 {
                 expiries.push((entry.expires_at, bytes.saturating_mul(weight)));
             }
-            if entry.version == Version::MAX && shrinkage(entry_bytes_max, bytes) > 0 {
+            if entry.version == Version::MAX && (counts_overwrites || shrinkage(entry_bytes_max, bytes) > 0) {
                 puts.push(write());
             }
         })?;
@@ -206,6 +209,7 @@ pub(super) fn survey<V: Vfs>(
         dropped,
         families_dropped: families.dropped().len(),
         hidden,
+        has_overwrites: counts_overwrites,
         expiries: Expiries::new(expiries),
     })
 }

@@ -30,6 +30,10 @@ impl InFlight {
         self.0.lock().running.remove(&id);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().running.is_empty()
+    }
+
     /// Writers that enter from now on have at least this id.
     pub(crate) fn barrier(&self) -> u64 {
         self.0.lock().next

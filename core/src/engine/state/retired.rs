@@ -124,19 +124,27 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
     /// Gives up the files of checkpoints and backups if obsolete files take more than `free_bytes`, and that
     /// nears the reserve.
     pub(crate) fn limit_holds(&self, free_bytes: u64, reserve_bytes: u64) {
-        let mut retired = self.lists.lock();
-        retired.pins.retain(|slot| Arc::strong_count(slot) > 1);
-        let held = retired.tables.iter().filter(|table| Arc::strong_count(table) > 1);
-        let sizes = held
-            .map(|table| table.meta().file_bytes)
-            .chain(retired.segments.iter().map(|segment| segment.bytes));
-        let held: u64 = sizes.sum();
+        self.lists.lock().pins.retain(|slot| Arc::strong_count(slot) > 1);
+        let held = self.held_bytes();
         if free_bytes < held.min((held / 8).saturating_add(reserve_bytes.saturating_mul(4))) {
-            let revoked = core::mem::take(&mut retired.pins);
-            drop(retired);
-            revoked.into_iter().for_each(|slot| drop(TablePin(slot)));
-            self.release_followed_segments();
+            self.revoke_holds();
         }
+    }
+
+    pub(crate) fn revoke_holds(&self) {
+        let revoked = core::mem::take(&mut self.lists.lock().pins);
+        revoked.into_iter().for_each(|slot| drop(TablePin(slot)));
+        self.release_followed_segments();
+    }
+
+    /// The size of the obsolete files that readers and followers keep.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        let retired = self.lists.lock();
+        let tables = retired.tables.iter().filter(|table| Arc::strong_count(table) > 1);
+        tables
+            .map(|table| table.meta().file_bytes)
+            .chain(retired.segments.iter().map(|segment| segment.bytes))
+            .sum()
     }
 
     pub(crate) fn has_removable(&self) -> bool {

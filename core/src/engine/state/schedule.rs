@@ -43,8 +43,8 @@ pub(crate) struct Schedule {
     pub(crate) segment_due: AtomicBool,
     /// Writers are about to reach pages that are not faulted in.
     pub(crate) pages_due: RunFlag,
-    /// The compactions that are running.
-    pub(crate) compactions: AtomicU64,
+    /// The compactions and GC steps that are running.
+    pub(crate) merges: AtomicU64,
     pub(crate) flushing: RunFlag,
     /// The seq that must be published before the next flush can start; 0 if none waits.
     flush_waits_for: AtomicU64,
@@ -65,7 +65,7 @@ impl Schedule {
             preallocating: RunFlag::new(),
             segment_due: AtomicBool::new(false),
             pages_due: RunFlag::new(),
-            compactions: AtomicU64::new(0),
+            merges: AtomicU64::new(0),
             flushing: RunFlag::new(),
             flush_waits_for: AtomicU64::new(0),
             idle_at: AtomicU64::new(0),
@@ -73,6 +73,13 @@ impl Schedule {
             busy_checks: AtomicU64::new(0),
             reads_at_flush: AtomicU64::new(0),
         }
+    }
+
+    pub(crate) fn merging<T>(&self, step: impl FnOnce() -> T) -> T {
+        self.merges.fetch_add(1, Ordering::AcqRel);
+        let result = step();
+        self.merges.fetch_sub(1, Ordering::AcqRel);
+        result
     }
 
     /// Called once by each flush, with the count of all point reads so far.

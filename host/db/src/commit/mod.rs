@@ -255,7 +255,7 @@ impl<I: MemIndex> CommitQueue<I> {
         {
             return Err(WOULD_WAIT);
         }
-        let (prepared, _separated) = self.prepare(target, batch)?;
+        let (prepared, _separated) = self.prepare(target, batch, options.deadline, params.no_wait)?;
         let followers = {
             let mut state = self.state.lock();
             if state.led {
@@ -291,7 +291,7 @@ impl<I: MemIndex> CommitQueue<I> {
         params: CommitParams,
     ) -> Result<(Seq, Position)> {
         slow_down(target, batch.bytes() + batch.value_bytes_max(), deadline, None)?;
-        let (prepared, _separated) = self.prepare(target, batch)?;
+        let (prepared, _separated) = self.prepare(target, batch, deadline, params.no_wait)?;
         let request = Request {
             batch: prepared.into_owned(),
             disable_wal: false,
@@ -315,20 +315,28 @@ impl<I: MemIndex> CommitQueue<I> {
         Ok((self.finish(target, batch, &ticket, params.sync)?, at))
     }
 
-    /// Writes the batch's large values to the value log and replaces them with pointers.
+    /// Writes the batch's large values to the value log and replaces them with pointers. Waits while space for them is
+    /// being reclaimed.
     #[inline]
     fn prepare<'b, 'e, V: Vfs>(
         &self,
         target: &WaitContext<'e, V, I>,
         batch: &'b WriteBatch,
+        deadline: Option<Instant>,
+        no_wait: bool,
     ) -> Result<Prepared<'b, 'e, V, I>> {
         if batch.value_bytes_max() < target.engine.value_threshold_min() {
             return target.engine.prepare(batch);
         }
-        let started = self.clock.monotonic_ns();
-        let prepared = target.engine.prepare(batch);
-        self.counters.separated(self.clock.monotonic_ns().saturating_sub(started));
-        prepared
+        loop {
+            let (epoch, started) = (target.signals.epoch(), self.clock.monotonic_ns());
+            let prepared = target.engine.prepare(batch);
+            self.counters.separated(self.clock.monotonic_ns().saturating_sub(started));
+            match prepared {
+                Err(Error::Busy(_)) if !no_wait => target.wait_for_work(epoch, deadline)?,
+                prepared => return prepared,
+            }
+        }
     }
 
     /// Queues a write request, or leads a commit group if the previous leader has finished in the meantime. Returns the

@@ -91,10 +91,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             self.retry_while_busy(options.deadline, || match engine.stall() {
                 Stall::Stop => Err(Error::Busy("level 0 is full")),
                 _ if engine.is_paused() => Err(Error::Busy("an ingest is in progress")),
-                _ => Ok(()),
-            })?;
-            let started = options.deadline.map(|_| Instant::now());
-            (started, engine.push_separated(&mut batch, rows.iter().flat_map(|row| row.ops()), bytes)?)
+                _ => {
+                    let (started, ops) =
+                        (options.deadline.map(|_| Instant::now()), rows.iter().flat_map(|row| row.ops()));
+                    Ok((started, engine.push_separated(&mut batch, ops, bytes)?))
+                }
+            })?
         };
         let deadline =
             options.deadline.zip(started).and_then(|(end, start)| end.checked_add(start.elapsed()));

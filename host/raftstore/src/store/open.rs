@@ -162,6 +162,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let cluster_version = identity.map_or(rows::FORM, |identity| identity.form);
         db.engine().allow_value_compression(Feature::CompressedValues.is_in(cluster_version));
+        db.engine().set_host_reserve(options.reserve_bytes);
         let (mut log, mut index) = (LogRetention::default(), LogIndex::default());
         let alive = peers.iter().map(|(state, applied)| (peer_of(state), (state.generation, applied.index)));
         let flushed = removed.iter().map(|removed| (removed.peer, (0, u64::MAX))).chain(alive).collect();

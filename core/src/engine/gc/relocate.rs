@@ -1,0 +1,128 @@
+//! Moves values out of victim segments during a merge, which is a step of GC or an ordinary compaction.
+//!
+//! A merge moves a bounded amount, and takes all of its values of a segment or none. Each installed merge makes its victims
+//! deader, so a sweep that a restart has interrupted is the first to be chosen again, without any stored state.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use nokv_formats::vlog::record_len;
+use nokv_formats::{KeyRef, ValuePtr, Version};
+
+use super::verify::Verifier;
+use super::{SegmentId, Uninstalled};
+use crate::compact::Input;
+use crate::compact::run::Relocate;
+use crate::engine::Engine;
+use crate::error::{Error, Result};
+use crate::index::MemIndex;
+use crate::vfs::Vfs;
+use crate::vlog::BulkAppender;
+
+/// A merge moves up to this many times the size of its tables, or [`MOVED_SEGMENTS`] if that is more.
+const MOVED_PER_TABLE_BYTE: u64 = 16;
+const MOVED_SEGMENTS: u64 = 2;
+
+/// Keep it until the merge's tables are in the view, or given up.
+pub(in crate::engine) struct Relocator<'e, V: Vfs, I: MemIndex> {
+    engine: &'e Engine<V, I>,
+    is_cancelled: &'e dyn Fn() -> bool,
+    victims: BTreeSet<SegmentId>,
+    table_bytes: u64,
+    pub(super) moved_bytes: u64,
+    /// Reusable read buffer.
+    record: Vec<u8>,
+    appender: BulkAppender<'e, V>,
+    /// Set from the first value on.
+    uninstalled: Option<Uninstalled<'e, V, I>>,
+}
+
+impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
+    /// Takes the `candidates` in their order, as far as the bound allows. With `must_progress`, it takes at least one.
+    pub(in crate::engine) fn new(
+        engine: &'e Engine<V, I>,
+        inputs: &[Input],
+        candidates: &[SegmentId],
+        must_progress: bool,
+        is_cancelled: &'e dyn Fn() -> bool,
+    ) -> Self {
+        let (view, mut table_bytes, mut live) = (engine.view(), 0u64, BTreeMap::<SegmentId, u64>::new());
+        for source in
+            inputs.iter().filter(|_| !candidates.is_empty()).filter_map(|input| view.tables.find(input.id))
+        {
+            table_bytes += source.table.meta().file_bytes;
+            for part in &source.table.meta().props.live {
+                *live.entry((part.bucket, part.segment)).or_default() += part.bytes;
+            }
+        }
+        let mut room = (table_bytes.saturating_mul(MOVED_PER_TABLE_BYTE))
+            .max(engine.segment_bytes().saturating_mul(MOVED_SEGMENTS))
+            .min(engine.space.last_free_bytes().saturating_sub(table_bytes) / 2);
+        let mut victims = BTreeSet::new();
+        for (id, bytes) in candidates.iter().filter_map(|id| live.remove_entry(id)) {
+            if bytes <= room || (must_progress && victims.is_empty()) {
+                room = room.saturating_sub(bytes);
+                victims.insert(id);
+            }
+        }
+        let appender = BulkAppender::new(&engine.vlog, engine.options.io_buffer_bytes);
+        Self {
+            engine,
+            is_cancelled,
+            victims,
+            table_bytes,
+            moved_bytes: 0,
+            record: Vec::new(),
+            appender,
+            uninstalled: None,
+        }
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
+    fn relocate(&mut self, key: KeyRef<'_>, version: Version, ptr: &ValuePtr) -> Result<Option<ValuePtr>> {
+        let (engine, from) = (self.engine, (ptr.bucket, ptr.segment));
+        if !self.victims.contains(&from) {
+            return Ok(None);
+        }
+        // Values can be large, so check for cancellation on each.
+        if engine.health.is_stopping() || (self.is_cancelled)() {
+            self.victims.clear();
+            return if self.is_worth_finishing() {
+                Ok(None)
+            } else {
+                Err(Error::Busy("the database is closing"))
+            };
+        }
+        let value = match engine.vlog.read_stored(ptr, key, version, &mut self.record) {
+            // The segment stays, with all pointers into it, and the health report names it.
+            Err(error @ Error::Corrupt { .. }) => {
+                engine.counters.background_error();
+                Verifier::new(engine).refuse_corrupt(from, &error);
+                self.victims.remove(&from);
+                return Ok(None);
+            }
+            read => read?,
+        };
+        self.uninstalled.get_or_insert_with(|| Uninstalled::new(engine));
+        let (bytes, hot) = (value.bytes.len() as u64, ptr.bucket < engine.options.value_log_hot_buckets);
+        engine.signals.collection_io(bytes);
+        let moved = self
+            .appender
+            .append(key, version, value, hot)
+            .inspect_err(|error| engine.note_value_log_error(error))?;
+        self.moved_bytes += bytes;
+        engine.gc.counters.moved(bytes);
+        engine.gc.note_moved(record_len(key.user_key.len(), ptr.stored_len()));
+        engine.notify_rotations();
+        Ok(Some(moved))
+    }
+
+    fn is_worth_finishing(&self) -> bool {
+        self.moved_bytes > self.table_bytes
+    }
+
+    fn write_out(&mut self) -> Result<()> {
+        self.appender.write_out().inspect_err(|error| self.engine.note_value_log_error(error))
+    }
+}
