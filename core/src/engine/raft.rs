@@ -212,6 +212,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if copied == 0 && !state.raft.contains_key(&group) {
             return Ok(0);
         }
+        debug_assert!(
+            self.wal.log().is_none_or(|log| copied == 0 || at < log.durable()),
+            "records must be durable before their pointer"
+        );
         let old = state.raft.get(&group).copied().unwrap_or(RaftPointer { group, ..RaftPointer::default() });
         let edits =
             Vec::from([Edit::RaftPointer(RaftPointer { segment: at.segment, offset: at.offset, ..old })]);
@@ -285,6 +289,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.options.watchdog.enabled && (!state.raft.is_empty() || batch_log.has_groups()) {
             return Ok(());
         }
+        debug_assert!(
+            state.raft.values().filter_map(RaftPointer::position).all(|at| at.segment >= state.wal_floor),
+            "the WAL must retain a group's records from its pointer on"
+        );
         batch_log.release_below(state.wal_floor).map(|_| ())
     }
 

@@ -27,7 +27,8 @@ impl InFlight {
     }
 
     pub(crate) fn leave(&self, id: u64) {
-        self.0.lock().running.remove(&id);
+        let was_running = self.0.lock().running.remove(&id);
+        debug_assert!(was_running, "a writer left twice");
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -60,6 +60,10 @@ impl Snapshots {
         // Under the lock: a horizon taken later sees this snapshot, one taken earlier is below its seq.
         let seq = publisher.published();
         let time_ms = self.now_ms();
+        debug_assert!(
+            list.cuts.values().all(|cut_ms| *cut_ms <= time_ms),
+            "a merge may drop what this snapshot sees"
+        );
         let id = list.next;
         list.next += 1;
         list.open.insert(id, ReadPoint { seq, time_ms });
@@ -120,6 +124,7 @@ impl Snapshots {
         if planted::is(Bug::SnapshotsForgotten) {
             seqs.clear();
         }
+        debug_assert!(seqs.is_sorted(), "snapshots must register in the order of their seqs");
         seqs.push(publisher.published());
         seqs.sort_unstable();
         seqs.dedup();

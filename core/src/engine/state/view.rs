@@ -57,6 +57,11 @@ impl<V: Vfs, I: MemIndex> CurrentView<V, I> {
         let _replacing = self.replacing.lock();
         let old = self.view.load_full();
         let view = next(&old);
+        debug_assert!(view.id > old.id, "view ids must rise");
+        debug_assert!(
+            view.memtables().is_sorted_by(|newer, older| newer.first_seq() >= older.first_seq()),
+            "memtables must be newest first"
+        );
         let id = view.id;
         self.view.store(Arc::new(view));
         // Store after the view: a reader that sees the old id read its seq before the new view took writes.

@@ -53,6 +53,7 @@ impl Watermarks {
     /// The caller holds the commit lock.
     #[inline]
     pub(crate) fn note_unlogged(&self, seq: Seq) {
+        debug_assert!(seq >= self.unlogged(), "a watermark must not fall");
         self.unlogged.store(seq.0, Ordering::Release);
     }
 
