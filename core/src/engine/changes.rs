@@ -25,7 +25,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return batch.push(op);
         }
         let ptr = ValuePtr::decode(op.value).map_err(|m| Error::malformed("log record", 0, m))?;
-        let value = self.vlog.read(&ptr, op.key, op.version)?;
+        let value = self
+            .vlog
+            .read(&ptr, op.key, op.version)
+            .inspect_err(|error| self.note_value_error(&ptr, error))?;
         batch.push(&Op { kind: Kind::Put, value: &value, ..*op })
     }
 

@@ -10,6 +10,7 @@ use crate::engine::state::Directory;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::level::{self, Install as Installing};
+use crate::read::faults::DataFile;
 use crate::read::view::View;
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Table};
@@ -76,7 +77,8 @@ impl<'e, V: Vfs> Checker<'e, V> {
             let bytes = table.meta().file_bytes;
             report.tables += 1;
             report.bytes += bytes;
-            let result = table.verify().and_then(|()| self.check_pointers(table, &mut report));
+            let verified = table.verify().inspect_err(|error| table.note_error(error));
+            let result = verified.and_then(|()| self.check_pointers(table, &mut report));
             note(&mut report, result)?;
             progress(bytes);
         }
@@ -118,7 +120,9 @@ impl<'e, V: Vfs> Checker<'e, V> {
                     report.values += 1;
                     report.bytes += u64::from(ptr.stored_len());
                     if self.only.is_none_or(|id| id == (ptr.bucket, ptr.segment)) {
-                        note(report, self.vlog.read(&ptr, cursor.key(), entry.version).map(drop))?;
+                        let file = DataFile::Values(ptr.bucket, ptr.segment);
+                        let read = self.vlog.read(&ptr, cursor.key(), entry.version).map(drop);
+                        note(report, read.inspect_err(|error| self.directory.read_faults.note(file, error)))?;
                     }
                 }
                 cursor.next_entry()?;

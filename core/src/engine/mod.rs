@@ -13,7 +13,7 @@
 //! 2. `appending`: the order of the WAL's records
 //! 3. `commit`: seqs, tickets
 //! 4. `view`: replacing the view
-//! 5. the locks inside `snapshots`, `retired`, `in_flight`, `health`, `gc`, `catalog`: leaves, never two at once
+//! 5. the locks inside `snapshots`, `retired`, `in_flight`, `health`, `directory`, `gc`, `catalog`: leaves, never two at once
 
 use nokv_formats::Seq;
 
@@ -64,6 +64,7 @@ mod options;
 mod outputs;
 mod pinned;
 mod populate;
+mod problems;
 mod raft;
 mod range_check;
 mod read_mode;
@@ -112,6 +113,8 @@ pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use options::EngineOptions;
 #[doc(hidden)]
 pub use pinned::{PinnedFile, PinnedFiles, write_manifest};
+#[doc(hidden)]
+pub use problems::Problem;
 pub use raft::REWRITE_BYTES_MAX;
 #[doc(hidden)]
 pub use read_mode::ReadMode;

@@ -39,6 +39,7 @@ use crate::level::Version as TableVersion;
 use crate::manifest::{Manifest, ManifestState, probe};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
+use crate::read::faults::ReadFaults;
 use crate::read::view::View;
 use crate::sync::Arc;
 use crate::table::{Table, TableShared};
@@ -201,9 +202,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             ..ValueLogOptions::default()
         };
         let vlog = ValueLog::open(fs.clone(), dir, vlog_options, options.read_only, &state, report.clean)?;
+        let read_faults = Arc::new(ReadFaults::new(environment.clock.clone()));
         let tables = TableVersion::new(state.tables().map(|(level, ingest, meta)| {
             let path = join(&join(dir, TABLE_DIR), &table_name(meta.id));
-            let table = Table::new(fs.clone(), &path, TableMeta::clone(meta), shared.clone());
+            let table = Table::new(fs.clone(), &path, TableMeta::clone(meta), shared.clone())
+                .reporting_to(&read_faults);
             table.set_level(u32::from(level));
             (level, ingest, Arc::new(table))
         }));
@@ -314,7 +317,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             pins: stats::PinList::default(),
             scan_buffers: ScanBuffers::default(),
             open_report: report,
-            directory: Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared),
+            directory: Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared, read_faults),
             options,
         };
         if !engine.options.read_only {

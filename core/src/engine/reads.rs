@@ -234,7 +234,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let ptr = charged_pointer(pointer, budget)?;
         self.cached_values.get_or_read(self.caches(), (&ptr, key, version), || {
             let mut record = Vec::new();
-            self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget)).map(|_| record)
+            let read = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget));
+            read.inspect_err(|error| self.note_value_error(&ptr, error)).map(|_| record)
         })
     }
 
@@ -248,7 +249,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<Value> {
         let ptr = charged_pointer(pointer, budget)?;
         let mut record = Vec::new();
-        let value_at = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget))?;
+        let read = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget));
+        let value_at = read.inspect_err(|error| self.note_value_error(&ptr, error))?;
         Ok(Value::tail(record, value_at))
     }
 

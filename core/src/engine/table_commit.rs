@@ -46,6 +46,16 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         bytes: usize,
         conditions: &WriteBatch,
     ) -> Result<Seq> {
+        self.commit_ops(ops, bytes, conditions)
+            .inspect_err(|error| self.engine.note_write_error(error, bytes))
+    }
+
+    fn commit_ops<'a>(
+        &self,
+        ops: impl Iterator<Item = Op<'a>>,
+        bytes: usize,
+        conditions: &WriteBatch,
+    ) -> Result<Seq> {
         let engine = self.engine;
         let (first, ticket) = self.flush()?;
         engine.check_preconditions(ticket, conditions, first, &[])?;

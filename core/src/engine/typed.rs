@@ -210,6 +210,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let appended = batch_log.append(next_seq, sections);
         appended.inspect(|appended| self.note_appended(batch_log, *appended)).map_err(|error| {
             if is_transient(&error) {
+                self.note_write_error(&error, 0);
                 return error;
             }
             self.health.poison(&error);

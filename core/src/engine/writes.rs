@@ -109,10 +109,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut separator = Separator::new(self);
         let bytes = separator.bytes_after(batch.iter(), batch.bytes());
         self.check_bytes(batch, bytes)?;
-        self.check_free_space(batch.bytes() as u64)?;
+        let note = |error: &Error| self.note_write_error(error, batch.bytes());
+        self.check_free_space(batch.bytes() as u64).inspect_err(note)?;
         let guard = self.register_in_flight();
         let mut ops = Vec::with_capacity(bytes);
-        batch.iter().try_for_each(|op| separator.pass(&op, |op| op.encode(&mut ops)))?;
+        batch.iter().try_for_each(|op| separator.pass(&op, |op| op.encode(&mut ops))).inspect_err(note)?;
         separator.finish();
         let separated = batch.with_ops(ops);
         self.counters.shared.separated_bytes.add(batch.bytes().saturating_sub(bytes) as u64);
@@ -183,6 +184,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let (before, rest) = group.split_at_mut(i);
             let member = &mut rest[0];
             if let Some(full) = refusal.as_ref().filter(|_| !member.disable_wal && !is_exempt(member.batch)) {
+                self.note_write_error(full, 0);
                 member.outcome = Some(Err(full.clone()));
                 continue;
             }
@@ -202,7 +204,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if logged {
             appended = match self.append(batch_log, group, extra) {
                 Err(_) if planted::is(Bug::FailedAppendAcknowledged) => None,
-                result => Some(result?),
+                result => Some(result.inspect_err(|error| self.note_write_error(error, 0))?),
             };
             let end = appended.as_ref().map(|last| last.end);
             for member in group.iter_mut() {

@@ -4,6 +4,7 @@ pub(crate) mod ahead;
 pub(crate) mod budget;
 mod covers;
 pub(crate) mod dead_spans;
+pub(crate) mod faults;
 #[cfg(feature = "std")]
 #[doc(hidden)]
 pub mod fetch;

@@ -230,7 +230,9 @@ impl<V: Vfs> Table<V> {
     }
 
     fn probe_without_search(&self, key_hash: u64, counts: &mut Lookups) -> Result<bool> {
-        let probe = self.probe_filter(key_hash, counts, ReadTier::Disk)?;
+        let probe = self
+            .probe_filter(key_hash, counts, ReadTier::Disk)
+            .inspect_err(|error| self.note_error(error))?;
         probe.note_wasted_search();
         Ok(!matches!(probe, Probe::Absent))
     }

@@ -170,7 +170,8 @@ impl<V: Vfs> TableCursor<V> {
         let (table, walk) = (&*self.table, &mut self.walk);
         walk.valid = false;
         let done = table.open(walk.index.tier).and_then(|open| step(walk, &open));
-        if done.is_err() {
+        if let Err(error) = &done {
+            table.note_error(error);
             walk.valid = false;
             walk.block = None;
         }

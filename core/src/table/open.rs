@@ -21,6 +21,7 @@ use super::ring::Slots;
 use crate::compact::Survey;
 use crate::error::{Error, IoContext, Result};
 use crate::read::budget::{ReadTier, read_closed, read_from_memory};
+use crate::read::faults::{DataFile, ReadFaults};
 use crate::read::range_set::RangeSet;
 use crate::sync::Lazy;
 use crate::sync::{ArcSlot, AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -37,6 +38,8 @@ pub struct Table<V: Vfs> {
     /// Cached sum of the referenced value-log bytes, whose per-segment list may be long.
     value_bytes: u64,
     pub(super) shared: Arc<TableShared>,
+    /// `None` outside a database. Not in `shared`, which may serve several.
+    faults: Option<Arc<ReadFaults>>,
     key: u64,
     shortcut: super::files::Shortcut,
     level: AtomicU32,
@@ -150,6 +153,7 @@ impl<V: Vfs> Table<V> {
             meta,
             value_bytes,
             shared,
+            faults: None,
             key,
             shortcut: super::files::Shortcut::new(),
             level: AtomicU32::new(0),
@@ -160,6 +164,19 @@ impl<V: Vfs> Table<V> {
             loaded: Lazy::new(),
             filter: Lazy::new(),
             value_profile: Lazy::new(),
+        }
+    }
+
+    /// Makes failed reads count for a database's health.
+    pub(crate) fn reporting_to(mut self, faults: &Arc<ReadFaults>) -> Self {
+        self.faults = Some(faults.clone());
+        self
+    }
+
+    #[cold]
+    pub(crate) fn note_error(&self, error: &Error) {
+        if let Some(faults) = &self.faults {
+            faults.note(DataFile::Table(self.meta.id), error);
         }
     }
 
@@ -269,7 +286,7 @@ impl<V: Vfs> Table<V> {
     #[inline]
     pub(super) fn loaded(&self) -> Result<&Loaded> {
         self.loaded.get_or_try(|| {
-            let loaded = self.load()?;
+            let loaded = self.load().inspect_err(|error| self.note_error(error))?;
             self.shared.pin(loaded.pinned_bytes);
             self.shared.lookups.add(&Lookups { index_misses: 1, ..Lookups::default() });
             Ok(loaded)

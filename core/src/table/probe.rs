@@ -86,6 +86,18 @@ impl<V: Vfs> Table<V> {
         tier: ReadTier,
         visit: &mut dyn FnMut(EntryRef<'_>, &Arc<Block>) -> ControlFlow<()>,
     ) -> Result<()> {
+        self.search(key, key_hash, counts, tier, visit).inspect_err(|error| self.note_error(error))
+    }
+
+    #[inline]
+    fn search(
+        &self,
+        key: KeyRef<'_>,
+        key_hash: u64,
+        counts: &mut Lookups,
+        tier: ReadTier,
+        visit: &mut dyn FnMut(EntryRef<'_>, &Arc<Block>) -> ControlFlow<()>,
+    ) -> Result<()> {
         let probe = self.probe_filter(key_hash, counts, tier)?;
         if matches!(probe, Probe::Absent) {
             return Ok(());

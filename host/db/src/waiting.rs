@@ -56,6 +56,7 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
         if let Some(transient_error) = self.engine.transient_error() {
             return Err(transient_error);
         }
+        self.engine.watch_stall();
         if deadline.is_some_and(|d| now() >= d) {
             return Err(Error::DeadlineExceeded);
         }

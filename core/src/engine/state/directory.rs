@@ -9,6 +9,7 @@ use nokv_formats::{TableId, TableMeta};
 
 use crate::engine::TABLE_DIR;
 use crate::error::{Error, IoContext, Result};
+use crate::read::faults::ReadFaults;
 use crate::sync::{Arc, AtomicU64, Mutex, Ordering};
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, Vfs, join};
@@ -22,12 +23,14 @@ pub(crate) struct Directory<V: Vfs> {
     /// Tables below this number were created before the open.
     pub(crate) first_table: u64,
     shared: Arc<TableShared>,
+    pub(crate) read_faults: Arc<ReadFaults>,
     /// `None` when read-only or closed.
     lock: Mutex<Option<V::Lock>>,
     anchor: Anchor,
 }
 
 impl<V: Vfs> Directory<V> {
+    #[expect(clippy::too_many_arguments, reason = "its fields; only the open calls it")]
     pub(crate) fn new(
         fs: V,
         dir: &str,
@@ -36,6 +39,7 @@ impl<V: Vfs> Directory<V> {
         database_id: u64,
         next_table: u64,
         shared: Arc<TableShared>,
+        read_faults: Arc<ReadFaults>,
     ) -> Self {
         Self {
             fs,
@@ -44,6 +48,7 @@ impl<V: Vfs> Directory<V> {
             first_table: next_table,
             next_table: AtomicU64::new(next_table),
             shared,
+            read_faults,
             lock: Mutex::new(lock),
             anchor,
         }
@@ -86,7 +91,8 @@ impl<V: Vfs> Directory<V> {
     /// A handle of a table that is or will be live.
     pub(crate) fn table(&self, meta: Arc<TableMeta>) -> Arc<Table<V>> {
         let path = self.table_path(meta.id);
-        Arc::new(Table::new(self.fs.clone(), &path, TableMeta::clone(&meta), self.shared.clone()))
+        let table = Table::new(self.fs.clone(), &path, TableMeta::clone(&meta), self.shared.clone());
+        Arc::new(table.reporting_to(&self.read_faults))
     }
 
     /// Deletes new tables whose manifest edit failed because the disk is full.

@@ -6,9 +6,24 @@
 
 use alloc::string::ToString;
 
+use nokv_formats::Seq;
+
 use crate::error::{Error, Result};
 use crate::planted::{self, Bug};
 use crate::sync::{AtomicBool, Mutex, Ordering, PanicFlag};
+
+/// The last refused write, and the state of the database at that time.
+#[derive(Clone, PartialEq)]
+pub(crate) struct RefusedWrite {
+    pub(crate) error: Error,
+    /// The space outside the WAL that refused writes need.
+    pub(crate) bytes: u64,
+    pub(crate) seq: Seq,
+    pub(crate) free_bytes: u64,
+    pub(crate) at_ns: u64,
+    /// A later check found too little space, so the next one that finds enough ends the refusal.
+    pub(crate) is_confirmed: bool,
+}
 
 /// The error and shutdown state of an open database.
 pub(crate) struct Health {
@@ -18,6 +33,9 @@ pub(crate) struct Health {
     failed: AtomicBool,
     failure: Mutex<Option<Error>>,
     transient_error: Mutex<Option<Error>>,
+    pub(crate) refused: Mutex<Option<RefusedWrite>>,
+    /// The published seq, and the monotonic time in nanoseconds, at the start of the write stall.
+    pub(crate) stalled: Mutex<Option<(Seq, u64)>>,
     closed: AtomicBool,
     stopping: AtomicBool,
 }
@@ -30,6 +48,8 @@ impl Health {
             failed: AtomicBool::new(false),
             failure: Mutex::new(None),
             transient_error: Mutex::new(None),
+            refused: Mutex::new(None),
+            stalled: Mutex::new(None),
             closed: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
         }
@@ -86,6 +106,7 @@ impl Health {
     }
 
     pub(crate) fn set_transient_error(&self, error: Option<Error>) {
+        debug_assert!(error.as_ref().is_none_or(is_transient), "a fatal error must poison: {error:?}");
         *self.transient_error.lock() = error;
     }
 

@@ -12,7 +12,7 @@ use crate::Db;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize))]
 pub struct Health {
-    /// Whether the database accepts writes.
+    /// Whether the database accepts writes. False while a full disk refuses new data, although deletes may still work.
     pub writable: bool,
     /// The failure that made the database read-only, if any.
     pub cause: Option<String>,
@@ -39,7 +39,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let now = engine.now_ms();
         let pins: Vec<PinSnapshot> = engine.pins().iter().map(pin).collect();
         Health {
-            writable: cause.is_none() && !self.options().read_only && !self.is_closed(),
+            writable: cause.is_none()
+                && !self.options().read_only
+                && !self.is_closed()
+                && engine.write_refusal().is_none(),
             cause,
             hindrance: engine.transient_error().map(|e| e.to_string()),
             value_log_refusals: engine.gc_refusals().iter().map(ToString::to_string).collect(),

@@ -190,7 +190,7 @@ fn a_full_disk_is_told_to_writers_and_flushes_and_passes() {
     }
     fs.set_capacity(0);
     assert!(db.flush().unwrap_err().is_no_space());
-    assert!(db.health().writable);
+    assert_eq!(db.health().cause, None);
     assert_eq!(db.get(b"before").unwrap().unwrap(), b"1");
     fs.set_capacity(u64::MAX);
     // The background looks again after a while.

@@ -24,6 +24,7 @@ mod full_volume;
 mod glimpse;
 mod golden;
 mod handle;
+mod health;
 mod hostile_found;
 mod hot_keys;
 mod large_transactions;

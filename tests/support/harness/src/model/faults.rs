@@ -105,10 +105,10 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         if self.commits.in_doubt.is_none() {
             self.compare_all();
         } else {
-            assert!(!self.db().health().writable, "writes go on after an unknown outcome");
+            assert!(self.db().health().cause.is_some(), "writes go on after an unknown outcome");
         }
         // A background thread may report its error at any later time.
-        if !self.db().health().writable || self.db().options().background_threads {
+        if self.db().health().cause.is_some() || self.db().options().background_threads {
             let image = self.crash_image()();
             self.recover(image);
         }
