@@ -27,11 +27,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         bytes: usize,
     ) -> Result<Separated<'_, V, I>> {
         self.health.check_writable()?;
-        self.check_free_space(bytes as u64)?;
+        self.check_free_space(bytes as u64).inspect_err(|error| self.note_write_error(error, bytes))?;
         let (guard, mut separator) = (self.register_in_flight(), Separator::new(self));
         let pushed = ops.try_for_each(|op| separator.pass(&op, |op| batch.push(op))?);
         separator.finish();
-        pushed?;
+        pushed.inspect_err(|error| self.note_write_error(error, bytes))?;
         self.counters.shared.separated_bytes.add(bytes.saturating_sub(batch.bytes()) as u64);
         Ok(guard)
     }
