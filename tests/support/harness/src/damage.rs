@@ -17,6 +17,7 @@ use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 use crate::campaign::{Scale, run_cases, say, text_of};
+use crate::health::assert_read_reported;
 use crate::small_db::{Content, LEAST, files, fill_sized, options, read_only, read_sized};
 
 const DIR: &str = "db";
@@ -109,7 +110,10 @@ impl Image {
 
     /// Opens `fs` for reading only and reads everything.
     fn answer(&self, fs: &MemFs) -> Answer {
-        let open = || open_db(fs.clone(), read_only(DIR)).and_then(|db| read_sized(&db, LEAST));
+        let open = || {
+            let db = open_db(fs.clone(), read_only(DIR))?;
+            read_sized(&db, LEAST).inspect_err(|error| assert_read_reported(db.engine(), error))
+        };
         let result = catch_unwind(AssertUnwindSafe(open));
         match result.unwrap_or_else(|panic| panic!("panicked: {}", text_of(panic))) {
             Ok(content) => match self.contents.iter().position(|c| *c == content) {

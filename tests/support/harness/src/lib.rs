@@ -16,6 +16,9 @@ pub mod faults;
 pub mod foreign;
 #[cfg(all(feature = "skiplist", not(shuttle)))]
 pub mod glimpse;
+#[cfg(not(shuttle))]
+#[cfg_attr(not(feature = "skiplist"), expect(dead_code, reason = "`faults` needs that index"))]
+mod health;
 #[cfg(all(feature = "skiplist", not(shuttle)))]
 pub mod hostile;
 #[cfg(not(shuttle))]

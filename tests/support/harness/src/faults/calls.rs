@@ -8,9 +8,10 @@ use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
 
 use super::outcomes::{Outcomes, content};
 use super::workloads::{Workload, op, wanted};
-use super::{Db, open, reopens, survives};
+use super::{Db, open, pass_quiet_time, reopens, survives};
 use crate::campaign::{Scale, run_cases};
 use crate::crash::drive::write;
+use crate::health::assert_recovered;
 
 /// How a call fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,6 +139,11 @@ fn after(fs: &FaultFs<MemFs>, engine: &Db, case: &Case, outcomes: &mut Outcomes)
         fs.clear();
     }
     reads(fs, engine, outcomes);
+    if fs.failures() > 0 {
+        pass_quiet_time();
+        engine.run_all_work().unwrap_or_else(|e| panic!("background work: {e}; {outcomes}"));
+        assert_recovered(engine);
+    }
     if case.sticky {
         fs.add_rule(case.rule(0));
     }

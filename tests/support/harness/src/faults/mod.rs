@@ -18,6 +18,8 @@ mod workloads;
 
 use std::sync::Arc;
 
+use nokv_core::clock::ManualClock;
+use nokv_core::engine::Environment;
 use nokv_core::error::Result;
 use nokv_core::vfs::Vfs;
 use nokv_testkit::{TestEngine, open_engine};
@@ -31,8 +33,26 @@ use workloads::{Workload, op};
 
 type Db = Arc<TestEngine>;
 
+thread_local! {
+    /// The clock of the engines that this thread opens.
+    static CLOCK: Arc<ManualClock> = Arc::new(ManualClock::new(1_000_000));
+}
+
+/// Lets the errors end whose cause the engine cannot check. The wall clock stays, so that cases are independent.
+fn pass_quiet_time() {
+    CLOCK.with(|clock| {
+        clock.advance_ms(crate::health::QUIET_MS);
+        clock.set_unix_ms(1_000_000);
+    });
+}
+
 fn open<V: Vfs>(fs: &V, work: &Workload) -> Result<Db> {
-    open_engine(fs.clone(), DIR, (work.options)(), environment())
+    open_engine(
+        fs.clone(),
+        DIR,
+        (work.options)(),
+        Environment { clock: CLOCK.with(Arc::clone), ..environment() },
+    )
 }
 
 /// Opens a disk that fails no more; what it shows must be right, and the check clean.

@@ -10,6 +10,7 @@ use nokv_core::table::CursorOptions;
 use nokv_testkit::TestEngine;
 
 use crate::crash::track::{Content, Op};
+use crate::health::assert_read_reported;
 
 use super::workloads::{KEYS, key};
 
@@ -179,8 +180,12 @@ impl fmt::Display for Outcomes {
 /// All families, by scans both ways, and by point reads of every key that a work writes.
 ///
 /// # Panics
-/// When they differ: that is no error, but a wrong answer.
+/// When they differ: that is no error, but a wrong answer. Also when the engine does not report an error.
 pub(super) fn content(engine: &TestEngine) -> Result<Content> {
+    read_all(engine).inspect_err(|error| assert_read_reported(engine, error))
+}
+
+fn read_all(engine: &TestEngine) -> Result<Content> {
     let mut content = Content::new();
     for (_, cf) in engine.families().iter() {
         let mut scan = engine.scan(cf, &[], None, None, CursorOptions::SCAN)?;

@@ -8,6 +8,7 @@ use super::workloads::{Workload, op, wanted};
 use super::{Db, open, reopens, survives};
 use crate::campaign::{Scale, run_cases};
 use crate::crash::drive::write;
+use crate::health::assert_recovered;
 
 #[derive(Debug, Clone, Copy)]
 enum Full {
@@ -82,6 +83,7 @@ fn fill(case: &Case) {
         }
     };
     engine.run_all_work().unwrap_or_else(|e| panic!("background work: {e}; {outcomes}"));
+    assert_recovered(&engine);
     write(&engine, &[op(3)], true).unwrap_or_else(|e| panic!("write: {e}; {outcomes}"));
     outcomes.writes.push((vec![op(3)], Outcome::Logged));
     engine.sync().unwrap_or_else(|e| panic!("sync: {e}; {outcomes}"));

@@ -13,6 +13,7 @@ use super::{Db, open};
 use crate::crash::USUAL;
 use crate::crash::drive::{tiny, write};
 use crate::crash::track::Op;
+use crate::health::assert_write_reported;
 
 /// Writes of a work.
 const WRITES: usize = 40;
@@ -255,7 +256,8 @@ impl Workload {
         let mut engine = engine;
         for i in 0..WRITES {
             let (ops, logged) = ((self.batch)(i), (self.logged)(i));
-            let result = write(&engine, &ops, logged);
+            let result =
+                write(&engine, &ops, logged).inspect_err(|error| assert_write_reported(&engine, error));
             if !matches!(result, Err(Error::ReadOnly(_) | Error::Closed)) {
                 let fate = match result {
                     Err(_) => Outcome::Failed,
