@@ -6,7 +6,7 @@
 //! | hangs in a sync | the [watchdog](super::watchdog) | leaders move away; then the store's heartbeats stop |
 //! | slow | for seconds, syncs take several times as long as on other stores | leaders move away |
 //! | flushes stall | for seconds, no entries can be applied | leaders move away |
-//! | reads hang or fail | the [read watchdog](super::read_watch) | leaders move away; the store counts as stalled |
+//! | reads hang or fail | the [read watchdog](super::read_watch); the engine's read errors | leaders move away; the store counts as stalled |
 //! | full | only the reserve is free | leaders and replicas move away; a region without a majority that has space accepts only deletes |
 //! | exhausted | half of the reserve is used | the store is sent no entries that can commit without it; replicas that fall behind are removed |
 
@@ -204,7 +204,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         health.free_bytes = engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX);
         health.recovering.take_if(|(_, until_ms)| now.mono_ms >= *until_ms);
         health.is_unreadable &= health.recovering.is_some();
-        if health.reads.is_faulty_at(self.ticks) && !planted::is(Bug::HangingReadsGoUnseen) {
+        let reads_hang = health.reads.is_faulty_at(self.ticks) && !planted::is(Bug::HangingReadsGoUnseen);
+        if reads_hang || !engine.read_errors().is_empty() {
             health.read_faults += u32::from(!std::mem::replace(&mut health.is_unreadable, true));
             let recovery_ms = RECOVERY_MS << (health.read_faults - 1).min(RECOVERY_DOUBLINGS_MAX);
             health.recovering = Some((Sickness::Stalled, now.mono_ms + recovery_ms));

@@ -6,8 +6,6 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use nokv_db::{Error, ErrorKind};
-
 /// The ticks after which a read hangs: 4 s for the rows of a command, and 12 s for a page of a scan.
 const SHORT_TICKS: u64 = 80;
 const LONG_TICKS: u64 = 240;
@@ -17,9 +15,6 @@ struct State {
     tick: u64,
     /// The number of running reads, by the tick at which they are overdue.
     running: BTreeMap<u64, usize>,
-    has_failed: bool,
-    /// Corruption does not pass.
-    is_corrupt: bool,
 }
 
 /// The reads of one store. Any thread may use a clone.
@@ -45,20 +40,11 @@ impl ReadWatch {
         WatchedRead { watch: self.clone(), overdue_tick }
     }
 
-    /// Records the error of a read, if another replica would not meet it.
-    pub fn on_error(&self, error: &Error) {
-        let mut state = self.state();
-        state.has_failed |= error.kind() == ErrorKind::Io;
-        state.is_corrupt |= error.kind() == ErrorKind::Corrupt;
-    }
-
-    /// Returns whether a read hangs, has failed since the last call, or has ever met corruption.
+    /// Returns whether a read hangs.
     pub(super) fn is_faulty_at(&self, tick: u64) -> bool {
         let mut state = self.state();
         state.tick = tick;
-        std::mem::take(&mut state.has_failed)
-            || state.is_corrupt
-            || state.running.keys().next().is_some_and(|first| *first <= tick)
+        state.running.keys().next().is_some_and(|first| *first <= tick)
     }
 }
 
@@ -85,14 +71,5 @@ mod tests {
         assert!(!watch.is_faulty_at(SHORT_TICKS - 1) && watch.is_faulty_at(SHORT_TICKS));
         drop(second);
         assert!(!watch.is_faulty_at(LONG_TICKS - 1) && watch.is_faulty_at(LONG_TICKS));
-    }
-
-    #[test]
-    fn corruption_is_a_fault_for_good_and_a_bad_argument_never() {
-        let watch = ReadWatch::default();
-        watch.on_error(&Error::InvalidArgument(String::new()));
-        assert!(!watch.is_faulty_at(1));
-        watch.on_error(&Error::corrupt("table", 0, "a block"));
-        assert!(watch.is_faulty_at(2) && watch.is_faulty_at(3));
     }
 }

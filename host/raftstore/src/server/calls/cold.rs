@@ -9,14 +9,12 @@ use std::time::Instant;
 use nokv_db::{MemIndex, Vfs};
 use nokv_net::Account;
 use nokv_proto::v1::refusal::Why;
-use nokv_proto::v1::response::Answer;
 use tokio::task::JoinSet;
 
 use super::{Calls, Share, weight};
 use crate::group::{Permit, Read, Reply};
 use crate::read::point::QUICK_KEYS_MAX;
 use crate::refusal::refused;
-use crate::store::read_watch::ReadWatch;
 use crate::{limits, read};
 
 pub(super) type Replies = Vec<(Reply, Share)>;
@@ -32,11 +30,6 @@ pub(super) struct ReadQueue {
 /// Returns whether a read is a scan or has many keys.
 pub(super) fn is_long(permit: &Permit) -> bool {
     !matches!(&permit.read, Read::Get(get) if get.keys.len() <= QUICK_KEYS_MAX)
-}
-
-fn failed(reads: &ReadWatch, error: &nokv_db::Error) -> Answer {
-    reads.on_error(error);
-    refused(Why::Failed(error.to_string()))
 }
 
 fn too_late(share: Share) -> (Reply, Share) {
@@ -85,7 +78,10 @@ impl ReadQueue {
             }
             let find = move || {
                 let _watched = reads.begin(is_long(&permit));
-                (read::run(&db, &permit).unwrap_or_else(|error| failed(&reads, &error)), thread)
+                (
+                    read::run(&db, &permit).unwrap_or_else(|error| refused(Why::Failed(error.to_string()))),
+                    thread,
+                )
             };
             let (answer, _thread) = pool.spawn_blocking(find).await.ok()?;
             share.held.set(weight(&answer));
