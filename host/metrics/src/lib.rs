@@ -5,7 +5,7 @@
 //! | `/metrics` | Prometheus text, see [`prometheus`] |
 //! | `/debug/vars` | a JSON object: `NoKV.Stats` (the statistics), `NoKV.Health`, `NoKV.Process`; of a Redis server `NoKV.Redis`, of a cluster `NoKV.Cluster` |
 //! | `/` | a web page with all of it, for browsers; the list of paths for all others |
-//! | `/health` | the health as JSON; status 503 when a cause keeps the database from taking writes, else 200 |
+//! | `/health` | the health as JSON; status 503 when the storage fails reads or refuses writes, else 200 |
 //! | `/ready` | 200 if the process can serve requests, else 503 with the cause |
 //! | `/live` | 200 unless the process needs a restart; never depends on other processes |
 //!
@@ -37,6 +37,7 @@ pub mod prometheus;
 mod redis;
 mod server;
 mod source;
+mod storage;
 mod table;
 mod verdict;
 
@@ -59,6 +60,7 @@ pub mod internal {
     pub use crate::redis::render_redis;
     pub use crate::server::Listener;
     pub use crate::source::{Handle, Need, Source, process};
+    pub use crate::storage::StorageLog;
     pub use crate::verdict::conditions_json;
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use nokv_core::{MemIndex, Vfs};
 use nokv_db::{CfId, Db};
-use nokv_net::conditions::{Condition, Severity};
+use nokv_net::conditions::Condition;
 use serde_json::{Value as Json, json};
 
 /// The key of the statistics in `/debug/vars`.
@@ -18,9 +18,6 @@ pub const PROCESS_KEY: &str = "NoKV.Process";
 pub const REDIS_KEY: &str = "NoKV.Redis";
 /// The key of a cluster's nodes and regions in `/debug/vars`. Absent outside a cluster.
 pub const CLUSTER_KEY: &str = "NoKV.Cluster";
-
-/// Below this much free disk space, `/health` has a warning.
-const LOW_SPACE_BYTES: u64 = 1 << 30;
 
 /// The data that a request needs, so that a source polls other processes only when necessary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,12 +72,18 @@ pub fn process(dir: &str, since: Instant) -> Json {
 pub struct Handle<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     since: Instant,
+    is_logged: bool,
 }
 
 impl<V: Vfs, I: MemIndex> Handle<V, I> {
     /// Reports on `db`. The uptime starts now.
     pub fn new(db: Db<V, I>) -> Self {
-        Self { db, since: Instant::now() }
+        Self { db, since: Instant::now(), is_logged: false }
+    }
+
+    /// As [`Handle::new`], in a process whose [`StorageLog`](super::storage::StorageLog) logs the conditions.
+    pub fn beside_log(db: Db<V, I>) -> Self {
+        Self { is_logged: true, ..Self::new(db) }
     }
 
     /// The free space of the database's file system, if that is known.
@@ -115,28 +118,8 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
     }
 
     fn conditions(&self) -> Vec<Condition> {
-        let health = self.db.health();
-        let failure =
-            health.cause.or_else(|| self.db.is_closed().then(|| "the database is closed".to_owned()));
-        let low = self.free_bytes().filter(|free| *free < LOW_SPACE_BYTES);
-        let warning = |name, cause, action| Condition::new(name, Severity::Warning, cause, action).measured();
-        let all = [
-            failure.map(|cause| {
-                Condition::new("storage", Severity::Failed, cause, "check the disk, and restart")
-            }),
-            low.map(|free| {
-                warning("disk_space", format!("only {} MiB of disk space are free", free >> 20), "free space")
-            }),
-            health.hindrance.map(|cause| {
-                warning("background", format!("background work is blocked: {cause}"), "check the disk")
-            }),
-            health
-                .value_log_refusals
-                .into_iter()
-                .next()
-                .map(|cause| warning("value_log", cause, "run nokv check")),
-        ];
-        all.into_iter().flatten().collect()
+        let all = super::storage::conditions(&self.db);
+        if self.is_logged { all.into_iter().map(Condition::unlogged).collect() } else { all }
     }
 
     fn health(&self) -> Json {

@@ -72,13 +72,14 @@ pub struct Condition {
     subject: String,
     /// The cause holds a changing figure, so a new text is not logged.
     is_measured: bool,
+    is_logged: bool,
 }
 
 impl Condition {
     /// Creates a condition.
     pub fn new(name: &str, severity: Severity, cause: impl Into<String>, action: &str) -> Self {
         let (name, cause, action) = (name.to_owned(), cause.into(), action.to_owned());
-        Self { name, severity, cause, action, subject: String::new(), is_measured: false }
+        Self { name, severity, cause, action, subject: String::new(), is_measured: false, is_logged: true }
     }
 
     /// Names what the condition is about, if several of its kind can hold at once.
@@ -93,6 +94,12 @@ impl Condition {
         Self { is_measured: true, ..self }
     }
 
+    /// Marks a condition that another part of the process logs.
+    #[must_use]
+    pub fn unlogged(self) -> Self {
+        Self { is_logged: false, ..self }
+    }
+
     fn is_same(&self, other: &Self) -> bool {
         (&self.name, &self.subject) == (&other.name, &other.subject)
     }
@@ -104,8 +111,8 @@ fn changes<'a>(before: &'a [Condition], now: &'a [Condition]) -> [Vec<&'a Condit
         old.is_same(new) && old.severity == new.severity && (new.is_measured || old.cause == new.cause)
     };
     [
-        before.iter().filter(|old| !now.iter().any(|new| old.is_same(new))).collect(),
-        now.iter().filter(|new| !before.iter().any(|old| is_unchanged(old, new))).collect(),
+        before.iter().filter(|old| old.is_logged && !now.iter().any(|new| old.is_same(new))).collect(),
+        now.iter().filter(|new| new.is_logged && !before.iter().any(|old| is_unchanged(old, new))).collect(),
     ]
 }
 
@@ -178,6 +185,11 @@ mod tests {
         let before = [down(1, "a"), down(2, "a"), down(3, "for 1 s").measured(), down(4, "a")];
         let now = [down(2, "b"), down(3, "for 2 s").measured(), down(4, "a"), down(5, "a")];
         assert_eq!(changes(&before, &now), [vec![&before[0]], vec![&now[0], &now[3]]]);
+    }
+
+    #[test]
+    fn changes_omits_what_another_part_logs() {
+        assert!(changes(&[down(1, "a").unlogged()], &[down(2, "a").unlogged()]).iter().all(Vec::is_empty));
     }
 
     #[test]

@@ -15,7 +15,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is rejecting writes or connections"
+          summary: "{{ $labels.instance }} fails reads, or rejects writes or connections"
           description: The /health endpoint of the node shows the cause.
 
       - alert: NokvNoControlLeader
@@ -155,7 +155,7 @@ groups:
           description: Check the log of the node.
 
       - alert: NokvCondition
-        expr: nokv_conditions{condition=~"reload|cut_off|heartbeats|master_link"} > 0
+        expr: nokv_conditions{condition=~"reload|cut_off|heartbeats|master_link|write_stall"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

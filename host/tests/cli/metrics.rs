@@ -120,6 +120,26 @@ fn a_failed_disk_shows_in_health_and_metrics() {
 }
 
 #[test]
+fn a_full_disk_fails_health_but_not_readiness_until_space_returns() {
+    let fs = MemFs::new();
+    let options = Options { background_threads: false, ..Options::new("db") };
+    let db = open_db(fs.clone(), options).expect("a database");
+    let server = serve(&db, "127.0.0.1:0").expect("a server");
+    let codes = || ["/health", "/ready", "/live"].map(|path| get(server.local_addr(), path).status);
+    fs.set_capacity(fs.used());
+    (0..1000u32).try_for_each(|n| db.set(&n.to_be_bytes(), &[1; 100_000])).expect_err("the disk is full");
+    let body: Json = serde_json::from_str(&get(server.local_addr(), "/health").body).expect("JSON");
+    assert_eq!(
+        (&body["writable"], &body["conditions"][0]["name"]),
+        (&json!(false), &json!("writes_refused"))
+    );
+    assert_eq!(codes(), [503, 200, 200]);
+    fs.set_capacity(u64::MAX);
+    db.run_background_work().expect("there is space");
+    assert_eq!(codes(), [200; 3]);
+}
+
+#[test]
 fn a_database_that_is_read_only_by_choice_is_healthy() {
     let (dir, db) = database();
     db.close().expect("a clean close");

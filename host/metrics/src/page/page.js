@@ -220,20 +220,20 @@ function health() {
   // The text stays the same while nothing changes: a screen reader says it again whenever it does.
   if (missed) return ["bad", missed + (vars ? ` These numbers are from ${new Date(state.at).toLocaleTimeString("en-GB")}.` : "")];
   if (!vars) return ["wait", "Connecting to the server"];
-  const { cause, hindrance, read_only, conditions = [] } = vars["NoKV.Health"] ?? {};
+  const { hindrance, read_only, conditions = [] } = vars["NoKV.Health"] ?? {};
   const cluster = vars["NoKV.Cluster"];
-  const { stall } = vars["NoKV.Stats"].engine ?? {};
-  if (cause) return ["bad", `Rejecting writes: ${cause}`];
-  if (cluster?.unavailable) return ["bad", `This node is healthy, but ${cluster.unavailable}`];
   const [worst] = conditions;
-  if (worst?.severity === "unready") return ["bad", `Not ready: ${worst.cause}. Next: ${worst.action}`];
-  if (hindrance) return ["warn", vars["NoKV.Stats"].engine ? `Background work is blocked: ${hindrance}` : `Degraded: ${hindrance}`];
-  if (stall?.state === "stop") return ["warn", "Write stall: waiting for compactions"];
-  if (stall?.state === "slow") return ["warn", "Write stall: writes are slowed down until compactions catch up"];
+  const label = { warning: "Warning", degraded: "Degraded", unhealthy: "Unhealthy", unready: "Not ready", unavailable: "Unavailable", failed: "Failed" };
+  const text = worst && `${label[worst.severity]}: ${worst.cause}. Next: ${worst.action}`;
+  if (["unhealthy", "unavailable", "failed"].includes(worst?.severity)) return ["bad", text];
+  if (cluster?.unavailable) return ["bad", `This node is healthy, but ${cluster.unavailable}`];
+  if (worst?.severity === "unready") return ["bad", text];
+  // A process without a database sums up its cluster.
+  if (hindrance && !vars["NoKV.Stats"].engine) return ["warn", `Degraded: ${hindrance}`];
   const down = cluster?.nodes.filter((node) => !node.is_up).map((node) => node.id) ?? [];
   if (down.length) return ["warn", `This node is healthy, but gets no answer from ${down.length > 1 ? "nodes" : "node"} ${down.join(", ")}`];
   if (cluster?.troubles.length) return ["warn", `Degraded: ${cluster.troubles[0]}`];
-  if (worst) return ["warn", `${worst.severity === "warning" ? "Warning" : "Degraded"}: ${worst.cause}. Next: ${worst.action}`];
+  if (worst) return ["warn", text];
   return ["good", `Healthy${cluster ? `: all ${cluster.nodes.length} nodes answer` : ""}${read_only ? ", opened read-only" : ""}`];
 }
 

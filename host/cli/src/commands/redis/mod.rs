@@ -5,6 +5,8 @@
 
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use clap::Args;
 
@@ -359,7 +361,7 @@ impl<B: Backend> Session<'_, B> {
         let store = self.open_records(dir, Access::Serve)?;
         let backup = backup.zip(store.database()).map(|(backup, db)| backup.start(db)).transpose()?;
         let metrics = self.serve_with(&args.service, |addr, options| {
-            let Some(source) = store.database().map(nokv_metrics::internal::Handle::new) else {
+            let Some(source) = store.database().map(nokv_metrics::internal::Handle::beside_log) else {
                 return store.serve(addr, options);
             };
             let backup = backup.as_ref().map(|backup| backup.status.clone());
@@ -407,8 +409,9 @@ impl<B: Backend> Session<'_, B> {
         let pid_file = process::PidFile::write(pid_file.as_deref());
         process::notify_ready();
         let is_cluster = backend.is_shared();
-        let served =
-            signals::until_stop(&mut signals, |stopped| bound.run_with(backend.clone(), connector, stopped));
+        let served = with_storage_log(store.database(), || {
+            signals::until_stop(&mut signals, |stopped| bound.run_with(backend.clone(), connector, stopped))
+        });
         // The last flush must not drop expired keys that the stored counters include.
         backend.keep_expired_from(0);
         drop(backend);
@@ -425,6 +428,29 @@ impl<B: Backend> Session<'_, B> {
         let place = if is_cluster { "stored in the cluster" } else { "on disk" };
         self.note(&format!("the Redis server has stopped, and all its writes are {place}: {}", dir.display()))
     }
+}
+
+/// Runs `serve`, and meanwhile logs the conditions of `db`. That has its own thread, because it may wait for the disk.
+fn with_storage_log<T>(db: Option<nokv_db::Db>, serve: impl FnOnce() -> T) -> T {
+    const INTERVAL: Duration = Duration::from_millis(500);
+    let Some(db) = db else { return serve() };
+    std::thread::scope(|scope| {
+        let (_serving, ended) = mpsc::channel::<()>();
+        let watch = move || {
+            let mut log = nokv_metrics::internal::StorageLog::default();
+            while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                log.poll(&db);
+            }
+            // The last requests may have met a fault.
+            log.poll(&db);
+        };
+        if let Err(error) =
+            std::thread::Builder::new().name("nokv-health".to_owned()).spawn_scoped(scope, watch)
+        {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot start the thread that logs storage conditions");
+        }
+        serve()
+    })
 }
 
 #[cfg(test)]

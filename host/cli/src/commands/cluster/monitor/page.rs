@@ -66,7 +66,7 @@ pub(crate) fn serve_node(listener: Listener, node: &Node, progress: Arc<Progress
     start(
         listener,
         NodeSource {
-            own: Handle::new(node.db().clone()),
+            own: Handle::beside_log(node.db().clone()),
             traffic: node.traffic(),
             diagnostics: node.diagnostics(),
             snapshots: node.snapshots().clone(),
@@ -185,7 +185,12 @@ impl Source for NodeSource {
     }
 
     fn health(&self) -> Json {
-        self.own.health()
+        let mut health = self.own.health();
+        // Regions refuse new data long before the engine would.
+        if self.view.last_report().is_some_and(|report| report.0.full_regions() > 0) {
+            health["writable"] = false.into();
+        }
+        health
     }
 
     fn process(&self) -> Json {

@@ -260,13 +260,15 @@ impl<B: Backend> Session<'_, B> {
         self.print(gateway.as_ref().map(|gateway| gateway.banner.clone()).as_slice())?;
         self.out.flush().map_err(|error| Failure::output(&error))?;
         let reporter = nokv_net::conditions::Reporter::default();
+        let mut storage = nokv_metrics::internal::StorageLog::default();
         while !must_stop() && !node.has_ended() {
             crate::process::log::set_node(node.id());
             node.diagnostics().set_certificates(&nokv_net::expiry::seconds_left());
             let shares_ca = launch.options.tokens.is_none() && is_ca_shared();
             node.diagnostics().set_shares_ca(shares_ca);
             reporter.report(shares_ca.then(|| shared_ca_condition("")));
-            node.diagnostics().set_conditions(nokv_net::conditions::of_process());
+            let conditions = [storage.poll(node.db()), &nokv_net::conditions::of_process()].concat();
+            node.diagnostics().set_conditions(conditions);
             #[cfg(feature = "redis")]
             gateway.iter_mut().for_each(|gateway| gateway.step(&node));
             #[cfg(feature = "redis")]

@@ -83,6 +83,11 @@ impl Model {
         if let Some(missed) = &self.missed {
             return (format!("no answer: {missed}"), false);
         }
+        let worst = &self.health["conditions"][0];
+        if let Some(cause) = worst["cause"].as_str().filter(|_| worst["severity"] != "warning") {
+            return (cause.to_owned(), false);
+        }
+        // Earlier releases list no conditions.
         if let Some(cause) = text("cause") {
             return (format!("rejecting writes: {cause}"), false);
         }

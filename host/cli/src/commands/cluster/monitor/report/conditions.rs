@@ -13,7 +13,7 @@ use crate::output::units::whole_seconds;
 
 const CLOCK: &str = "clock";
 /// A node's reports of these are skipped. They are derived from fields that earlier releases send too.
-const DERIVED: [&str; 4] = ["certificate", "disk", "heartbeats", "shared_ca"];
+const DERIVED: [&str; 5] = ["certificate", "disk", "disk_space", "heartbeats", "shared_ca"];
 const START_NODES: &str = "start the nodes that are down, and check the network between them";
 const FREE_SPACE: &str = "delete data, add a node or enlarge the disks";
 
