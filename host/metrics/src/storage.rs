@@ -5,10 +5,13 @@ use nokv_core::{MemIndex, Vfs};
 use nokv_db::Db;
 use nokv_net::conditions::{Condition, Severity, log_changes};
 
-/// Only a failure makes a process unready. With a full disk or a damaged block, it still reads and deletes.
+/// Only a failure makes a process unready. With a full disk or a damaged block, it still reads.
 fn condition(problem: Problem) -> Condition {
     use Severity::{Degraded, Failed, Unhealthy, Warning};
     let (name, severity, cause, action) = match problem {
+        Problem::Failed(error) if error.is_corrupt() => {
+            ("storage", Unhealthy, error.to_string(), "restore a backup or run nokv repair")
+        }
         Problem::Failed(error) => ("storage", Failed, error.to_string(), "check the disk, and restart"),
         Problem::Corruption(error) => {
             let action = "restore a backup or run nokv repair; in a cluster, replace the node";
