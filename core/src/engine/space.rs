@@ -96,21 +96,28 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .saturating_add(RESERVE_MARGIN_BYTES.min(self.options.wal_segment_bytes))
     }
 
+    /// For a writer of large values, before it stores `bytes` of them.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] while space is being reclaimed for them.
+    #[doc(hidden)]
+    pub fn poll_space_for(&self, bytes: usize) -> Result<()> {
+        if self.space.budget_bytes.load(Ordering::Relaxed) < bytes as u64 {
+            self.measure_free_bytes();
+        }
+        if self.space.last_spare_bytes() <= bytes as u64 && self.may_reclaim() {
+            Err(RECLAIMING)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Checks that `bytes` of new data may be written.
     ///
     /// # Errors
-    /// [`Error::Busy`] while space is being reclaimed for it; [`IoErrorKind::NoSpace`] if it would use the reserve.
+    /// [`IoErrorKind::NoSpace`] if the write would use the reserve.
     #[inline]
     pub(crate) fn check_free_space(&self, bytes: u64) -> Result<()> {
-        // ORDER: `may_reclaim` before the measurement that refuses, which a step that ends meanwhile would outdate.
-        if self.space.last_spare_bytes() > 0 && self.take_free_space(bytes).is_ok() {
-            return Ok(());
-        }
-        if self.may_reclaim() { Err(RECLAIMING) } else { self.take_free_space(bytes) }
-    }
-
-    #[inline]
-    fn take_free_space(&self, bytes: u64) -> Result<()> {
         let take = |budget_bytes: u64| budget_bytes.checked_sub(bytes);
         match self.space.budget_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
             Ok(_) => Ok(()),
@@ -240,7 +247,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some(log) = self.wal.log().filter(|log| log.wants_next()) else { return false };
         self.measure_free_bytes();
         let flush_waits = self.has_flush_work() && self.health.is_out_of_space();
-        let is_short = flush_waits || self.take_free_space(log.next_bytes()).is_err();
+        let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
         !is_short
     }

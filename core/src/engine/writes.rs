@@ -98,8 +98,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Moves large values to the value log. The guard is kept until the batch is published, or given up.
     ///
     /// # Errors
-    /// Fails if the batch is too large or the value-log append fails. On [`Error::Busy`], run background work and
-    /// retry: it is about to free space.
+    /// Fails if the batch is too large or the value-log append fails.
     pub fn prepare<'b>(&self, batch: &'b WriteBatch) -> Result<Prepared<'b, '_, V, I>> {
         self.health.check_writable()?;
         if batch.value_bytes_max() < self.value_threshold_min() {

@@ -196,7 +196,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub(crate) fn retry_while_busy<T>(
         &self,
         deadline: Option<std::time::Instant>,
-        mut step: impl FnMut() -> Result<T>,
+        step: impl Fn() -> Result<T>,
     ) -> Result<T> {
         loop {
             let epoch = self.inner.signals.epoch();

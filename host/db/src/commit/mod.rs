@@ -329,14 +329,17 @@ impl<I: MemIndex> CommitQueue<I> {
             return target.engine.prepare(batch);
         }
         loop {
-            let (epoch, started) = (target.signals.epoch(), self.clock.monotonic_ns());
-            let prepared = target.engine.prepare(batch);
-            self.counters.separated(self.clock.monotonic_ns().saturating_sub(started));
-            match prepared {
-                Err(Error::Busy(_)) if !no_wait => target.wait_for_work(epoch, deadline)?,
-                prepared => return prepared,
+            let epoch = target.signals.epoch();
+            match target.engine.poll_space_for(batch.bytes()) {
+                Ok(()) => break,
+                Err(_) if no_wait => return Err(WOULD_WAIT),
+                Err(_) => target.wait_for_work(epoch, deadline)?,
             }
         }
+        let started = self.clock.monotonic_ns();
+        let prepared = target.engine.prepare(batch);
+        self.counters.separated(self.clock.monotonic_ns().saturating_sub(started));
+        prepared
     }
 
     /// Queues a write request, or leads a commit group if the previous leader has finished in the meantime. Returns the

@@ -91,12 +91,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             self.retry_while_busy(options.deadline, || match engine.stall() {
                 Stall::Stop => Err(Error::Busy("level 0 is full")),
                 _ if engine.is_paused() => Err(Error::Busy("an ingest is in progress")),
-                _ => {
-                    let (started, ops) =
-                        (options.deadline.map(|_| Instant::now()), rows.iter().flat_map(|row| row.ops()));
-                    Ok((started, engine.push_separated(&mut batch, ops, bytes)?))
-                }
-            })?
+                _ => engine.poll_space_for(bytes),
+            })?;
+            let started = options.deadline.map(|_| Instant::now());
+            (started, engine.push_separated(&mut batch, rows.iter().flat_map(|row| row.ops()), bytes)?)
         };
         let deadline =
             options.deadline.zip(started).and_then(|(end, start)| end.checked_add(start.elapsed()));
@@ -116,7 +114,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let (engine, bytes) = (&self.inner.engine, writes.size().bytes as usize);
         let pause = self.retry_while_busy(deadline, || match engine.stall() {
             Stall::Stop => Err(Error::Busy("level 0 is full")),
-            _ => engine.pause_writes(),
+            _ => engine.poll_space_for(bytes).and_then(|()| engine.pause_writes()),
         })?;
         let ops = || writes.rows().flat_map(|row| row.ops().rev());
         self.retry_while_busy(None, || pause.commit_as_tables(ops(), bytes, conditions))
