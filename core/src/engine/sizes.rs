@@ -42,7 +42,7 @@ pub(super) fn approximate_size<V: Vfs>(
         let share = table.share_of(lower, upper);
         let evenly = |bytes: u64| (bytes as f64 * share) as u64;
         let is_cut = share > 0.0 && table.has_many_values() && !table.lies_in(lower, upper);
-        // A table that cannot be read still has a size. `middle_key` reports the error.
+        // A table that cannot be read still has a size. The read has recorded its error.
         let values = is_cut.then(|| value_bytes_in(table, lower, upper).ok()).flatten();
         evenly(table.meta().file_bytes) + values.unwrap_or_else(|| evenly(table.value_bytes()))
     };
@@ -67,13 +67,16 @@ pub(super) fn middle_key<V: Vfs>(
     for table in tables.tables() {
         table.pieces(from, upper, stride, &mut |piece| {
             let values = table.value_bytes_of(piece.blocks.clone())?;
-            let is_divided = values > piece_bytes_max;
-            for block in piece.blocks.filter(|_| is_divided) {
-                table.visit_values(block, true, &mut |key, bytes| {
+            let mut undivided = values;
+            for block in piece.blocks.filter(|_| values > piece_bytes_max) {
+                let visited = table.visit_values(block, true, &mut |key, bytes| {
+                    undivided = undivided.saturating_sub(bytes);
                     pieces.extend(is_within(key, from, upper).then(|| (key.user_key.to_vec(), bytes)));
-                })?;
+                });
+                // A damaged block stays undivided.
+                visited.or_else(|error| if error.is_corrupt() { Ok(()) } else { Err(error) })?;
             }
-            pieces.extend(piece.behind.map(|key| (key, piece.bytes + if is_divided { 0 } else { values })));
+            pieces.extend(piece.behind.map(|key| (key, piece.bytes + undivided)));
             Ok(())
         })?;
     }

@@ -20,6 +20,8 @@ use crate::vfs::Vfs;
 
 /// The blocks of the first sample, and the most that a refinement adds.
 const SAMPLED_BLOCKS: usize = 32;
+/// A sample grows beyond this only to find values that outweigh the whole table.
+const CHEAP_BLOCKS: usize = 512;
 /// A sample may miss the total by this fraction of the table and its values.
 const ERROR_SHARE: u64 = 16;
 /// A profile resolves this fraction of the values.
@@ -81,15 +83,18 @@ impl<V: Vfs> Table<V> {
 
     /// Estimates the separated values of `blocks`.
     pub(crate) fn value_bytes_of(self: &Arc<Self>, blocks: Range<usize>) -> Result<u64> {
-        if blocks.is_empty() || !self.has_many_values() {
-            return Ok(share(self.value_bytes(), blocks.len() as u64, self.blocks()? as u64));
-        }
-        let profile = self.value_profile.get_or_try(|| self.sample_values())?;
-        Ok(share(
-            self.value_bytes(),
-            profile.before(blocks.end) - profile.before(blocks.start),
-            profile.total(),
-        ))
+        let sample = || match self.sample_values() {
+            // The read has reported the damage, and a size is still needed to move the data elsewhere.
+            Err(error) if error.is_corrupt() => Ok(ValueProfile(Vec::new())),
+            profile => profile,
+        };
+        let profile =
+            (!blocks.is_empty() && self.has_many_values()).then(|| self.value_profile.get_or_try(sample));
+        let (part, whole) = match profile.transpose()?.filter(|profile| profile.total() > 0) {
+            Some(profile) => (profile.before(blocks.end) - profile.before(blocks.start), profile.total()),
+            None => (blocks.len() as u64, self.blocks()? as u64),
+        };
+        Ok(share(self.value_bytes(), part, whole))
     }
 
     fn sample_values(self: &Arc<Self>) -> Result<ValueProfile> {
@@ -119,8 +124,9 @@ impl<V: Vfs> Table<V> {
                 sample.insert(block, read(block)?);
             }
             let profile = ValueProfile::new(&sample);
-            if stride == 1 || profile.total().abs_diff(self.value_bytes()) <= stored_bytes(self) / ERROR_SHARE
-            {
+            let missed = profile.total().abs_diff(self.value_bytes());
+            let is_dear = sample.len() >= CHEAP_BLOCKS && missed <= self.meta().file_bytes;
+            if stride == 1 || is_dear || missed <= stored_bytes(self) / ERROR_SHARE {
                 return Ok(profile);
             }
             stride = stride.div_ceil(4);
