@@ -44,7 +44,7 @@ pub(super) enum Task {
     /// Only sample this input, to learn whether the compaction is worthwhile.
     Survey(TableId),
     RemoveDeadTables,
-    /// Writers wait for space, and the view with this id has no compaction left.
+    /// Writers wait for space, and no compaction was left at this [`Engine::review_stamp`].
     ReviewSpace(u64),
 }
 
@@ -67,7 +67,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let has_run_out = self.space.has_merge_run_out();
         let mut install = self.install.lock();
         let view = self.view.load();
-        let pressure = self.pressure(&view);
+        let (pressure, stamp) = (self.pressure(&view), self.review_stamp());
         if self.may_have_dead_tables(&view.tables, &install.busy, &pressure) {
             let claim = Claim { choice: Choice::Idle, token: None, task: Task::RemoveDeadTables };
             return self.schedule.dropping_tables.try_set().then_some(claim);
@@ -91,8 +91,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             None => match self.pick_reclaim(&view.tables, &picker, &pressure) {
                 Some(found) => found,
                 None => {
-                    let claim = Claim { choice: Choice::Idle, token: None, task: Task::ReviewSpace(view.id) };
-                    return (install.busy.running() == 0 && self.space.review.claim()).then_some(claim);
+                    let claim = Claim { choice: Choice::Idle, token: None, task: Task::ReviewSpace(stamp) };
+                    return (install.busy.running() == 0 && self.account.claim_review()).then_some(claim);
                 }
             },
         };
@@ -185,7 +185,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Task::Compact => self.compact(&claim.choice, is_cancelled),
             Task::Survey(table) => self.survey_table(table),
             Task::RemoveDeadTables => self.remove_dead_tables(),
-            Task::ReviewSpace(view) => return self.review_space(view),
+            Task::ReviewSpace(stamp) => return self.review_space(stamp),
         };
         // ORDER: after the counters, because this ends the wait of a manual compaction.
         match claim.token {
@@ -202,9 +202,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Choice::Idle => Ok(()),
             Choice::Move { tables, to, .. } => self.move_tables(tables, *to),
             Choice::Merge { inputs, to, reason } => {
-                let level0 = self.view.load().tables.levels()[0].tables.len();
-                let helps_gc =
-                    *reason != Reason::Manual && to.level > 0 && level0 < self.options.level0_slowdown_tables;
+                let helps_gc = *reason != Reason::Manual && to.level > 0;
                 let victims = if helps_gc { self.gc.moving() } else { Vec::new() };
                 let mut relocator = Relocator::new(self, inputs, &victims, false, is_cancelled);
                 let merged = self.merge_tables(inputs, *to, &mut relocator, is_cancelled);

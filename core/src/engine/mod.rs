@@ -163,6 +163,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     gc: Collector,
     compaction_counters: stats_compaction::CompactionCounters,
     space: space::Space,
+    account: account::Account,
     log_trim: log_trim::LogTrim,
     /// Taken before all other locks. Keeps two checkpoints out of one directory.
     checkpointing: crate::sync::Mutex<()>,

@@ -311,6 +311,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             gc: Collector::default(),
             compaction_counters: CompactionCounters::default(),
             space: Space::default(),
+            account: super::account::Account::default(),
             log_trim: Default::default(),
             checkpointing: Default::default(),
             counters: stats::Counters::default(),

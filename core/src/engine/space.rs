@@ -19,7 +19,7 @@ use alloc::string::ToString;
 use nokv_formats::Kind;
 
 use crate::engine::Engine;
-use crate::engine::account::Review;
+use crate::engine::account::RECLAIMING;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
@@ -36,8 +36,6 @@ const SEGMENT_SHARE: u64 = 16;
 /// A memtable with its separated values holds at most this many such segments.
 const MEMTABLE_SEGMENTS: u64 = 2;
 
-const RECLAIMING: Error = Error::Busy("background work is about to free space");
-
 /// Cached free space state.
 #[derive(Default)]
 pub(crate) struct Space {
@@ -51,26 +49,16 @@ pub(crate) struct Space {
     is_crowded: AtomicBool,
     /// The bitwise complement of the free bytes at the last check, so that the default is no limit.
     not_free_bytes: AtomicU64,
-    /// Likewise of the spare bytes.
-    not_spare_bytes: AtomicU64,
     /// The size of the tables and the value log at the last check.
     stored_bytes: AtomicU64,
     /// If the last merge ran out of space, the free bytes from which it is worth another try; otherwise 0.
     retry_from_bytes: AtomicU64,
-    /// See [`Engine::set_host_reserve`].
-    pub(super) host_reserve_bytes: AtomicU64,
-    pub(super) review: Review,
 }
 
 impl Space {
     #[inline]
     pub(super) fn has_merge_run_out(&self) -> bool {
         self.last_free_bytes() < self.retry_from_bytes.load(Ordering::Relaxed)
-    }
-
-    #[inline]
-    pub(super) fn last_spare_bytes(&self) -> u64 {
-        !self.not_spare_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn last_stored_bytes(&self) -> u64 {
@@ -96,22 +84,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .saturating_add(RESERVE_MARGIN_BYTES.min(self.options.wal_segment_bytes))
     }
 
-    /// For a writer of large values, before it stores `bytes` of them.
-    ///
-    /// # Errors
-    /// [`Error::Busy`] while space is being reclaimed for them.
-    #[doc(hidden)]
-    pub fn poll_space_for(&self, bytes: usize) -> Result<()> {
-        if self.space.budget_bytes.load(Ordering::Relaxed) < bytes as u64 {
-            self.measure_free_bytes();
-        }
-        if self.space.last_spare_bytes() <= bytes as u64 && self.may_reclaim() {
-            Err(RECLAIMING)
-        } else {
-            Ok(())
-        }
-    }
-
     /// Checks that `bytes` of new data may be written.
     ///
     /// # Errors
@@ -133,13 +105,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.space.stored_bytes.store(self.measure_stored_bytes(), Ordering::Relaxed);
             self.vlog.set_size_limit(self.segment_bytes());
         }
-        let reserve_bytes = self.reserve_bytes();
-        let headroom =
-            self.space_share().min(self.options.wal_segment_bytes.saturating_mul(MEMTABLE_SEGMENTS));
-        let spare_bytes = free_bytes.saturating_sub(reserve_bytes + headroom + self.gc.unmoved_bytes());
-        self.space.not_spare_bytes.store(!spare_bytes, Ordering::Relaxed);
-        self.wal.retention.note_spare_bytes(spare_bytes.max(headroom / MEMTABLE_SEGMENTS));
-        self.retired.limit_holds(free_bytes, reserve_bytes);
+        self.update_account(free_bytes);
         free_bytes
     }
 
@@ -237,11 +203,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.is_short.load(Ordering::Relaxed) || self.health.is_out_of_space()
     }
 
-    /// Whether writers wait for space, or are refused.
-    pub(super) fn lacks_spare_space(&self) -> bool {
-        self.usable_bytes() == 0 || self.is_short_of_space()
-    }
-
     /// Is the next log segment to be made now?
     pub(super) fn wants_log_segment(&self) -> bool {
         let Some(log) = self.wal.log().filter(|log| log.wants_next()) else { return false };
@@ -252,10 +213,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !is_short
     }
 
-    /// Whether [`Engine::wal_reserve_error`] may make a writer wait.
+    /// Whether a writer may have to wait for space.
     #[inline]
     pub(super) fn writers_wait_for_space(&self) -> bool {
-        self.level0_crowds_disk() || (self.space.last_spare_bytes() == 0 && self.may_reclaim())
+        self.level0_crowds_disk()
+            || ((self.account.spare_bytes() == 0 || self.space.log_is_short.load(Ordering::Relaxed))
+                && self.may_reclaim())
     }
 
     /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds `commit`.
@@ -269,10 +232,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Some(Error::Busy("a compaction is about to free space"));
         }
         self.space.is_crowded.store(false, Ordering::Relaxed);
-        // A writer with unpublished values must get through, since GC waits for it. It has waited before it wrote them.
-        if self.space.last_spare_bytes() == 0 && self.in_flight.is_empty() && self.may_reclaim() {
-            return Some(RECLAIMING);
-        }
         if !self.space.log_is_short.load(Ordering::Relaxed) {
             return None;
         }

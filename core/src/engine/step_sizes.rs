@@ -14,9 +14,10 @@ use crate::vfs::Vfs;
 /// A table or value-log segment takes at most this fraction of the stored and the free bytes.
 const FILE_SHARE: u64 = 64;
 const FILE_BYTES_MIN: u64 = 128 << 10;
-/// The room for a step is this fraction of the stored bytes, up to [`STEP_TABLES`] full tables.
+/// The room for a step is this fraction of the stored bytes, up to [`STEP_TABLES`] full tables or [`STEP_SEGMENTS`].
 const STEP_SHARE: u64 = 8;
 const STEP_TABLES: u64 = 8;
+const STEP_SEGMENTS: u64 = 2;
 /// A compaction reads up to this many times `base_bytes`.
 const STEP_BASES: u64 = 4;
 
@@ -28,8 +29,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The free space that one compaction or collection needs.
     pub(super) fn step_bytes(&self) -> u64 {
-        (self.space.last_stored_bytes() / STEP_SHARE)
-            .min(self.options.table_bytes.saturating_mul(STEP_TABLES))
+        let for_tables = self.options.table_bytes.saturating_mul(STEP_TABLES);
+        let for_values = self.segment_bytes().saturating_mul(STEP_SEGMENTS).min(self.last_value_log_bytes());
+        (self.space.last_stored_bytes() / STEP_SHARE).min(for_tables.max(for_values))
+    }
+
+    /// About the size of the value log at the last measurement.
+    pub(super) fn last_value_log_bytes(&self) -> u64 {
+        self.space.last_stored_bytes().saturating_sub(self.view.load().tables.file_bytes())
     }
 
     fn file_bytes_max(&self) -> u64 {

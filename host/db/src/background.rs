@@ -55,6 +55,7 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
         jobs.extend(options.watchdog_interval().map(|interval| workers.watchdog_job(interval)));
         jobs.extend(hot.step_interval().map(|interval| workers.hot_job(interval, hot.clone())));
         if !options.value_log_gc_interval.is_zero() {
+            workers.engine.watch_value_log();
             jobs.push(workers.gc_job(Some(options.value_log_gc_interval)));
             jobs.extend((1..options.gc_parallelism()).map(|_| workers.gc_job(None)));
         }

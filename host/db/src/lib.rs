@@ -326,9 +326,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             engine.keep_expired_from(0);
         }
         maintenance::at_open(&engine, &options);
-        if !options.value_log_gc_interval.is_zero() {
-            engine.watch_value_log();
-        }
+        engine.enable_space_reviews(!options.value_log_gc_interval.is_zero());
         let is_inline = !options.read_only && !options.background_threads;
         let periodic = is_inline.then(|| PeriodicTasks::new(&options, hot.clone(), engine.monotonic_ns()));
         let opened_ns = engine.monotonic_ns();

@@ -81,9 +81,7 @@ impl PeriodicTasks {
             while watch(engine, self.listener.as_deref(), &mut warned)? {}
             due.warned = warned;
         }
-        if (due.collections.is_due(now) || engine.is_collection_due())
-            && matches!(look_for_collections(engine), GcTick::Started(_))
-        {
+        if due.collections.is_due(now) && matches!(look_for_collections(engine), GcTick::Started(_)) {
             // Check again as soon as this GC pass ends: more segments may qualify.
             due.collections.next = now;
             is_more = true;

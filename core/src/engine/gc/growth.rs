@@ -46,10 +46,6 @@ impl Growth {
         self.threshold.store(Self::threshold_for(0, segment_bytes), Ordering::Relaxed);
     }
 
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.threshold.load(Ordering::Relaxed) != u64::MAX
-    }
-
     pub(crate) fn appended(&self) -> u64 {
         self.appended.load(Ordering::Relaxed)
     }
@@ -60,7 +56,7 @@ impl Growth {
 
     /// Resets the counter and the threshold after a GC check.
     pub(super) fn reset(&self, log_bytes: u64, segment_bytes: u64) {
-        if self.is_enabled() {
+        if self.threshold.load(Ordering::Relaxed) != u64::MAX {
             self.threshold.store(Self::threshold_for(log_bytes, segment_bytes), Ordering::Relaxed);
             self.appended.store(0, Ordering::Relaxed);
         }

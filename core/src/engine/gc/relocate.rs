@@ -1,6 +1,6 @@
 //! Moves values out of victim segments during a merge, which is a step of GC or an ordinary compaction.
 //!
-//! A merge moves a bounded amount, and takes all of its values of a segment or none. Each installed merge makes its victims
+//! A merge moves a bounded amount, from as few segments as possible. Each installed merge makes its victims
 //! deader, so a sweep that a restart has interrupted is the first to be chosen again, without any stored state.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,7 @@ pub(in crate::engine) struct Relocator<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     is_cancelled: &'e dyn Fn() -> bool,
     victims: BTreeSet<SegmentId>,
+    is_gc_step: bool,
     table_bytes: u64,
     pub(super) moved_bytes: u64,
     /// Reusable read buffer.
@@ -38,12 +39,12 @@ pub(in crate::engine) struct Relocator<'e, V: Vfs, I: MemIndex> {
 }
 
 impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
-    /// Takes the `candidates` in their order, as far as the bound allows. With `must_progress`, it takes at least one.
+    /// Takes the `candidates` in their order, as far as the bound allows. A step of GC takes at least one.
     pub(in crate::engine) fn new(
         engine: &'e Engine<V, I>,
         inputs: &[Input],
         candidates: &[SegmentId],
-        must_progress: bool,
+        is_gc_step: bool,
         is_cancelled: &'e dyn Fn() -> bool,
     ) -> Self {
         let (view, mut table_bytes, mut live) = (engine.view(), 0u64, BTreeMap::<SegmentId, u64>::new());
@@ -60,7 +61,7 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
             .min(engine.space.last_free_bytes().saturating_sub(table_bytes) / 2);
         let mut victims = BTreeSet::new();
         for (id, bytes) in candidates.iter().filter_map(|id| live.remove_entry(id)) {
-            if bytes <= room || (must_progress && victims.is_empty()) {
+            if bytes <= room || (is_gc_step && victims.is_empty()) {
                 room = room.saturating_sub(bytes);
                 victims.insert(id);
             }
@@ -70,6 +71,7 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
             engine,
             is_cancelled,
             victims,
+            is_gc_step,
             table_bytes,
             moved_bytes: 0,
             record: Vec::new(),
@@ -94,10 +96,18 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
                 Err(Error::Busy("the database is closing"))
             };
         }
+        // A compaction stops helping when writers need it to end.
+        if !self.is_gc_step
+            && engine.view.load().tables.levels()[0].tables.len() >= engine.options.level0_slowdown_tables
+        {
+            self.victims.clear();
+            return Ok(None);
+        }
         let value = match engine.vlog.read_stored(ptr, key, version, &mut self.record) {
             // The segment stays, with all pointers into it, and the health report names it.
             Err(error @ Error::Corrupt { .. }) => {
                 engine.counters.background_error();
+                engine.note_value_error(ptr, &error);
                 Verifier::new(engine).refuse_corrupt(from, &error);
                 self.victims.remove(&from);
                 return Ok(None);

@@ -105,7 +105,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let deepest = tables.sources().map(|source| source.level).max().unwrap_or(0).max(1);
         let upper = || tables.sources().filter(|s| s.level < deepest || s.ingest).map(|s| s.table);
         // Separated values are cheap to expose, and GC needs time and space for them. Others are the last resort.
-        let bytes_of = if self.lacks_spare_space() { stored_bytes } else { TableInfo::value_bytes };
+        let bytes_of = if self.is_short_of_space() { stored_bytes } else { TableInfo::value_bytes };
         let is_too_much = sum(upper().map(bytes_of)) > self.garbage_bytes_max();
         let mut ids = Vec::from_iter(upper().filter(|_| is_too_much).map(|table| table.meta().id));
         ids.sort_unstable();

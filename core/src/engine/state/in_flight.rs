@@ -31,10 +31,6 @@ impl InFlight {
         debug_assert!(was_running, "a writer left twice");
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.lock().running.is_empty()
-    }
-
     /// Writers that enter from now on have at least this id.
     pub(crate) fn barrier(&self) -> u64 {
         self.0.lock().next

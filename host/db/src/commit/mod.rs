@@ -38,7 +38,7 @@ use crate::sync::{Condvar, Mutex, now};
 
 mod stall;
 
-use stall::slow_down;
+use stall::{slow_down, wait_for_space};
 
 /// The durability and the deadline of one write.
 #[derive(Debug, Clone, Copy, Default)]
@@ -255,7 +255,7 @@ impl<I: MemIndex> CommitQueue<I> {
         {
             return Err(WOULD_WAIT);
         }
-        let (prepared, _separated) = self.prepare(target, batch, options.deadline, params.no_wait)?;
+        let (prepared, _separated) = self.prepare(target, batch, options.deadline, params)?;
         let followers = {
             let mut state = self.state.lock();
             if state.led {
@@ -291,7 +291,7 @@ impl<I: MemIndex> CommitQueue<I> {
         params: CommitParams,
     ) -> Result<(Seq, Position)> {
         slow_down(target, batch.bytes() + batch.value_bytes_max(), deadline, None)?;
-        let (prepared, _separated) = self.prepare(target, batch, deadline, params.no_wait)?;
+        let (prepared, _separated) = self.prepare(target, batch, deadline, params)?;
         let request = Request {
             batch: prepared.into_owned(),
             disable_wal: false,
@@ -323,18 +323,20 @@ impl<I: MemIndex> CommitQueue<I> {
         target: &WaitContext<'e, V, I>,
         batch: &'b WriteBatch,
         deadline: Option<Instant>,
-        no_wait: bool,
+        params: CommitParams,
     ) -> Result<Prepared<'b, 'e, V, I>> {
+        // A paced writer has waited already, and the engine keeps headroom for one that must not.
+        if !params.no_wait && (!params.is_paced || target.periodic.is_some()) {
+            wait_for_space(target, deadline, || target.engine.poll_space(batch))?;
+        }
         if batch.value_bytes_max() < target.engine.value_threshold_min() {
             return target.engine.prepare(batch);
         }
-        loop {
-            let epoch = target.signals.epoch();
-            match target.engine.poll_space_for(batch.bytes()) {
-                Ok(()) => break,
-                Err(_) if no_wait => return Err(WOULD_WAIT),
-                Err(_) => target.wait_for_work(epoch, deadline)?,
-            }
+        let poll = || target.engine.poll_space_for(batch.bytes());
+        if params.no_wait {
+            poll()?
+        } else {
+            wait_for_space(target, deadline, poll)?
         }
         let started = self.clock.monotonic_ns();
         let prepared = target.engine.prepare(batch);

@@ -74,6 +74,25 @@ impl<I: MemIndex> CommitQueue<I> {
     }
 }
 
+/// Waits for background work until `poll` succeeds.
+#[inline]
+pub(super) fn wait_for_space<V: Vfs, I: MemIndex>(
+    target: &WaitContext<'_, V, I>,
+    deadline: Option<Instant>,
+    poll: impl Fn() -> Result<()>,
+) -> Result<()> {
+    // The epoch must be read before the poll that a wait follows, and most writers need none.
+    let mut epoch = None;
+    while poll().is_err() {
+        if let Some(epoch) = epoch {
+            target.signals.note_throttle(target.engine.monotonic_ns());
+            target.wait_for_work(epoch, deadline)?;
+        }
+        epoch = Some(target.signals.epoch());
+    }
+    Ok(())
+}
+
 /// Applies the write stall: delays or blocks the writer while flushes and compactions are behind.
 #[inline]
 pub(super) fn slow_down<V: Vfs, I: MemIndex>(
