@@ -1,0 +1,58 @@
+//! A database whose data has turned over several times stays small, cheap to write and writable. All costs are counts.
+//!
+//! `--nocapture` prints the costs of each life.
+#![allow(missing_docs)]
+
+mod life;
+mod reclaiming;
+mod sizes;
+
+use life::{Mix, Plan};
+
+const N: u64 = 5 << 20;
+
+fn assert_cost_is_independent_of_size(mix: Mix) {
+    let [small, large] = [N, 10 * N].map(|bytes| Plan::new(mix, bytes).live());
+    assert!(large.written <= 1.3 * small.written && large.space < 1.6, "{small:?}, then {large:?}");
+}
+
+fn assert_separation_is_no_loss(plan: Plan) {
+    let [with, without] = [true, false].map(|separates| Plan { separates, ..plan }.live());
+    assert!(with.written <= 1.25 * without.written, "{with:?}, but without separation {without:?}");
+    assert!(with.space <= 1.5 * without.space, "{with:?}, but without separation {without:?}");
+}
+
+fn on_tight_disk(mix: Mix) -> Plan {
+    Plan { disk_percent: Some(75), ..Plan::new(mix, 3 * N) }
+}
+
+macro_rules! lives {
+    ($($name:ident: $check:expr;)+) => {$(
+        #[test]
+        fn $name() {
+            $check;
+        }
+    )+};
+}
+
+lives! {
+    overwriting_strings_costs_the_same_with_ten_times_the_data: assert_cost_is_independent_of_size(Mix::Strings);
+    overwriting_pages_costs_the_same_with_ten_times_the_data: assert_cost_is_independent_of_size(Mix::Pages);
+
+    separating_strings_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::Strings, N));
+    separating_mixed_sizes_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::Sizes, N));
+    separating_skewed_writes_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::Skewed, N));
+    separating_expiring_values_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::Expiring, N));
+    separating_one_value_in_20_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::FewStrings(20), N));
+    separating_one_value_in_100_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::FewStrings(100), N));
+
+    a_lagging_follower_reads_every_write: Plan { has_follower: true, ..Plan::new(Mix::Sizes, N) }.live();
+
+    strings_on_a_tight_disk_stay_writable: assert_separation_is_no_loss(on_tight_disk(Mix::Strings));
+    pages_on_a_tight_disk_stay_writable: on_tight_disk(Mix::Pages).live();
+    few_strings_on_a_tight_disk_stay_writable: assert_separation_is_no_loss(on_tight_disk(Mix::FewStrings(20)));
+    mixed_sizes_on_a_tight_disk_stay_writable_with_a_lagging_follower:
+        Plan { has_follower: true, ..on_tight_disk(Mix::Sizes) }.live();
+    mixed_sizes_on_a_tight_disk_stay_writable_with_background_threads:
+        Plan { has_threads: true, ..on_tight_disk(Mix::Sizes) }.live();
+}
