@@ -19,7 +19,7 @@ const EXPIRY_POINTS: usize = 16;
 pub(crate) struct Garbage {
     /// Expired entries. Any rewrite of the table frees them.
     pub(crate) expired: u64,
-    /// Entries of dropped column families, likewise.
+    /// Entries of dropped column families, and old values that a snapshot has kept, likewise.
     pub(crate) dropped: u64,
     /// The table's tombstones, and the older entries that it hides. They go as the table moves down.
     pub(crate) hidden: u64,

@@ -5,12 +5,12 @@
 //!                                                                                          '--------- free ----------'
 //! ```
 //!
-//! 1. Each kind of garbage, and the log that followers retain, may take as much as is spare. All of them lower the spare
-//!    space, so they shrink together as the disk fills, and the price of reclaiming rises gradually.
+//! 1. Each kind of garbage may take as much as is spare. All of them lower the spare space, and so does whatever is retained.
+//!    They thus shrink together as the disk fills, and the price of reclaiming rises gradually.
 //! 2. Writers slow down as they take the space that a running sweep of the value log still needs.
 //! 3. Once nothing is spare, they wait while anything can be reclaimed. A *review* of the current tree decides that, and
 //!    takes back the files that backups hold.
-//! 4. After that they use the headroom. They are refused only at the reserve: see `space`.
+//! 4. After that they use the headroom, and then the log that followers retain. They are refused only at the reserve: see `space`.
 
 use crate::engine::space::frees_space;
 use crate::engine::{Engine, GcTick};
@@ -96,11 +96,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if bytes < self.account.spare_bytes() / 2 {
             return Ok(());
         }
-        let free_bytes = self.measure_free_bytes();
+        let fits = self.refresh_free_space(bytes).is_ok();
+        let free_bytes = self.space.last_free_bytes();
         // Garbage is limited to about the spare space, so a much larger write is hopeless.
-        if free_bytes.saturating_sub(self.reserve_bytes()) >= bytes
-            || (self.account.spare_bytes() > 0 && bytes / 2 > free_bytes)
-        {
+        if fits || (self.account.spare_bytes() > 0 && bytes / 2 > free_bytes) {
             return Ok(());
         }
         self.account.wanted_bytes.fetch_max(bytes, Ordering::Relaxed);
@@ -130,7 +129,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             account.wanted_bytes.store(0, Ordering::Relaxed);
         }
         account.not_spare_bytes.store(!spare_bytes, Ordering::Relaxed);
-        self.wal.retention.note_spare_bytes(spare_bytes.max(headroom / 2));
+        self.wal.retention.note_free_bytes(free_bytes);
         self.retired.limit_holds(free_bytes, reserve_bytes);
     }
 
@@ -139,9 +138,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.account.usable_bytes() == 0 || self.is_short_of_space()
     }
 
-    /// Names the state that a review is about: the tree, and whether the headroom is used up.
+    /// Names the state that a review is about: the tree, the oldest snapshot in it, and whether the headroom is used up.
     pub(super) fn review_stamp(&self) -> u64 {
-        2 * self.view.load().id + 1 + u64::from(self.is_short_of_space())
+        let oldest = self.snapshots.oldest().0.min(self.flushed_seq());
+        2 * (self.view.load().id + oldest.0) + 1 + u64::from(self.is_short_of_space())
     }
 
     /// The garbage of one kind that the disk has space for.
@@ -224,8 +224,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.measure_free_bytes();
         if !self.account.collects.load(Ordering::Relaxed) || self.gc_tick()? == GcTick::Nothing {
+            self.release_retained_log()?;
             self.account.exhausted_at.store(stamp, Ordering::Release);
             self.account.wanted_bytes.store(0, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Followers lose their log last, just before a write would be refused.
+    fn release_retained_log(&self) -> Result<()> {
+        if self.is_short_of_space() && self.wal.retention.bytes() > 0 {
+            self.wal.retention.release_before(self.flush_floor(None));
+            self.advance_log_floor()?;
+            self.measure_free_bytes();
         }
         Ok(())
     }

@@ -203,6 +203,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             return Err(Error::Busy("memtables are waiting to be flushed"));
         }
+        self.advance_log_floor()
+    }
+
+    /// Releases the log segments that nothing needs any more, without a flush.
+    pub(super) fn advance_log_floor(&self) -> Result<()> {
         let mut install = self.install.lock();
         let state = install.manifest.state();
         if self.wal.log_floor(state, self.flush_floor(None)) > state.wal_floor {

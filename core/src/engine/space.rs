@@ -183,7 +183,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     #[cold]
-    fn refresh_free_space(&self, bytes: u64) -> Result<()> {
+    pub(super) fn refresh_free_space(&self, bytes: u64) -> Result<()> {
         // If free space is unknown, rely on the write itself failing.
         let measure = || self.measure_free_bytes().checked_sub(self.reserve_bytes())?.checked_sub(bytes);
         let mut left = measure();
@@ -239,7 +239,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // ORDER: before the measurement, which a step that ends meanwhile would outdate.
         let may_wait = self.may_reclaim();
         let full = self.refresh_free_space(log.next_bytes()).err()?;
-        Some(if may_wait { RECLAIMING } else { full })
+        Some(if may_wait || self.may_reclaim() { RECLAIMING } else { full })
     }
 
     /// Whether batches marked with [`WriteBatch::use_reserve`] may still use the WAL's reserve.

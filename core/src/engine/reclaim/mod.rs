@@ -14,7 +14,6 @@ use crate::engine::compaction::Task;
 use crate::engine::{Engine, Families};
 use crate::error::Result;
 use crate::index::MemIndex;
-use crate::level::TableInfo;
 use crate::read::view::{Tables, View};
 use crate::sync::Arc;
 use crate::table::Table;
@@ -72,7 +71,7 @@ impl Estimates {
             let bound = Garbage::upper_bound(table, self.entry_bytes_max, self.now_ms);
             let all_if = |is_possible| if is_possible { stored_bytes(table) } else { 0 };
             Garbage {
-                dropped: all_if(self.may_have_dropped(table)),
+                dropped: all_if(self.may_have_dropped(table) || self.counts_overwrites(table)),
                 hidden: bound.hidden.saturating_add(all_if(self.counts_overwrites(table))),
                 ..bound
             }
@@ -96,18 +95,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// The tables above the deepest level, if they may have overwritten more than the disk has space for. Otherwise the level
-    /// targets bound that garbage.
+    /// Usually the level targets bound what is overwritten. The upper tables count if their separated values exceed the space
+    /// for garbage, because GC needs time and room for those. Before a write is refused, all tables do.
     fn overwriting(&self, tables: &Tables<V>) -> Vec<TableId> {
         if self.is_disk_roomy() {
             return Vec::new();
         }
         let deepest = tables.sources().map(|source| source.level).max().unwrap_or(0).max(1);
         let upper = || tables.sources().filter(|s| s.level < deepest || s.ingest).map(|s| s.table);
-        // Separated values are cheap to expose, and GC needs time and space for them. Others are the last resort.
-        let bytes_of = if self.is_short_of_space() { stored_bytes } else { TableInfo::value_bytes };
-        let is_too_much = sum(upper().map(bytes_of)) > self.garbage_bytes_max();
-        let mut ids = Vec::from_iter(upper().filter(|_| is_too_much).map(|table| table.meta().id));
+        let mut ids = Vec::new();
+        if self.is_short_of_space() {
+            ids.extend(tables.tables().map(|table| table.meta().id));
+        } else if sum(upper().map(|table| table.value_bytes())) > self.garbage_bytes_max() {
+            ids.extend(upper().map(|table| table.meta().id));
+        }
         ids.sort_unstable();
         ids
     }

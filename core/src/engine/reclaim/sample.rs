@@ -5,6 +5,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use nokv_formats::key::key_hash;
 use nokv_formats::{EntryRef, KeyRef, Kind, Seq, Version};
 
 use crate::compact::garbage::{ENTRY_BYTES, Expiries, Survey, raw_bytes, share, shrinkage, stored_bytes};
@@ -166,11 +167,23 @@ pub(super) fn survey<V: Vfs>(
     let (table, sampler) = (source.table, Sampler { tables, source: Some(source), counts_overwrites });
     let (mut expiries, mut deletes, mut puts) = (Vec::new(), Vec::new(), Vec::new());
     let (mut cursor, mut hidden) = (table.cursor(UNCACHED), 0u64);
+    let (mut dropped, mut previous) = (0u64, None);
+    let version_min = tables.tables().map(|table| table.meta().props.version_min).min();
     strata(0..table.blocks()?, TABLE_BLOCKS).try_for_each(|(block, _)| table.start_read(block))?;
     for (block, weight) in strata(0..table.blocks()?, TABLE_BLOCKS) {
         cursor.visit_block(block, &mut |key, entry| {
             let bytes = entry_bytes(table, key, &entry);
             let write = || SampledWrite { bytes, ..SampledWrite::new(key, &entry, weight) };
+            let identity = (key_hash(key), entry.version);
+            // Only a snapshot has kept it, unless its expiry may yet hide a lower version.
+            if previous.replace(identity) == Some(identity)
+                && counts_overwrites
+                && entry.kind.has_value()
+                && (entry.expires_at == 0 || version_min == Some(entry.version))
+            {
+                dropped = dropped.saturating_add(bytes.saturating_mul(weight));
+                return;
+            }
             if !entry.kind.has_value() {
                 hidden = hidden.saturating_add(bytes.saturating_mul(weight));
                 deletes.push(write());
@@ -201,7 +214,6 @@ pub(super) fn survey<V: Vfs>(
             .saturating_add(own)
             .saturating_add(sampler.hidden_by_ranges(table.range_set()?.fragments())?);
     }
-    let mut dropped = 0u64;
     for cf in families.dropped_within(props) {
         dropped = dropped.saturating_add(bytes_before(table, KeyRef::new(cf, &[]), None, Seq::MAX)?);
     }

@@ -12,8 +12,8 @@ struct Wishes {
     stated_bytes: Option<u64>,
     /// Set once somebody follows the log.
     default_bytes: Option<u64>,
-    /// No more is retained than is spare, so that followers cannot fill the disk.
-    spare_bytes: u64,
+    /// No more is retained than is free, so that followers cannot fill the disk.
+    free_bytes: u64,
     /// An erasure needs the segments before this one to go, or a backup has read them.
     released_before: u32,
 }
@@ -30,8 +30,8 @@ impl Retention {
         wishes.stated_bytes.is_some()
     }
 
-    pub(crate) fn note_spare_bytes(&self, bytes: u64) {
-        self.0.lock().spare_bytes = bytes;
+    pub(crate) fn note_free_bytes(&self, bytes: u64) {
+        self.0.lock().free_bytes = bytes;
     }
 
     pub(crate) fn release_before(&self, first_segment: u32) {
@@ -41,7 +41,7 @@ impl Retention {
 
     pub(crate) fn bytes(&self) -> u64 {
         let wishes = self.0.lock();
-        wishes.stated_bytes.or(wishes.default_bytes).unwrap_or(0).min(wishes.spare_bytes)
+        wishes.stated_bytes.or(wishes.default_bytes).unwrap_or(0).min(wishes.free_bytes)
     }
 
     /// The first segment that is retained, if any.

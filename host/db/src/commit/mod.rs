@@ -333,15 +333,20 @@ impl<I: MemIndex> CommitQueue<I> {
             return target.engine.prepare(batch);
         }
         let poll = || target.engine.poll_space_for(batch.bytes());
-        if params.no_wait {
-            poll()?
-        } else {
-            wait_for_space(target, deadline, poll)?
+        loop {
+            if params.no_wait {
+                poll()?
+            } else {
+                wait_for_space(target, deadline, poll)?
+            }
+            let started = self.clock.monotonic_ns();
+            let prepared = target.engine.prepare(batch);
+            self.counters.separated(self.clock.monotonic_ns().saturating_sub(started));
+            // Another writer or a background step may have taken the space since the poll.
+            if !prepared.as_ref().is_err_and(|error| error.is_no_space() && poll().is_err()) {
+                return prepared;
+            }
         }
-        let started = self.clock.monotonic_ns();
-        let prepared = target.engine.prepare(batch);
-        self.counters.separated(self.clock.monotonic_ns().saturating_sub(started));
-        prepared
     }
 
     /// Queues a write request, or leads a commit group if the previous leader has finished in the meantime. Returns the

@@ -166,3 +166,15 @@ fn a_value_larger_than_the_spare_space_waits_for_gc() {
     assert!(db.set(b"hopeless", &Rng::new(1).bytes(8 << 20)).unwrap_err().is_no_space());
     assert_eq!(db.set(b"large", &Rng::new(1).bytes(2 << 20)), Ok(()));
 }
+
+#[test]
+fn writes_that_a_snapshot_has_stopped_resume_when_it_ends() {
+    for separates in [true, false] {
+        let mut life = Life::loaded(Plan { separates, ..crate::on_tight_disk(Mix::Pages) });
+        let snapshot = life.db.snapshot().unwrap();
+        assert!((0..2000).find_map(|_| life.overwrite().err()).unwrap().is_no_space());
+        drop(snapshot);
+        (0..500).for_each(|n| assert_eq!(life.overwrite().err(), None, "write {n}, separation {separates}"));
+        life.assert_whole();
+    }
+}
