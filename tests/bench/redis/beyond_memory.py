@@ -8,6 +8,7 @@ import argparse
 import contextlib
 import functools
 import itertools
+import random
 import sys
 import tempfile
 import time
@@ -18,7 +19,7 @@ from subprocess import SubprocessError
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import workloads
-from disk_load import KEY, KEY_BYTES, Writer, disk_bytes, drop_page_cache, random_keys, settle, usage
+from disk_load import KEY, KEY_BYTES, Writer, disk_bytes, drop_page_cache, json_values, random_keys, settle, usage
 from measure import Target, measure
 from memory_cap import MIB, MemoryCap, heap_mib, sampling
 from resp import Failure, ReplyError, TextClient
@@ -43,7 +44,8 @@ def server_command(name: str, args: argparse.Namespace, cap: MemoryCap, db: Path
 def embedded(name: str, args: argparse.Namespace, stack: contextlib.ExitStack, cap: MemoryCap, folder: Path) -> Rows:
     db = folder / "db"
     server = RedisServer(stack, cap.wrap(server_command(name, args, cap, db)), folder / f"{name}.log")
-    target, writer = Target(name, server.port, [server]), Writer(server.port, args.value)
+    target = Target(name, server.port, [server])
+    writer = Writer(server.port, args.value, json_values() if args.json else random.randbytes)
     heap = stack.enter_context(sampling(lambda: heap_mib(server.child.pid)))
 
     def read(keys: int) -> None:
@@ -68,6 +70,9 @@ def embedded(name: str, args: argparse.Namespace, stack: contextlib.ExitStack, c
     yield "cold `GET`: CPU time, µs", cost.cpu_seconds * 1e6 / args.reads
     yield "cold `GET`: KiB read", cost.read_bytes / 1024 / args.reads
 
+    # Garbage collection starts only after the data has turned over.
+    writer.write(itertools.islice(random_keys(args.keys, seed=2), args.keys), 4)
+    settle([server])
     if cap.error:
         drop_page_cache(db)
     before = usage(server)
@@ -76,6 +81,7 @@ def embedded(name: str, args: argparse.Namespace, stack: contextlib.ExitStack, c
     cost = usage(server) - before
     yield "overwrite of a cold key: CPU time, µs", cost.cpu_seconds * 1e6 / args.overwrites
     yield "overwrite of a cold key: KiB written", cost.written_bytes / 1024 / args.overwrites
+    yield "disk use after the overwrites, MiB", disk_bytes(db) / MIB
 
     yield from crash(name, args, server, db)
     yield "peak heap of the whole run, MiB", max(heap)
@@ -159,15 +165,16 @@ def arguments() -> argparse.Namespace:
     one = forms.add_parser("embedded", help="the embedded server, then Kvrocks")
     one.set_defaults(rows=embedded)
     one.add_argument("--only", choices=["nokv", "kvrocks"], help="run one of the two servers")
+    one.add_argument("--json", action="store_true", help="store JSON text instead of incompressible values")
     one.add_argument("--kvrocks", metavar="PROGRAM", default="kvrocks")
     one.add_argument("--benchmark", metavar="PROGRAM", type=program, default="valkey-benchmark")
     three = forms.add_parser("cluster", help="three nodes, and a gateway without a cap")
     three.set_defaults(rows=cluster, only="nokv")
     for flag, defaults, text in [
-        ("cap", {one: 256, three: 768}, "MiB of memory for each server"),
-        ("keys", {one: 2_500_000, three: 1_000_000}, "strings that are loaded"),
-        ("value", {one: 1024, three: 1024}, "bytes of a value"),
-        ("overwrites", {one: 200_000, three: 2000}, "SETs of random keys whose cost is measured"),
+        ("cap", {one: 128, three: 768}, "MiB of memory for each server"),
+        ("keys", {one: 800_000, three: 1_000_000}, "strings that are loaded"),
+        ("value", {one: 800, three: 1024}, "bytes of a value"),
+        ("overwrites", {one: 1_200_000, three: 2000}, "SETs of random keys whose cost is measured"),
         ("reads", {one: 60_000}, "GETs of random keys in each warm-up and measurement"),
         ("history", {three: 8}, "GC lifetime in seconds"),
         ("gc-seconds", {three: 25}, "time after the GC lifetime in which GC and its compactions must start"),

@@ -1,13 +1,14 @@
-"""Writes incompressible strings, and measures the disk traffic and disk space of a server."""
+"""Writes strings, and measures the disk traffic and disk space of a server."""
 
 import contextlib
 import itertools
+import json
 import os
 import random
 import sys
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,11 +29,30 @@ def random_keys(keys: int, seed: int) -> Iterator[int]:
     return map(random.Random(seed).randrange, itertools.repeat(keys))
 
 
-class Writer:
-    """Sends pipelines of SET with random values."""
+def json_values() -> Callable[[int], bytes]:
+    """Returns a source of pieces of JSON text, whose records have the same fields."""
+    rng = random.Random(1)
+    records = (
+        {
+            part: {"id": rng.randrange(10**8), "state": rng.choice(["open", "paid"]), "cents": rng.randrange(10**5)}
+            for part in ("customer", "invoice", "payment", "shipment", "refund", "voucher")
+        }
+        for _ in range(40_000)
+    )
+    text = "".join(map(json.dumps, records)).encode()
 
-    def __init__(self, port: int, value_bytes: int) -> None:
-        self.port, self.value_bytes = port, value_bytes
+    def piece(size: int) -> bytes:
+        start = rng.randrange(len(text) - size)
+        return text[start : start + size]
+
+    return piece
+
+
+class Writer:
+    """Sends pipelines of SET with random values, which by default are incompressible."""
+
+    def __init__(self, port: int, value_bytes: int, values: Callable[[int], bytes] = random.randbytes) -> None:
+        self.port, self.value_bytes, self.values = port, value_bytes, values
         # The time and the number of commands of each acknowledged pipeline.
         self.acknowledged: list[tuple[float, int]] = []
 
@@ -56,7 +76,7 @@ class Writer:
         with TextClient(self.port, 120) as client:
             # The replies are read one pipeline late, so that the server works while the next one is built.
             for batch in itertools.chain(batches, [[]]):
-                client.socket.sendall(b"".join([command % (n, random.randbytes(self.value_bytes)) for n in batch]))
+                client.socket.sendall(b"".join([command % (n, self.values(self.value_bytes)) for n in batch]))
                 for _ in range(in_flight):
                     if (reply := client.input.readline()) != b"+OK\r\n":
                         raise Failure(f"SET: {reply.decode().strip() or 'the server closed the connection'}")
