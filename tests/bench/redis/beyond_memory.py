@@ -183,7 +183,7 @@ def arguments() -> argparse.Namespace:
         for form, default in defaults.items():
             form.add_argument(f"--{flag}", metavar="N", type=int, default=default, help=f"{text} (%(default)s)")
     args = parser.parse_args()
-    if args.keys < 10 or any(isinstance(value, int) and value <= 0 for value in vars(args).values()):
+    if args.keys < 10 or any(type(value) is int and value <= 0 for value in vars(args).values()):
         parser.error("all numbers must be positive, and --keys at least 10")
     if args.only != "nokv":
         try:
