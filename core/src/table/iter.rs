@@ -225,12 +225,20 @@ impl Walk {
             return Ok(());
         }
         self.index.tier.check_len(len)?;
-        let mut want = len;
+        let (mut want, mut kept) = (len, 0);
         if sequential {
+            // The last read may have ended inside this block.
+            if self.index.tier == ReadTier::Disk
+                && (self.ahead_at..self.ahead_at + self.ahead_len as u64).contains(&offset)
+            {
+                let head = (offset - self.ahead_at) as usize..self.ahead_len;
+                kept = head.len();
+                self.ahead.copy_within(head, 0);
+            }
             // Clamp to the file length, which was verified when the index was loaded.
             let left = table.meta().file_bytes.saturating_sub(offset);
             let ahead = self.next_ahead.min(self.options.read_ahead);
-            want = want.max(ahead.min(usize::try_from(left).unwrap_or(usize::MAX)));
+            want = want.max(ahead.saturating_add(kept).min(usize::try_from(left).unwrap_or(usize::MAX)));
             self.next_ahead = 2 * ahead.max(FIRST_AHEAD_BYTES);
         } else {
             self.next_ahead = FIRST_AHEAD_BYTES;
@@ -240,18 +248,19 @@ impl Walk {
             crate::buffer::resize_zeroed(&mut self.ahead, want);
         }
         (self.ahead_at, self.ahead_len) = (offset, 0);
-        let bytes = self.ahead.get_mut(..want).unwrap_or_default();
-        table.read_at(offset, bytes, self.index.tier)?;
+        let bytes = self.ahead.get_mut(kept..want).unwrap_or_default();
+        table.read_at(offset + kept as u64, bytes, self.index.tier)?;
         self.ahead_len = want;
         let end = offset + want as u64;
         let window = end.saturating_sub(self.started.start).min(BACKGROUND_BYTES_MAX);
-        if self.index.tier == ReadTier::Disk
-            && sequential
-            && window >= BACKGROUND_BYTES_MIN
-            && self.started.end < end + window / 2
-        {
-            let from = core::mem::replace(&mut self.started.end, end + window).max(end);
-            table.file()?.start_read(from, end + window - from);
+        if self.index.tier == ReadTier::Disk && sequential && window >= BACKGROUND_BYTES_MIN {
+            // Linux cuts a long request down to the device's limit, so each later read gets its own.
+            let step = (self.options.read_ahead as u64).clamp(BACKGROUND_BYTES_MIN, BACKGROUND_BYTES_MAX);
+            self.started.end = self.started.end.max(end);
+            while self.started.end < (end + window).min(table.meta().file_bytes) {
+                table.file()?.start_read(self.started.end, step);
+                self.started.end += step;
+            }
         }
         Ok(())
     }

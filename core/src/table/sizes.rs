@@ -68,12 +68,14 @@ impl<V: Vfs> Table<V> {
         Ok(from.min(to)..to)
     }
 
-    /// Starts to load a data block without waiting for it.
-    pub(crate) fn start_read(&self, block: usize) -> Result<()> {
-        let open = self.open(ReadTier::Disk)?;
-        let extent = IndexReader::new(ReadTier::Disk, true).of_block(&open, block)?.extent(block);
-        if let Some((offset, len)) = extent {
-            self.file()?.start_read(offset, len);
+    /// Starts to load data blocks without waiting for them.
+    pub(crate) fn start_read(&self, blocks: core::ops::Range<usize>) -> Result<()> {
+        let (open, mut reader) = (self.open(ReadTier::Disk)?, IndexReader::new(ReadTier::Disk, true));
+        let mut extent = |block| reader.of_block(&open, block).map(|partition| partition.extent(block));
+        if !blocks.is_empty()
+            && let (Some((first, _)), Some((last, len))) = (extent(blocks.start)?, extent(blocks.end - 1)?)
+        {
+            self.file()?.start_read(first, last.saturating_add(len).saturating_sub(first));
         }
         Ok(())
     }

@@ -25,6 +25,8 @@ const CACHE_SHARE: usize = 4;
 const FLUSH_READS_MIN: u64 = 1024;
 /// Blocks that are read with one call.
 const READ_BLOCKS_MAX: usize = 16;
+/// Runs of blocks whose reads start together.
+const OVERLAPPED_SPANS: usize = 64;
 
 impl<V: Vfs> Table<V> {
     /// Caches the blocks of a flushed table in free cache space, if there were more `reads` since the last flush than it
@@ -65,7 +67,11 @@ impl<V: Vfs> Table<V> {
             }
             touches
         });
-        let _ = self.warm(spans.into_iter(), Eviction::Allowed);
+        // When memory is short, the output has left the page cache again.
+        let spans = spans.chunks(OVERLAPPED_SPANS).map_while(|spans| {
+            spans.iter().try_for_each(|span| self.start_read(span.clone())).ok().map(|()| spans)
+        });
+        let _ = self.warm(spans.flatten().cloned(), Eviction::Allowed);
     }
 
     /// The key bounds of each cached block that has had a hit and may hold keys of `low..=high`.

@@ -94,7 +94,10 @@ impl<V: Vfs> Sampler<'_, V> {
         let key = write.key.as_ref();
         let after = [key.user_key, &[0]].concat();
         for Source { table, .. } in self.tables.sources_for_key(key).filter(|s| self.is_older(s)) {
-            table.blocks_in(key, Some(&after))?.take(1).try_for_each(|block| table.start_read(block))?;
+            table
+                .blocks_in(key, Some(&after))?
+                .take(1)
+                .try_for_each(|block| table.start_read(block..block + 1))?;
         }
         Ok(())
     }
@@ -169,7 +172,7 @@ pub(super) fn survey<V: Vfs>(
     let (mut cursor, mut hidden) = (table.cursor(UNCACHED), 0u64);
     let (mut dropped, mut previous) = (0u64, None);
     let version_min = tables.tables().map(|table| table.meta().props.version_min).min();
-    strata(0..table.blocks()?, TABLE_BLOCKS).try_for_each(|(block, _)| table.start_read(block))?;
+    strata(0..table.blocks()?, TABLE_BLOCKS).try_for_each(|(block, _)| table.start_read(block..block + 1))?;
     for (block, weight) in strata(0..table.blocks()?, TABLE_BLOCKS) {
         cursor.visit_block(block, &mut |key, entry| {
             let bytes = entry_bytes(table, key, &entry);
