@@ -67,6 +67,13 @@ impl Txn {
         true
     }
 
+    /// Continues on the blocking backend of `live`. The preconditions stay.
+    #[doc(hidden)]
+    pub fn leave_snapshot(&mut self, live: &Self) {
+        let backend = live.other.as_ref().filter(|_| !live.is_blocking).unwrap_or(&live.backend);
+        (self.backend, self.other, self.is_blocking) = (backend.clone(), None, true);
+    }
+
     /// The preconditions of its commit.
     pub(super) const fn conditions(&self) -> &Conditions {
         &self.read

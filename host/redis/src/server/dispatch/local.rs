@@ -251,6 +251,10 @@ impl Task {
         };
         drop(control);
         let has_changes = ran.responses.is_ok() && !ran.keys.txn().changes().is_empty();
+        if has_changes {
+            // The commit may wait for disk space that this snapshot retains.
+            ran.keys.txn().leave_snapshot(self.server().keys.txn_ref());
+        }
         // Messages are part of the replication stream too.
         if turn.is_none() && (has_changes || !ran.keys.effects().stream.said.is_empty()) {
             turn = self.turn_for(has_changes).await;

@@ -69,3 +69,15 @@ fn a_cold_pipeline_is_answered_in_order_and_sees_its_own_writes() {
         assert_eq!([client.reply(), client.reply()], [n + 1, n + 2].map(|value| value.to_string()));
     }
 }
+
+#[test]
+fn a_large_write_holds_no_snapshot_while_its_commit_waits() {
+    let server = Server::start("");
+    server.close(&[Op::Create]);
+    let mut writer = server.client();
+    writer.send("EVAL \"return redis.call('SET', 'k', string.rep('v', 2000000))\" 0");
+    server.until_held(1);
+    assert_eq!(server.db.stats().engine.pins.snapshots, 0);
+    server.release();
+    assert_eq!(writer.reply(), "OK");
+}
