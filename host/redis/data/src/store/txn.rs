@@ -13,7 +13,6 @@ use nokv_core::{Error, Result};
 use super::backend::{Backend, CommitError, Conditions, Cursor, Measure, Stored, Table, Unchanged};
 use super::changes::{Changes, Put};
 use super::counts::Deltas;
-use super::keyspace::OldRow;
 use super::writes::Walk;
 
 /// A transaction. It can be used again after [`Txn::begin`].
@@ -28,8 +27,6 @@ pub struct Txn {
     since: u64,
     /// See [`Txn::leave_traces`].
     leaves_traces: bool,
-    /// See [`Txn::offer`].
-    offered: Option<Box<OldRow>>,
 }
 
 impl Txn {
@@ -37,16 +34,7 @@ impl Txn {
     pub fn new(backend: Arc<dyn Backend>) -> Self {
         let since = backend.begin();
         let (changes, read) = (Changes::default(), Conditions::NONE);
-        Self {
-            backend,
-            other: None,
-            is_blocking: true,
-            changes,
-            read,
-            since,
-            leaves_traces: false,
-            offered: None,
-        }
+        Self { backend, other: None, is_blocking: true, changes, read, since, leaves_traces: false }
     }
 
     /// Returns whether reads may wait.
@@ -83,7 +71,6 @@ impl Txn {
     pub fn begin(&mut self) {
         self.changes.clear();
         self.read.clear();
-        self.offered = None;
         self.since = self.backend.begin();
     }
 
@@ -135,17 +122,6 @@ impl Txn {
         self.read.push(table, key, self.since);
     }
 
-    /// Saves the next read of this row its lookup. The row must have been found unchanged since [`Txn::begin`].
-    #[doc(hidden)]
-    pub fn offer(&mut self, old: Box<OldRow>) {
-        self.offered = Some(old);
-    }
-
-    #[inline]
-    fn take_offered(&mut self, table: Table, key: &[u8]) -> Option<Option<(Stored, u64)>> {
-        self.offered.take_if(|old| old.of.table == table && old.of.key == key).map(|old| old.row)
-    }
-
     /// The entry of `key`.
     ///
     /// # Errors
@@ -157,11 +133,7 @@ impl Txn {
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        match self.take_offered(table, key) {
-            Some(None) => Ok(None),
-            Some(Some((old, len))) if old.value.len() as u64 == len => Ok(Some(old)),
-            _ => self.backend.get(table, key),
-        }
+        self.backend.get(table, key)
     }
 
     /// As [`Txn::get`], for a row of a collection, which needs no precondition.
@@ -187,7 +159,7 @@ impl Txn {
             Some(own) => Ok(own.map(|put| stored(put).with_len())),
             None => {
                 self.read.push(table, key, self.since);
-                self.take_offered(table, key).map_or_else(|| self.backend.get_metadata(table, key), Ok)
+                self.backend.get_metadata(table, key)
             }
         }
     }
@@ -360,7 +332,6 @@ impl Txn {
     /// [`CommitError`]: nothing was written.
     pub fn commit(&mut self) -> std::result::Result<u64, CommitError> {
         if !self.changes.is_empty() {
-            self.offered = None;
             return self.backend.commit(&self.changes, &self.read);
         }
         Ok(self.backend.seq())

@@ -32,7 +32,6 @@ pub(super) enum Rule {
     Expiry,
     MissEvents,
     Tracking,
-    OldRow,
 }
 
 impl Rule {
@@ -95,13 +94,8 @@ impl Server {
     ) -> bool {
         let read = match prepared {
             Prepared::Read(read) => read,
-            Prepared::Write { old, values } => {
+            Prepared::Write(values) => {
                 values.take().into_iter().for_each(|value| value.offer());
-                if let Some(old) = old.take()
-                    && (self.keys.is_row_unchanged(&old) || Rule::OldRow.is_broken())
-                {
-                    self.keys.txn().offer(old);
-                }
                 return false;
             }
         };

@@ -1,5 +1,5 @@
 //! Work that an [I/O thread](super::io) does ahead of the connection thread: it runs read-only commands, and for a
-//! write it reads the old row and compresses large values.
+//! write it brings the old rows into the cache and compresses large values.
 //!
 //! ```text
 //! framer    finds the requests in a connection's input
@@ -23,7 +23,7 @@ pub(super) use self::hints::Hints;
 pub(super) use self::preparer::{Job, Preparer, Progress};
 use super::io::{Charge, Credit};
 use crate::acl::User;
-use crate::store::keyspace::{Footprint, OldRow};
+use crate::store::keyspace::Footprint;
 
 mod adopt;
 mod framer;
@@ -50,7 +50,8 @@ pub(super) struct View {
 /// The result of preparing one request.
 pub(crate) enum Prepared {
     Read(Read),
-    Write { old: Cell<Option<Box<OldRow>>>, values: Cell<Vec<CompressedValue>> },
+    /// The large values of a write.
+    Write(Cell<Vec<CompressedValue>>),
 }
 
 /// A read-only command that has succeeded.

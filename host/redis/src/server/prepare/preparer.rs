@@ -219,22 +219,19 @@ impl Runner {
         Some((Prepared::Read(Read { view, footprint, reply, reply_bytes, hits, misses, is_adopted }), bytes))
     }
 
-    /// The rows of further keys only reach the caches.
     fn write(&mut self, view: &View, entry: &Entry, args: &[&[u8]]) -> Option<(Prepared, usize)> {
-        let db = view.caller.db;
         self.keys.txn().begin();
-        let mut old = self.keys.old_row(db, args.get(1)?).ok();
-        if let Reads::Keys(keys) = Reads::of(entry.command.keys, entry.command.flags) {
-            let missed = keys.of(args).skip(1).filter(|key| self.keys.old_row(db, key).is_err()).count();
-            old = old.filter(|_| missed == 0);
-        }
-        let (old, table) = (old?, backend::Table::Keys(self.keys.space(db)));
-        let large = args[2..].iter().filter(|arg| arg.len() >= COMPRESSED_BYTES_MIN);
-        let values = Vec::from_iter(
-            large.filter_map(|value| self.keys.txn_ref().backend().compress_ahead(table, value)),
-        );
-        let bytes = old.memory() + values.iter().map(|value| value.memory()).sum::<usize>();
-        Some((Prepared::Write { old: Some(Box::new(old)).into(), values: values.into() }, bytes))
+        let (store, table) =
+            (self.keys.txn_ref().backend(), backend::Table::Keys(self.keys.space(view.caller.db)));
+        let misses = |key: &&&[u8]| store.get_metadata(table, key).is_err();
+        let missed = match Reads::of(entry.command.keys, entry.command.flags) {
+            Reads::Keys(keys) => keys.of(args).filter(misses).count(),
+            _ => args.get(1).into_iter().filter(misses).count(),
+        };
+        let large = args.iter().skip(2).filter(|arg| missed == 0 && arg.len() >= COMPRESSED_BYTES_MIN);
+        let values = Vec::from_iter(large.filter_map(|value| store.compress_ahead(table, value)));
+        let bytes = values.iter().map(|value| value.memory()).sum();
+        (bytes > 0).then(|| (Prepared::Write(values.into()), bytes))
     }
 
     /// Runs the parts of a read that has missed, so that one load serves them all.

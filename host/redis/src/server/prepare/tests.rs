@@ -196,9 +196,7 @@ fn delayed_results_change_no_reply_message_or_counter() {
 #[test]
 fn the_comparison_fails_without_any_one_rule() {
     use Rule::*;
-    for rule in
-        [Database, Spaces, Protocol, Settings, Writes, OwnWrites, Expiry, MissEvents, Tracking, OldRow]
-    {
+    for rule in [Database, Spaces, Protocol, Settings, Writes, OwnWrites, Expiry, MissEvents, Tracking] {
         BROKEN.set(Some(rule));
         assert!((1..=16).any(|seed| compare(seed).is_err()), "{rule:?}");
     }

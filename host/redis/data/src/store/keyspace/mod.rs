@@ -60,7 +60,7 @@ pub use order::in_redis_order;
 #[doc(hidden)]
 pub use packed::packed_elements;
 #[doc(hidden)]
-pub use prepared::{Footprint, OldRow};
+pub use prepared::Footprint;
 #[doc(hidden)]
 pub use strings::join_chunks;
 pub(crate) use strings::{Parts, pad};

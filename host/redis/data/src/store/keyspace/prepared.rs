@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use nokv_core::Result;
 use nokv_core::formats::redis::SPACES;
-use nokv_core::read::point::Value;
 
 use super::Keyspace;
-use crate::store::backend::{Backend, Stored, Table, Unchanged};
+use crate::store::backend::{Backend, Table, Unchanged};
 use crate::store::ranks::Ranks;
 
 /// What a read-only command has depended on.
@@ -63,19 +61,6 @@ impl Footprint {
     }
 }
 
-/// The result of [`Backend::get_metadata`] for a key that a command will write.
-#[doc(hidden)]
-pub struct OldRow {
-    pub(in crate::store) of: Unchanged,
-    pub(in crate::store) row: Option<(Stored, u64)>,
-}
-
-impl OldRow {
-    pub fn memory(&self) -> usize {
-        self.of.key.len() + self.row.as_ref().map_or(0, |(stored, _)| stored.value.len())
-    }
-}
-
 /// On the thread that prepares.
 #[doc(hidden)]
 impl Keyspace {
@@ -106,19 +91,6 @@ impl Keyspace {
         let footprint = self.footprint.insert(footprint);
         is_pure.then(|| Footprint::clone(footprint))
     }
-
-    /// Reads the row of a key.
-    ///
-    /// # Errors
-    /// The backend's error.
-    pub fn old_row(&self, db: u8, key: &[u8]) -> Result<OldRow> {
-        let of = Unchanged { table: Table::Keys(self.space(db)), key: key.to_vec(), since: self.txn.since() };
-        let row = self.txn.backend().get_metadata(of.table, key)?;
-        // A shared value would keep its whole block in memory.
-        let owned =
-            |(old, len): (Stored, u64)| (Stored { value: Value::owned(old.value.into_vec()), ..old }, len);
-        Ok(OldRow { of, row: row.map(owned) })
-    }
 }
 
 /// In the command's transaction. An error of the backend counts as a change: the command then meets it by itself.
@@ -133,12 +105,6 @@ impl Keyspace {
                     .is_unchanged(&Unchanged { table: Table::Keys(space), key: key.to_vec(), since })
                     .unwrap_or(false)
             })
-    }
-
-    /// Returns whether no commit has written the row since it was read.
-    pub fn is_row_unchanged(&self, old: &OldRow) -> bool {
-        let backend = self.txn.backend();
-        backend.seq() == old.of.since || backend.is_unchanged(&old.of).unwrap_or(false)
     }
 
     /// Returns whether the open transaction has written one of the keys.
