@@ -243,7 +243,7 @@ impl Executor<'_> {
         let Some(command) = spec.data else {
             return self.server_command(spec, args, in_exec);
         };
-        if self.keys.is_remote() {
+        if self.keys.is_shared() {
             prefetch::for_command(self.keys, self.db, spec, args);
         }
         self.keys.set_chunks_all_databases(self.session.settings.chunks_all_databases);

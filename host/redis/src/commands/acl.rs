@@ -3,7 +3,7 @@
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::acl::categories::{Categories, NAMES};
-use crate::acl::user::{hash, hex};
+use crate::acl::user::hex;
 use crate::acl::{DEFAULT, Denied, Selector};
 use crate::server::remote::Change;
 
@@ -167,23 +167,12 @@ fn delete(call: &mut Call<'_>) -> Answer<Reply> {
     if call.args[2..].iter().any(|name| *name == DEFAULT.as_bytes()) {
         return Err(Fail::of("ERR The 'default' user cannot be removed"));
     }
-    if call.state.is_routed() {
-        call.change_remote(Change::Begin)?;
-        let before = call.state.acl.all().count();
-        for name in &call.args[2..] {
-            call.change_remote(Change::DeleteUser(&text(name)))?;
-        }
-        return Ok(Reply::count(before - call.state.acl.all().count()));
-    }
-    let mut removed = 0;
+    call.change(Change::Begin)?;
+    let before = call.state.acl.all().count();
     for name in &call.args[2..] {
-        let name = text(name);
-        if call.state.acl.remove(&name) {
-            removed += 1;
-            call.state.replace_user(call.client, &name, None);
-        }
+        call.change(Change::DeleteUser(&text(name)))?;
     }
-    Ok(Reply::Int(removed))
+    Ok(Reply::count(before - call.state.acl.all().count()))
 }
 
 fn dry_run(call: &mut Call<'_>) -> Answer<Reply> {
@@ -249,7 +238,7 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
         (Reply::Text("selectors"), Reply::Array(selectors.collect())),
     ];
     fields.extend(
-        call.state.routed().map(|remote| (Reply::Text("owner"), Reply::Text(remote.owner_of(&user.name)))),
+        call.state.gateway().map(|remote| (Reply::Text("owner"), Reply::Text(remote.owner_of(&user.name)))),
     );
     Ok(Reply::Map(fields))
 }
@@ -278,26 +267,14 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
             "ERR {what}WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
         ))
     };
-    if call.state.is_routed() {
-        return call.change_remote(Change::LoadUsers(&file, wrong)).map(|()| Reply::Ok);
-    }
-    let state = &mut *call.state;
-    let old: Vec<String> = state.acl.all().map(|user| user.name.clone()).collect();
-    state.acl.load(&file).map_err(wrong)?;
-    for name in &old {
-        let user = state.acl.get(name).cloned();
-        state.replace_user(call.client, name, user.as_ref());
-    }
-    Ok(Reply::Ok)
+    call.change(Change::LoadUsers(&file, wrong)).map(|()| Reply::Ok)
 }
 
 fn save(call: &mut Call<'_>) -> Answer<Reply> {
     let file = acl_file(call)?;
-    if call.state.is_routed() {
-        call.change_remote(Change::Begin)?;
-        let users: Vec<_> = call.state.acl.all().cloned().collect();
-        call.change_remote(Change::SaveUsers(&users))?;
-    }
+    call.change(Change::Begin)?;
+    let users: Vec<_> = call.state.acl.all().cloned().collect();
+    call.change(Change::SaveUsers(&users))?;
     call.state.acl.save(&file).map_err(|error| {
         tracing::warn!(file = %file.display(), %error, "the users were not saved");
         Fail::text(format!("ERR There was an error trying to save the ACLs: {error}"))
@@ -339,30 +316,15 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if name.bytes().any(|b| b.is_ascii_whitespace() || b == 0) {
         return Err(Fail::of("ERR Usernames can't contain spaces or null characters"));
     }
-    if call.state.is_routed() {
-        call.change_remote(Change::Begin)?;
-        let user = call.state.acl.changed(name, &call.args[3..]).map_err(Fail::text)?;
-        call.change_remote(Change::CheckUser(&user))?;
-        let says_off =
-            |rule: &&[u8]| rule.eq_ignore_ascii_case(b"off") || rule.eq_ignore_ascii_case(b"reset");
-        let is_switched_off = !user.is_on && call.args[3..].iter().any(says_off);
-        call.change_remote(Change::PutUser(user))?;
-        if is_switched_off {
-            call.change_remote(Change::SwitchOff(name))?;
-        }
-        return Ok(Reply::Ok);
+    call.change(Change::Begin)?;
+    let user = call.state.acl.changed(name, &call.args[3..]).map_err(Fail::text)?;
+    call.change(Change::CheckUser(&user))?;
+    let says_off = |rule: &&[u8]| rule.eq_ignore_ascii_case(b"off") || rule.eq_ignore_ascii_case(b"reset");
+    let is_switched_off = !user.is_on && call.args[3..].iter().any(says_off);
+    call.change(Change::PutUser(user))?;
+    if is_switched_off {
+        call.change(Change::SwitchOff(name))?;
     }
-    let user = call.state.acl.set(name, &call.args[3..]).map_err(Fail::text)?;
-    if name == DEFAULT {
-        // `CONFIG GET` must not show an outdated password.
-        let outdated = call
-            .state
-            .config
-            .password
-            .take_if(|password| !user.passwords.contains(&hash(password.as_bytes())));
-        call.state.acl.outdated_password = outdated.or(call.state.acl.outdated_password.take());
-    }
-    call.state.replace_user(call.client, name, Some(&user));
     Ok(Reply::Ok)
 }
 

@@ -93,9 +93,9 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if !rest.is_empty() {
         return Err(Fail::SYNTAX);
     }
-    let is_shared = call.state.is_routed() && sets_shared_setting(call.args);
+    let is_shared = call.state.is_gateway() && sets_shared_setting(call.args);
     if is_shared {
-        call.change_remote(Change::Begin)?;
+        call.change(Change::Begin)?;
     }
     let mut config = call.state.config.clone();
     let mut done: Vec<&str> = Vec::new();
@@ -148,13 +148,13 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         user
     });
     if is_shared && let Some(user) = &default {
-        call.change_remote(Change::CheckUser(user))?;
+        call.change(Change::CheckUser(user))?;
     }
-    room::configure(call.keys, &config, call.state.remote_status.is_gateway)?;
+    room::configure(call.keys, &config, call.state.is_gateway())?;
     let old = std::mem::replace(&mut call.state.config, config);
     if let Err((name, what)) = ask_system(call.state, &old) {
         call.state.config = old;
-        room::configure(call.keys, &call.state.config, call.state.remote_status.is_gateway)?;
+        room::configure(call.keys, &call.state.config, call.state.is_gateway())?;
         return Err(Fail::text(format!(
             "ERR CONFIG SET failed (possibly related to argument '{name}') - {what}"
         )));
@@ -165,10 +165,10 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
             done.iter().filter(|name| **name != "requirepass").filter_map(|name| settings::find(name));
         stored
             .filter(|setting| setting.is_shared)
-            .try_for_each(|setting| call.change_remote(Change::Setting(setting)))?;
+            .try_for_each(|setting| call.change(Change::Setting(setting)))?;
     }
     match default {
-        Some(user) if is_shared => call.change_remote(Change::Password(user, old.password))?,
+        Some(user) if is_shared => call.change(Change::Password(user, old.password))?,
         Some(user) => {
             // Authenticated clients stay authenticated.
             let user = call.state.acl.insert(user);
@@ -252,12 +252,10 @@ fn reset_statistics(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
-    if call.state.is_routed() {
-        call.change_remote(Change::Begin)?;
-    }
+    call.change(Change::Begin)?;
     let (mut config, mut users) = call
         .state
-        .routed()
+        .gateway()
         .and_then(|remote| remote.own_configuration(call.state))
         .unwrap_or_else(|| (call.state.config.clone(), call.state.acl.all().cloned().collect()));
     if config.acl_file.is_some() {
@@ -282,9 +280,7 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let lines: Vec<_> = users.iter().map(|user| user.words()).collect();
     conf_file::replace(file, &conf_file::rewritten(&text, &config, &lines)).map_err(fail)?;
-    if call.state.is_routed() {
-        call.change_remote(Change::SaveUsers(&users))?;
-    }
+    call.change(Change::SaveUsers(&users))?;
     Ok(Reply::Ok)
 }
 

@@ -123,8 +123,9 @@ pub const COMMANDS: &[Command] = &[
 fn refresh(call: &mut Call<'_>) -> Answer<()> {
     /// A sentinel row that is never stored. Every library change deletes it, so concurrent changes conflict.
     const GUARD: &[u8] = b"libraries";
-    let (libraries, txn) = (&mut call.state.scripts.libraries, call.keys.txn());
-    if call.state.remote.is_none() || libraries.is_changed {
+    let (is_standalone, libraries, txn) =
+        (call.state.is_standalone(), &mut call.state.scripts.libraries, call.keys.txn());
+    if is_standalone || libraries.is_changed {
         return Ok(());
     }
     txn.require(Unchanged { table: Table::System, key: GUARD.to_vec(), since: txn.since() });

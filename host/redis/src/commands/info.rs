@@ -98,7 +98,7 @@ fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         output = client.waiting_bytes().max(output);
     }
     line(out, format_args!("connected_clients:{connected}"));
-    if state.remote.is_some() {
+    if !state.is_standalone() {
         line(out, format_args!("nokv_gateway_clients:{}", state.clients.len()));
     }
     line(out, format_args!("cluster_connections:0"));
@@ -162,9 +162,9 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let (state, counters) = (&call.state, &call.state.counters);
     line(out, format_args!("total_connections_received:{}", counters.connections));
     line(out, format_args!("total_commands_processed:{}", counters.commands));
-    if state.remote.is_some() {
+    if !state.is_standalone() {
         line(out, format_args!("commands_at_leaders:{}", counters.at_leaders));
-        for (reason, count) in state.routed().iter().flat_map(|remote| remote.statistics().slow_routes) {
+        for (reason, count) in state.gateway().iter().flat_map(|remote| remote.statistics().slow_routes) {
             line(out, format_args!("commands_in_gateway_{reason}:{count}"));
         }
     }
@@ -242,7 +242,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
             line(out, format_args!("nokv_following_gateway:{address}"));
         }
         line(out, format_args!("slave_priority:100"));
-        line(out, format_args!("slave_read_only:{}", u8::from(settings.is_read_only || state.is_routed())));
+        line(out, format_args!("slave_read_only:{}", u8::from(settings.is_read_only || state.is_gateway())));
         line(out, format_args!("replica_announced:1"));
     }
     let replicas = state.replicas_shown();

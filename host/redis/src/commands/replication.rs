@@ -161,8 +161,8 @@ fn role(call: &mut Call<'_>) -> Answer<Reply> {
 fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     let (host, port) = (call.args[1], call.args[2]);
     let is_no_one = is(host, "no") && is(port, "one");
-    if call.state.is_routed() && (is_no_one || (is(host, "abort") && is(port, "sync"))) {
-        return call.change_remote(Change::Promote { is_forced: !is_no_one }).map(|()| Reply::Ok);
+    if call.state.is_gateway() && (is_no_one || (is(host, "abort") && is(port, "sync"))) {
+        return call.change(Change::Promote { is_forced: !is_no_one }).map(|()| Reply::Ok);
     }
     if is_no_one {
         if call.state.config.replicated.master.take().is_some() {
@@ -180,9 +180,9 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     let port = port.ok_or(Fail::of("ERR Invalid master port"))?;
     let master = (String::from_utf8_lossy(host).into_owned(), port);
     let already = Reply::Status("OK Already connected to specified master".into());
-    if call.keys.is_remote() {
+    if call.keys.is_shared() {
         let mut is_followed = false;
-        call.change_remote(Change::Follow(master, &mut is_followed))?;
+        call.change(Change::Follow(master, &mut is_followed))?;
         return Ok(if is_followed { already } else { Reply::Ok });
     }
     let master = Some(master);

@@ -117,11 +117,11 @@ fn exists(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn load(call: &mut Call<'_>) -> Answer<Reply> {
     let text = call.args[2];
-    if !call.state.is_routed() {
+    if !call.state.is_gateway() {
         return call.state.scripts.load(text).map(Reply::bulk);
     }
     let name = call.state.scripts.cache.stage_load(text)?;
-    call.change_remote(Change::PutScript(text)).map(|()| Reply::bulk(name))
+    call.change(Change::PutScript(text)).map(|()| Reply::bulk(name))
 }
 
 fn flush(call: &mut Call<'_>) -> Answer<Reply> {
@@ -130,11 +130,7 @@ fn flush(call: &mut Call<'_>) -> Answer<Reply> {
         [how] if is(how, "async") || is(how, "sync") => {}
         _ => return Err(Fail::of("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
     }
-    if call.state.is_routed() {
-        call.change_remote(Change::FlushScripts)?;
-    } else {
-        call.state.scripts.flush();
-    }
+    call.change(Change::FlushScripts)?;
     Ok(Reply::Ok)
 }
 

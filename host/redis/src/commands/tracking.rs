@@ -31,7 +31,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     if !is(mode, "on") {
         return Err(Fail::SYNTAX);
     }
-    if call.keys.is_remote() && !call.state.is_routed() {
+    if call.keys.is_shared() && !call.state.is_gateway() {
         return Err(Fail::of(
             "ERR other servers write to this store, so nobody can say when a cached key changes",
         ));

@@ -18,7 +18,7 @@ use crate::server::client::ClientRef;
 use crate::server::connection::Shared;
 use crate::server::dispatch::Pending;
 use crate::server::exec::Server;
-use crate::server::remote::{Change, Event, Later, Peer, Remote, Statistics};
+use crate::server::remote::{Change, Event, Later, Peer, Remote, Statistics, Topology};
 use crate::server::state::State;
 use crate::store::backend::Backend;
 use crate::store::effects::Listeners;
@@ -49,6 +49,7 @@ pub(crate) async fn attach(
         expiry_due_ms: Cell::new(cluster.steady_ms() + EXPIRY_POLL_MS),
         cluster,
     });
+    shared.server.borrow_mut().state.topology = Topology::LegacyPeer;
     shared.server.borrow_mut().state.remote = Some(remote.clone());
     shared.server.borrow_mut().state.notify_remote(Event::RequestEnded);
     tokio::select! {

@@ -99,7 +99,7 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::None);
     }
     let wants_stream = !call.state.replication.replicas.get(&id).is_some_and(|replica| replica.is_rdb_only);
-    if wants_stream && call.keys.is_remote() {
+    if wants_stream && call.keys.is_shared() {
         return Err(NO_REPLICAS);
     }
     if call.state.is_replica() && call.state.replication.link.state != super::LinkState::Up {
@@ -138,7 +138,7 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
     let mut source = Source::new(call.keys, now)?.ok_or(NO_REPLICAS)?;
     let detected = call.state.replication.replicas.get(&id).and_then(|replica| replica.target);
     source.target = detected.unwrap_or_else(|| call.state.config.rdb_target());
-    if call.state.replication.backlog.is_none() && !call.keys.is_remote() {
+    if call.state.replication.backlog.is_none() && !call.keys.is_shared() {
         // Earlier writes were not recorded, so use a new replication id to rule out partial resyncs from
         // them.
         let replication = &mut call.state.replication;
@@ -216,7 +216,7 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
         (client.id, client.written_to)
     };
     let wanted = Waiting { client, offset, replicas, is_for_sync };
-    if call.state.is_routed() {
+    if call.state.is_gateway() {
         let reply = call.wait_for(&[], seconds, wanted.reply(0));
         let count = u32::try_from(replicas.max(0)).unwrap_or(u32::MAX);
         if call.client.borrow().blocked.is_some() {

@@ -168,7 +168,7 @@ impl State {
     /// The error for client writes, if they are refused now.
     pub(crate) fn denies_writes(&self) -> Option<&'static str> {
         match self.is_replica() {
-            true if self.config.replicated.is_read_only || self.is_routed() => Some(READ_ONLY),
+            true if self.config.replicated.is_read_only || self.is_gateway() => Some(READ_ONLY),
             false if !self.has_replicas() => Some(TOO_FEW),
             _ => None,
         }
@@ -190,7 +190,7 @@ impl State {
         let flags: Vec<Flags> = queued.chain([own]).collect();
         // The check includes commands that `MULTI` queued before the load began. A gateway allows `REPLICAOF` while
         // loading; otherwise a cluster that lost its master would stay in `LOADING` forever.
-        let ends_load = self.is_routed() && is_replicaof(command);
+        let ends_load = self.is_gateway() && is_replicaof(command);
         let needs_data = !ends_load && flags.iter().any(|flags| !flags.has(Flags::LOADING));
         let writes = flags.iter().any(|flags| flags.has(Flags::WRITE));
         let needs_master = flags.iter().any(|flags| !flags.has(Flags::STALE));

@@ -92,7 +92,7 @@ pub(super) fn start(
     client.fd = socket.number();
     client.is_tls = tls.is_some();
     client.socket = (tls.is_none() && thread.is_none()).then(|| socket.clone());
-    client.life.socket = Some(socket.clone());
+    client.request.socket = Some(socket.clone());
     let client = Rc::new(RefCell::new(client));
     state.clients.insert(id, client.clone());
     match tls.cloned() {

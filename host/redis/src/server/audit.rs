@@ -133,7 +133,7 @@ impl State {
             let command = self.table.entries()[call.command].command;
             // On a single server, the users and settings that a failed transaction has changed stay changed.
             let stays =
-                has_run && request.multi.is_some() && !self.is_routed() && !command.flags.has(Flags::WRITE);
+                has_run && request.multi.is_some() && !self.is_gateway() && !command.flags.has(Flags::WRITE);
             let continues = matches!(command.name, "bgsave" | "bgrewriteaof" | "sync" | "psync");
             let outcome = match (call.error.as_deref(), line.as_deref().filter(|_| !stays)) {
                 (None, Some(line)) if is_unknown => Outcome::Unknown(reason(call, line)),

@@ -69,7 +69,7 @@ impl Server {
             }
             let mode = Mode { is_tentative: true, yields: true, ticket: None };
             let turn = (!scheduler.wake_order.is_empty()).then(|| self.wake_turn(&scheduler, &key));
-            if !scheduler.is_remote
+            if !self.state.is_gateway()
                 && turn.as_ref().is_none_or(Ticket::is_granted)
                 && self.serve_inline(&key, mode)
             {
@@ -128,7 +128,7 @@ impl Server {
         let is_free = |client: &&ClientRef| {
             if client.borrow().in_flight {
                 waiting.note_missed(key);
-            } else if client.borrow().life.is_piped {
+            } else if client.borrow().request.is_piped {
                 // The write may have overtaken the client's close on another I/O thread.
                 client.borrow_mut().check_presence();
             }

@@ -130,7 +130,7 @@ impl Server {
             // The commit conflicted with another writer: restart the script.
             Ok(None) => {
                 execution = self.state.execution(&self.keys, client, false);
-                self.tries(client, request, Mode::default(), &mut execution)
+                self.run_with_retries(client, request, Mode::default(), &mut execution)
             }
             Ok(Some(answer)) => Ok(answer),
             Err(deferral) => Err(deferral),
@@ -152,7 +152,7 @@ impl Server {
     }
 
     /// Reloads the function libraries if a transaction changed them but did not commit.
-    pub(super) fn libraries_as_stored(&mut self) {
+    pub(super) fn roll_back_functions(&mut self) {
         let libraries = &mut self.state.scripts.libraries;
         if libraries.is_changed
             && let Err(fail) = libraries.restore(self.keys.txn().backend().as_ref())

@@ -9,7 +9,7 @@ use nokv_core::read::fetch::Fetch;
 use tokio::sync::Notify;
 
 use super::held::{Names, Watches};
-use super::request::Life;
+use super::request::RequestState;
 use super::socket::Socket;
 use super::steps::Rest;
 use super::tracking::{Mode, Tracks};
@@ -242,7 +242,7 @@ pub struct Client {
     #[doc(hidden)]
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
     #[doc(hidden)]
-    pub life: Life,
+    pub request: RequestState,
     /// Wakes the task of its units, which waits until the output is sent.
     pub(super) on_drained: Option<Rc<Notify>>,
     /// The blocks that its next requests have missed.
@@ -306,7 +306,7 @@ impl Client {
             unblocked: None,
             deadline_ms: None,
             unshared: 0,
-            life: Life::default(),
+            request: RequestState::default(),
             on_drained: None,
             fetch: Fetch::default(),
             peer_answers: BTreeMap::new(),
@@ -384,7 +384,7 @@ impl Client {
             return;
         }
         if self.out.is_empty()
-            && (self.life.is_piped || bytes.len() > self.out.capacity().max(FIRST_OUT_BYTES))
+            && (self.request.is_piped || bytes.len() > self.out.capacity().max(FIRST_OUT_BYTES))
         {
             self.out = bytes;
         } else {
@@ -525,7 +525,7 @@ impl Client {
             self.close = Some(close);
         }
         if self.stop_waiting().is_some() || close == Close::Now {
-            self.life.cancellation.set();
+            self.request.cancellation.set();
         }
         self.note_drained();
         self.wake.notify_one();

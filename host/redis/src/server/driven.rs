@@ -57,7 +57,7 @@ impl Driven {
         let shared =
             Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
         remote::attach(&shared, crate::compat::connector(&backend), start_worker, None, timeout).await?;
-        if shared.server.borrow().state.remote.is_none() {
+        if shared.server.borrow().state.is_standalone() {
             return Err(ServeError::Store("the store is no cluster".to_owned()));
         }
         Ok(Self(shared))

@@ -53,7 +53,7 @@ impl Eraser {
 pub(crate) fn bgrewriteaof(call: &mut Call<'_>) -> Reply {
     crate::rdb::save::sync(call);
     let when = if call.in_exec || call.state.eraser.running.is_some() { "scheduled" } else { "started" };
-    call.state.eraser.is_wanted |= !call.keys.is_remote();
+    call.state.eraser.is_wanted |= !call.keys.is_shared();
     call.state.jobs.done.notify_one();
     Reply::Status(format!("Background append only file rewriting {when}").into())
 }

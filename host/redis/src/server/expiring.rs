@@ -89,7 +89,7 @@ impl Server {
     ) -> Answer<bool> {
         let scheduler = self.state.scheduler.as_ref();
         let result =
-            match scheduler.is_some_and(|scheduler| scheduler.is_remote || scheduler.is_cleaning.get()) {
+            match scheduler.is_some_and(|scheduler| self.state.is_gateway() || scheduler.is_cleaning.get()) {
                 true => Err(WOULD_BLOCK),
                 false => self.without_blocking(|server| {
                     server.begin();

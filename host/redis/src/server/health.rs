@@ -20,7 +20,7 @@ pub(crate) struct Health {
 impl State {
     fn replication_condition(&self) -> Option<Condition> {
         // All gateways of a cluster share their role, so no other one would serve.
-        let refuses = (self.loading.is_some() || self.is_stale()) && self.remote.is_none();
+        let refuses = (self.loading.is_some() || self.is_stale()) && self.is_standalone();
         let severity = if refuses { Severity::Unready } else { Severity::Warning };
         if self.loading.is_some() {
             return Some(Condition::new("loading", severity, "the server is loading a dump", "wait"));
@@ -63,7 +63,7 @@ impl Server {
     #[inline]
     pub(super) fn check_storage(&mut self, command: &Command) -> Answer<()> {
         if command.name == "ping"
-            && self.state.remote.is_none()
+            && self.state.is_standalone()
             && let Some(cause) = self.keys.txn().backend().failure()
         {
             return Err(Fail::text(format!(

@@ -134,7 +134,7 @@ impl State {
             |client: &Client| bytes_of(client) > 0 && !client.no_evict && !spared.contains(&client.id);
         let candidates = || self.open_clients().filter(|client| may_go(&client.borrow()));
         let is_outside =
-            |client: &&ClientRef| client.borrow().is_fed() || client.borrow().life.memory.is_set_aside;
+            |client: &&ClientRef| client.borrow().is_fed() || client.borrow().request.memory.is_set_aside;
         let outside_bytes: usize = candidates().filter(is_outside).map(size).sum();
         let blames_outside = has_pool && outside_bytes > max / 4;
         // A client above half of the limit has not asked the pool, or it would be in overdraft.

@@ -290,7 +290,7 @@ impl Bound {
         if let Some(name) = to_load {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), name));
         }
-        let routed = shared.server.borrow().state.routed();
+        let routed = shared.server.borrow().state.gateway();
         let following = match routed {
             Some(remote) => tokio::task::spawn_local(remote.follow(configured_master).await?),
             None => tokio::task::spawn_local(follow::run(shared.clone())),
@@ -338,7 +338,7 @@ impl Bound {
         }
         drop(shared.threads.take());
         let load_runs =
-            |state: &State| state.loading.is_some() && state.failure.is_none() && !state.is_routed();
+            |state: &State| state.loading.is_some() && state.failure.is_none() && !state.is_gateway();
         let is_loading = load_runs(&shared.server.borrow().state);
         shared.server.borrow_mut().stop_threads();
         while load_runs(&shared.server.borrow().state) {
@@ -422,7 +422,7 @@ impl Server {
             self.warn_of_cleanup(&fail);
             true
         });
-        if self.keys.has_leftovers() && self.state.is_routed() {
+        if self.keys.has_leftovers() && self.state.is_gateway() {
             self.clean_up(Vec::new());
         } else if self.keys.has_leftovers() && !self.is_busy() {
             self.begin();
@@ -466,7 +466,7 @@ impl Server {
             remote.close();
         }
         // The counts do not include a commit whose effects are not published. So they are not stored then.
-        if self.state.is_routed() || self.state.is_committing() {
+        if self.state.is_gateway() || self.state.is_committing() {
             return;
         }
         if self.keys.close(now_ms()).is_err() {

@@ -21,7 +21,7 @@ use super::listeners::Listeners;
 use super::metrics::CommandsRefresh;
 pub use super::metrics::Shared;
 use super::pubsub::PubSub;
-use super::remote::{Remote, RemoteStatus};
+use super::remote::{Remote, RemoteStatus, Topology};
 use super::request::{Pool, Watch};
 use super::syncer::SyncHandle;
 use super::tracking::Tracking;
@@ -69,6 +69,7 @@ pub struct State {
     pub remote: Option<Rc<dyn Remote>>,
     #[doc(hidden)]
     pub remote_status: RemoteStatus,
+    pub(crate) topology: Topology,
     pub(crate) health: super::health::Health,
     /// Runs the units that cannot finish on the connection thread. Without it they all run there.
     #[doc(hidden)]
@@ -184,6 +185,7 @@ impl State {
             clients: BTreeMap::new(),
             pubsub: PubSub::default(),
             remote: None,
+            topology: Topology::Standalone,
             remote_status: RemoteStatus::default(),
             health: Default::default(),
             scheduler: None,

@@ -202,7 +202,7 @@ fn batch<'u>(
     let (db, key) = first.keys.first().map_or((first.db, &[][..]), |(db, key)| (*db, &key[..]));
     let (key, needs_time) = ((server.keys.space(db), key), units.iter().any(needs_time));
     let writer = first.writes().then(|| client.borrow());
-    let cancellation = writer.as_ref().map(|client| client.life.cancellation.clone());
+    let cancellation = writer.as_ref().map(|client| client.request.cancellation.clone());
     let target =
         Target { region, key, needs_time, version: first.version, deadline_ms, client: cancellation };
     let batch = UnitBatch {

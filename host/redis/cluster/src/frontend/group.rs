@@ -188,7 +188,7 @@ impl Task {
             };
             let (mut jobs, own) = (Vec::from_iter(group.iter_mut().map(job)), transaction.clone());
             let clients =
-                group.iter().map(|(member, _)| member.client.borrow().life.cancellation.clone()).collect();
+                group.iter().map(|(member, _)| member.client.borrow().request.cancellation.clone()).collect();
             let work = move || {
                 let outcome = execute(&*own, &mut fork, &mut jobs, is_mixed).map(|responses| {
                     own.commit_for(clients);

@@ -275,9 +275,9 @@ impl Task {
             let committed = begin_commit().and_then(|()| commit(&mut ran));
             Ended { ran, committed, rewatched: Rewatched::new() }
         };
-        client.borrow_mut().life.is_on_worker = true;
+        client.borrow_mut().request.is_on_worker = true;
         let mut ended = worker.run(work).await?;
-        client.borrow_mut().life.is_on_worker = false;
+        client.borrow_mut().request.is_on_worker = false;
         if would_block(&ended.ran.responses) && !client.borrow().lacks_memory() {
             match &mut ended.ran.units[..] {
                 [unit] => unit.escalate(),
@@ -295,7 +295,7 @@ impl Task {
         transaction: &Arc<dyn Transaction>,
     ) -> impl FnOnce() -> Result<(), CommitError> + use<> {
         let meter = self.server().state.meter(&mut client.borrow_mut());
-        let (transaction, cancellation) = (transaction.clone(), client.borrow().life.cancellation.clone());
+        let (transaction, cancellation) = (transaction.clone(), client.borrow().request.cancellation.clone());
         move || {
             meter.close();
             transaction.commit_for(vec![cancellation]);

@@ -32,7 +32,7 @@ pub fn counted(keys: &mut Keyspace, db: u8) -> Answer<Option<u64>> {
 /// The number of keys in a database, if available. On a shared backend, a count up to a finite `enough` is a
 /// short scan.
 pub(super) fn size(keys: &mut Keyspace, db: u8, enough: u64) -> Answer<Option<u64>> {
-    if !keys.is_remote() {
+    if !keys.is_shared() {
         return counted(keys, db);
     }
     let (table, now, txn) = (Table::Keys(keys.space(db)), keys.now(), keys.txn_ref());

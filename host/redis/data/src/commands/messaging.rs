@@ -37,7 +37,7 @@ fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
     // The count may miss subscribers on other servers, and those who get an error because their pattern is too
     // expensive. So a message without known receivers is dropped only in a transaction or script, which can
     // publish without bound.
-    if count > 0 || !call.in_exec || call.keys.is_remote() {
+    if count > 0 || !call.in_exec || call.keys.is_shared() {
         call.keys.effects().message(to, channel, message);
     }
     Ok(Reply::count(count))

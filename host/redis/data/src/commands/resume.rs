@@ -44,7 +44,7 @@ impl Call<'_> {
         position: Vec<u8>,
     ) -> Answer<u64> {
         let cursors = self.host.cursors()?;
-        if !self.keys.is_remote() {
+        if !self.keys.is_shared() {
             return Ok(cursors.hold(scope, from, position));
         }
         // Storing the position waits for the cluster, so a tentative attempt stops here and reruns on a worker.

@@ -104,7 +104,7 @@ impl<'a> Wanted<'a> {
 
 fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let number = parse(call.args[1])?;
-    let count = if call.keys.is_remote() { SHARED_COUNT } else { COUNT };
+    let count = if call.keys.is_shared() { SHARED_COUNT } else { COUNT };
     let wanted = Wanted::with_default_count(&call.args[2..], true, count)?;
     let scope = Scope::Keys { space: call.keys.space(call.db) };
     // Scan only the keys that start with the pattern's literal prefix.
@@ -189,7 +189,7 @@ fn randomkey(call: &mut Call<'_>) -> Answer<Reply> {
     let key = match databases::size(call.keys, call.db, WALKED_MAX + 1)? {
         Some(0) => None,
         Some(size) if size <= WALKED_MAX => call.keys.key_after(call.db, b"", random::below(size))?,
-        Some(size) if size <= SURVEYED_MAX && !call.keys.is_remote() => call.keys.random_key(call.db)?,
+        Some(size) if size <= SURVEYED_MAX && !call.keys.is_shared() => call.keys.random_key(call.db)?,
         _ => match call.keys.sampled_key(call.db)? {
             None => call.keys.random_key(call.db)?,
             key => key,

@@ -19,7 +19,7 @@ impl Keyspace {
     /// exists.
     #[doc(hidden)]
     pub fn prefetch_members(&self, db: u8, key: &[u8], members: &[&[u8]]) {
-        if members.len() <= PACKED_MEMBERS_MAX && !self.is_remote() && self.may_pack(Kind::Hash) {
+        if members.len() <= PACKED_MEMBERS_MAX && !self.is_shared() && self.may_pack(Kind::Hash) {
             return;
         }
         let (backend, space) = (self.txn_ref().backend(), self.space(db));

@@ -229,7 +229,7 @@ impl Executor<'_> {
         }
         let Some(control) = self.site.control() else { return false };
         // On a gateway, time spent waiting for the cluster does not count toward `busy-reply-threshold`.
-        let calls = self.journal.calls.iter().filter(|_| self.keys.is_remote());
+        let calls = self.journal.calls.iter().filter(|_| self.keys.is_shared());
         let spent = run.started.elapsed().saturating_sub(calls.map(|(_, calls)| calls.spent).sum());
         if control.busy_after.is_some_and(|threshold| spent >= threshold) && control.slow.lock().is_none() {
             *control.command.lock() = args.iter().map(|arg| arg.to_vec()).collect();

@@ -195,7 +195,7 @@ fn the_head_tells_sets_of_integers() {
 }
 
 #[test]
-fn large_sets_are_combined_by_walks_and_by_looks() {
+fn sinter_and_sdiff_handle_unequal_sizes() {
     let mut bench = Bench::new();
     for i in 0..300 {
         bench.run(&format!("sadd all {i}"));

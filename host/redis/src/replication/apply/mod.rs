@@ -92,8 +92,8 @@ impl Master {
         let mut at = std::mem::take(&mut self.open);
         let mut parser = std::mem::take(&mut self.parser);
         // The pipeline holds the cheap commands from offset `of.taken` to `at`, which share a commit. Commands before
-        // `alone_to` were rolled back and run individually.
-        let (mut pipeline, mut alone_to) = (Pipeline::default(), 0);
+        // `unbatched_until` were rolled back and run individually.
+        let (mut pipeline, mut unbatched_until) = (Pipeline::default(), 0);
         let mut result = Ok(());
         let mut done = 0;
         while result.is_ok() {
@@ -103,9 +103,13 @@ impl Master {
             let request = if is_enough { Ok(None) } else { parser.parse(rest, &Limits::USUAL) };
             let Ok(Some(request)) = request else {
                 if !pipeline.is_empty() {
-                    result =
-                        self.settle(server, &mut pipeline, bytes, (&mut of.taken, &mut at, &mut alone_to));
-                    if at < alone_to {
+                    result = self.settle(
+                        server,
+                        &mut pipeline,
+                        bytes,
+                        (&mut of.taken, &mut at, &mut unbatched_until),
+                    );
+                    if at < unbatched_until {
                         parser.clear();
                     }
                     continue;
@@ -123,7 +127,7 @@ impl Master {
             let end = at + request.len;
             done += 1;
             server.clock = Clock::before_all();
-            let joined = if at >= alone_to {
+            let joined = if at >= unbatched_until {
                 server.join(&mut pipeline, &self.client, &args)
             } else {
                 Err(Apart::Alone)
@@ -132,12 +136,16 @@ impl Master {
                 Ok(()) => at = end,
                 Err(Apart::Failed) => {
                     server.undo(&mut pipeline, &self.client);
-                    (at, alone_to) = (of.taken, end);
+                    (at, unbatched_until) = (of.taken, end);
                 }
                 Err(Apart::Alone) if !pipeline.is_empty() => {
                     // Commit the pipeline first; this command is then parsed again.
-                    result =
-                        self.settle(server, &mut pipeline, bytes, (&mut of.taken, &mut at, &mut alone_to));
+                    result = self.settle(
+                        server,
+                        &mut pipeline,
+                        bytes,
+                        (&mut of.taken, &mut at, &mut unbatched_until),
+                    );
                 }
                 Err(Apart::Alone) => {
                     result = self.run(server, &args, (end - of.taken) as u64);
@@ -163,7 +171,7 @@ impl Master {
         server: &mut Server,
         pipeline: &mut Pipeline,
         bytes: &[u8],
-        (taken, at, alone_to): (&mut usize, &mut usize, &mut usize),
+        (taken, at, unbatched_until): (&mut usize, &mut usize, &mut usize),
     ) -> Result<(), String> {
         let offset = server.state.replication.offset + (*at - *taken) as u64;
         let db = self.client.borrow().db;
@@ -172,7 +180,7 @@ impl Master {
         server.keys.follow(None);
         if !is_committed {
             server.undo(pipeline, &self.client);
-            (*at, *alone_to) = (*taken, *at);
+            (*at, *unbatched_until) = (*taken, *at);
             return Ok(());
         }
         // If the commit's outcome is unknown, every reply is that error.

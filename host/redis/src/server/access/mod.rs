@@ -58,7 +58,7 @@ fn may_write<A: AsRef<[u8]>>(state: &State, command: &Command, args: &[A]) -> bo
 }
 
 /// Detects an HTTP `POST` line or `Host:` header (cross-protocol scripting).
-pub(super) fn is_of_web_page(args: &[&[u8]]) -> bool {
+pub(super) fn is_http_request(args: &[&[u8]]) -> bool {
     args.first().is_some_and(|word| word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:"))
 }
 
@@ -123,7 +123,7 @@ impl Server {
     }
 
     /// Closes a connection that sent an HTTP request, before its body can run as commands.
-    pub(super) fn end_web_page(&mut self, client: &ClientRef) {
+    pub(super) fn close_http_client(&mut self, client: &ClientRef) {
         /// Rate limit of the warning, since a web page can retry indefinitely.
         const LOGGED_EVERY: Duration = Duration::from_secs(60);
         let mut client = client.borrow_mut();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::Notify;
 
-use super::{Link, READ_BYTES, requests, sleep_until};
+use super::{Connection, READ_BYTES, requests, sleep_until};
 use crate::server::request::{Meter, RATION_BYTES};
 
 /// The size of the first read for a client that has no query buffer yet.
@@ -46,7 +46,7 @@ pub(super) async fn read_ahead(
     reader.take(room as u64).read_buf(input).await
 }
 
-impl Link<'_> {
+impl Connection<'_> {
     /// Handles the result of a read. Returns false if the connection must close now.
     pub(super) fn has_read(&mut self, read: std::io::Result<usize>) -> bool {
         match read {
@@ -57,7 +57,7 @@ impl Link<'_> {
             }
             Ok(bytes) => {
                 self.shared.server.borrow_mut().state.counters.bytes_in += bytes as u64;
-                self.client.borrow_mut().life.note_moved(bytes);
+                self.client.borrow_mut().request.note_moved(bytes);
                 self.holds_to_limits()
             }
         }
@@ -66,11 +66,11 @@ impl Link<'_> {
     /// On a cluster, each batch costs round trips. So after a read that filled the buffer, this takes what else has
     /// arrived. Returns false if the connection must close now.
     pub(super) async fn read_rest_of_batch(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> bool {
-        let may_grow = |link: &Self| {
-            let (state, len) = (&link.shared.server.borrow().state, link.input.len());
-            state.is_routed()
-                && (READ_BYTES..requests::BATCH_BYTES_MAX.min(link.room())).contains(&len)
-                && link.client.borrow().user.is_some()
+        let may_grow = |connection: &Self| {
+            let (state, len) = (&connection.shared.server.borrow().state, connection.input.len());
+            state.is_gateway()
+                && (READ_BYTES..requests::BATCH_BYTES_MAX.min(connection.room())).contains(&len)
+                && connection.client.borrow().user.is_some()
                 && !state.is_memory_short()
         };
         while self.input.len() == self.input.capacity() && may_grow(self) {
@@ -97,12 +97,12 @@ impl Link<'_> {
         // The end of a long pipeline arrives only after what precedes it is read.
         let most = {
             let (state, client) = (&self.shared.server.borrow().state, self.client.borrow());
-            let reads_ahead = client.user.is_some() && (state.is_routed() || client.life.is_overdue());
+            let reads_ahead = client.user.is_some() && (state.is_gateway() || client.request.is_overdue());
             if reads_ahead { (state.reply_room() / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
         let is_full = self.input.len() == self.input.capacity();
         let may_read = !self.is_at_end && (!is_full || self.input.len() < most.max(READ_BYTES));
-        self.client.borrow_mut().life.is_reading = may_read;
+        self.client.borrow_mut().request.is_reading = may_read;
         let is_open = tokio::select! {
             biased;
             read = read_next(reader, &mut self.input), if may_read => {
@@ -111,7 +111,7 @@ impl Link<'_> {
             }
             () = wake.notified() => true,
         };
-        self.client.borrow_mut().life.is_reading = false;
+        self.client.borrow_mut().request.is_reading = false;
         is_open
     }
 
@@ -133,13 +133,13 @@ impl Link<'_> {
             let wanted = if missing > 0 { missing } else { READ_BYTES.max(arrived / 8) };
             let state = &mut self.shared.server.borrow_mut().state;
             if !state.reserve_upload(&mut client, wanted) {
-                return client.life.memory.upload();
+                return client.request.memory.upload();
             }
             self.input.reserve_exact(wanted);
             client.query_free = self.input.capacity() - arrived;
             state.note_bytes(&mut client);
         }
-        client.life.memory.end_upload();
+        client.request.memory.end_upload();
         client.query_free = self.input.capacity() - arrived;
         None
     }

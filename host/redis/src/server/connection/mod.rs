@@ -83,7 +83,7 @@ impl Shared {
     /// Whether connections should proceed in phases. On a cluster, dispatch already groups them.
     fn has_many_local_clients(&self) -> bool {
         let state = &self.server.borrow().state;
-        state.clients.len() > 1 && !state.is_routed()
+        state.clients.len() > 1 && !state.is_gateway()
     }
 
     /// Runs a task on the server's thread.
@@ -106,7 +106,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// As [`serve`], for a stream on an I/O thread.
 pub(super) async fn serve_piped(shared: Rc<Shared>, client: ClientRef, piped: Piped) {
-    client.borrow_mut().life.is_piped = true;
+    client.borrow_mut().request.is_piped = true;
     serve_halves(&shared, &client, (&piped, &piped), Some(&piped.hints)).await;
     shared.server.borrow_mut().forget(&client);
 }
@@ -126,82 +126,82 @@ async fn serve_halves(
     (mut reader, mut writer): (impl AsyncRead + Unpin, impl Output),
     hints: Option<&RefCell<Hints>>,
 ) {
-    let mut link = Link { hints, ..Link::new(shared, client) };
+    let mut connection = Connection { hints, ..Connection::new(shared, client) };
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
     shared.server.borrow_mut().state.notify_remote(Event::Connected(client));
     loop {
         // A client that has left must stop waiting before another one's push can serve it.
-        let in_phases = !link.is_at_end && shared.has_many_local_clients();
+        let in_phases = !connection.is_at_end && shared.has_many_local_clients();
         if in_phases && hints.is_none() {
             after_ready_tasks().await;
         }
-        if client.borrow().life.is_overdue() && !client.borrow().in_flight {
+        if client.borrow().request.is_overdue() && !client.borrow().in_flight {
             // The end of the input may have arrived with the last bytes. The runtime sees it in its next turn.
             tokio::task::yield_now().await;
             client.borrow_mut().check_presence();
         }
-        link.is_more = link.take_requests();
+        connection.is_more = connection.take_requests();
         // An I/O thread forms its own phases, but writers still have to share a sync.
         if in_phases && (hints.is_none() || client.borrow().needs_durable > 0) {
             after_ready_tasks().await;
         }
         // May wait for writes to become durable.
-        if !link.flush(&mut reader, &mut writer, &mut durable).await {
+        if !connection.flush(&mut reader, &mut writer, &mut durable).await {
             break;
         }
         // The runtime polls the sockets only after dozens of turns while a task stays ready, as a bulk load's does.
-        if std::mem::take(&mut link.has_run_long) && in_phases && !link.is_more {
+        if std::mem::take(&mut connection.has_run_long) && in_phases && !connection.is_more {
             tokio::task::yield_now().await;
         }
         if client.borrow().in_flight {
             if !client.borrow().is_watched() {
                 wake.notified().await;
-            } else if !Box::pin(link.watch_in_flight(&mut reader, &wake)).await {
+            } else if !Box::pin(connection.watch_in_flight(&mut reader, &wake)).await {
                 break;
             }
             continue;
         }
         // In-flight units may have finished during the flush.
-        if std::mem::take(&mut link.was_in_flight) {
+        if std::mem::take(&mut connection.was_in_flight) {
             continue;
         }
         if client.borrow().is_done() {
-            link.drain(&mut writer).await;
+            connection.drain(&mut writer).await;
             break;
         }
         if client.borrow_mut().send_dump() {
             continue;
         }
-        if link.is_more {
+        if connection.is_more {
             tokio::task::yield_now().await;
             continue;
         }
-        if link.is_at_end && client.borrow().blocked.is_some() {
+        if connection.is_at_end && client.borrow().blocked.is_some() {
             continue;
         }
-        if link.is_at_end && !client.borrow().is_postponed {
-            link.drain(&mut writer).await;
+        if connection.is_at_end && !client.borrow().is_postponed {
+            connection.drain(&mut writer).await;
             break;
         }
         let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
-        let upload = if link.is_at_end { None } else { link.make_room() };
-        let may_read = upload.is_none() && !link.is_at_end;
-        client.borrow_mut().life.is_reading = may_read;
+        let upload = if connection.is_at_end { None } else { connection.make_room() };
+        let may_read = upload.is_none() && !connection.is_at_end;
+        client.borrow_mut().request.is_reading = may_read;
         tokio::select! {
             biased;
             () = sleep_until(until) => {
                 shared.server.borrow_mut().state.stop_waiting(client, None);
             }
-            read = read_next(&mut reader, &mut link.input), if may_read => {
-                if !link.has_read(read) || !link.read_rest_of_batch(&mut reader).await {
+            read = read_next(&mut reader, &mut connection.input), if may_read => {
+                if !connection.has_read(read) || !connection.read_rest_of_batch(&mut reader).await {
                     break;
                 }
             }
             () = wake.notified() => {}
             () = async { if let Some(upload) = &upload { upload.granted().await } }, if upload.is_some() => {}
         }
-        client.borrow_mut().life.is_reading = false;
+        client.borrow_mut().request.is_reading = false;
     }
     // Unblock the client now, because the stream shutdown may take a while.
     client.borrow_mut().end(Close::Now);
@@ -227,7 +227,7 @@ async fn sleep_until(until: Option<Instant>) {
     }
 }
 
-pub(super) struct Link<'s> {
+pub(super) struct Connection<'s> {
     shared: &'s Rc<Shared>,
     client: &'s ClientRef,
     parser: Parser,
@@ -241,7 +241,7 @@ pub(super) struct Link<'s> {
     /// Offset in `input` of the pipeline's first request.
     pipeline_from: usize,
     /// Requests before this offset were rolled back and must run individually.
-    alone_to: usize,
+    unbatched_until: usize,
     ahead: Ahead,
     /// The bytes of `input` that `ahead` has covered.
     seen: Range<usize>,
@@ -253,7 +253,7 @@ pub(super) struct Link<'s> {
     rehearsed_to: usize,
     /// Requests have arrived while units were in flight, so they do not share their deadline.
     has_read_in_flight: bool,
-    /// The last call of [`Link::take_requests`] ran many requests.
+    /// The last call of [`Connection::take_requests`] ran many requests.
     has_run_long: bool,
     /// Units that wait to be dispatched together, and their size.
     batch: Vec<Pending>,
@@ -261,7 +261,7 @@ pub(super) struct Link<'s> {
     /// On a cluster: the number of buffered bytes that arrived before the last refresh of the cached ACL and role.
     /// Requests within them are rejected without another refresh.
     fresh_bytes: usize,
-    /// The last call of [`Link::take_requests`] left units in flight.
+    /// The last call of [`Connection::take_requests`] left units in flight.
     was_in_flight: bool,
     /// There may be more to do without anything new from the client.
     is_more: bool,
@@ -269,7 +269,7 @@ pub(super) struct Link<'s> {
     is_at_end: bool,
 }
 
-impl<'s> Link<'s> {
+impl<'s> Connection<'s> {
     pub(super) fn new(shared: &'s Rc<Shared>, client: &'s ClientRef) -> Self {
         Self {
             shared,
@@ -280,7 +280,7 @@ impl<'s> Link<'s> {
             taken: 0,
             pipeline: Pipeline::default(),
             pipeline_from: 0,
-            alone_to: 0,
+            unbatched_until: 0,
             ahead: Ahead::default(),
             seen: 0..0,
             needs_load: false,
@@ -309,7 +309,7 @@ impl<'s> Link<'s> {
         let client = self.client.borrow();
         let bytes = client.waiting_bytes();
         // While memory is short, requests still run if they take more of it than the replies.
-        bytes + client.life.memory.spent_bytes <= RATION_BYTES
+        bytes + client.request.memory.spent_bytes <= RATION_BYTES
             || (bytes <= within_budget(if client.rest.is_some() { UNREAD_BYTES_MAX } else { OUT_PAUSE })
                 && client.reply_bytes() <= server.state.reply_room().max(self.input.len() - self.taken))
     }
@@ -333,7 +333,7 @@ impl<'s> Link<'s> {
                     return true;
                 }
                 client.sending = client.out.len();
-                client.life.memory.spent_bytes = client.out.capacity() - client.out.len();
+                client.request.memory.spent_bytes = client.out.capacity() - client.out.len();
                 std::mem::take(&mut client.out)
             };
             let needs = std::mem::take(&mut self.client.borrow_mut().needs_durable);
@@ -353,7 +353,7 @@ impl<'s> Link<'s> {
             }
             let (state, mut client) = (&mut self.shared.server.borrow_mut().state, self.client.borrow_mut());
             state.counters.bytes_out += len as u64;
-            (client.sending, client.life.memory.spent_bytes, client.life.is_sending) = (0, 0, false);
+            (client.sending, client.request.memory.spent_bytes, client.request.is_sending) = (0, 0, false);
             if client.out.is_empty() {
                 client.out =
                     if out.capacity() > KEPT_OUT_BYTES { Vec::with_capacity(KEPT_OUT_BYTES) } else { out };
@@ -379,14 +379,14 @@ impl<'s> Link<'s> {
             return false;
         }
         if writer.hand_over(out) {
-            self.client.borrow_mut().life.note_moved(len);
+            self.client.borrow_mut().request.note_moved(len);
             return true;
         }
         let wake = self.client.borrow().wake.clone();
         let (mut sent, mut blocked) = (0, None);
         while sent < len {
             let may_run = {
-                self.client.borrow_mut().life.is_sending = true;
+                self.client.borrow_mut().request.is_sending = true;
                 let client = self.client.borrow();
                 if client.close == Some(Close::Now) {
                     return false;
@@ -401,8 +401,8 @@ impl<'s> Link<'s> {
                                 Ok(bytes) => {
                                     (sent, blocked) = (sent + bytes, None);
                                     let mut client = self.client.borrow_mut();
-                                    client.life.note_moved(bytes);
-                                    client.life.memory.spent_bytes += bytes;
+                                    client.request.note_moved(bytes);
+                                    client.request.memory.spent_bytes += bytes;
                                     client.sending = len - sent;
                                 }
                             },
@@ -427,7 +427,7 @@ impl<'s> Link<'s> {
 
     /// Waits for the bytes that TLS or an I/O thread still holds. Returns false if the connection must close now.
     async fn drain(&mut self, writer: &mut impl Output) -> bool {
-        self.client.borrow_mut().life.is_sending = true;
+        self.client.borrow_mut().request.is_sending = true;
         loop {
             tokio::select! {
                 biased;

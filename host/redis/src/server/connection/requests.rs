@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use nokv_core::engine::CompressedValue;
 use nokv_core::read::fetch::{Fetch, Missed, ROUNDS_MAX};
 
-use super::{KEPT_BYTES_MAX, Link, READ_BYTES};
+use super::{Connection, KEPT_BYTES_MAX, READ_BYTES};
 use crate::resp::request::Limits;
 use crate::server::dispatch::{Deferral, Deferred, Pending};
 use crate::server::exec::{Server, protocol_error};
@@ -53,15 +53,15 @@ impl<'a> ArgList<'a> {
     }
 }
 
-impl Link<'_> {
+impl Connection<'_> {
     /// Runs the complete requests in the buffer. Returns true if there may be more work.
     pub(in crate::server) fn take_requests(&mut self) -> bool {
-        let is_more = !self.client.borrow().in_flight && self.run_requests();
+        let is_more = !self.client.borrow().in_flight && self.run_buffered();
         self.was_in_flight = self.client.borrow().in_flight;
         is_more && !self.was_in_flight
     }
 
-    fn run_requests(&mut self) -> bool {
+    fn run_buffered(&mut self) -> bool {
         let mut server = self.shared.server.borrow_mut();
         if self.client.borrow().rest.is_some() {
             server.stream_reply(self.client);
@@ -73,10 +73,10 @@ impl Link<'_> {
         }
         server.refresh_clock();
         let now = server.clock.started();
-        if server.state.is_draining(now) && !self.client.borrow().life.has_left() {
+        if server.state.is_draining(now) && !self.client.borrow().request.has_left() {
             return true;
         }
-        (self.alone_to, self.seen) = (0, 0..0);
+        (self.unbatched_until, self.seen) = (0, 0..0);
         let mut done = 0;
         self.needs_load = false;
         let scope = std::mem::take(&mut self.client.borrow_mut().fetch).enter();
@@ -128,7 +128,7 @@ impl Link<'_> {
             client.deadline_ms = None;
         }
         if is_empty {
-            client.life.end_wait();
+            client.request.end_wait();
         } else if server.state.watch.is_after_pause() {
             client.assume_overdue();
         }
@@ -201,7 +201,7 @@ impl Link<'_> {
                 return Step::Again;
             }
         };
-        if server.state.is_routed() {
+        if server.state.is_gateway() {
             self.route_request(server, request.len)
         } else {
             self.run_request(server, request.len, limits != Limits::STRANGER)
@@ -263,14 +263,14 @@ impl Link<'_> {
             && self.taken >= self.seen.end
             && is_authenticated
             && !matches!(prepared, Some(Prepared::Read(_)))
-            && server.state.remote.is_none()
+            && server.state.is_standalone()
         {
             let db = self.client.borrow().db;
             let covered = server
                 .without_blocking(|server| self.ahead.look((server.state.table, &server.keys), db, bytes));
             self.seen = self.taken..self.taken + covered;
         }
-        let joined = if is_one_of_many && self.taken >= self.alone_to {
+        let joined = if is_one_of_many && self.taken >= self.unbatched_until {
             server.join_prepared(&mut self.pipeline, self.client, args, prepared)
         } else {
             Err(Apart::Alone)
@@ -345,6 +345,6 @@ impl Link<'_> {
     fn undo(&mut self, server: &mut Server, to: usize) {
         server.undo(&mut self.pipeline, self.client);
         self.parser.clear();
-        (self.taken, self.alone_to) = (self.pipeline_from, to);
+        (self.taken, self.unbatched_until) = (self.pipeline_from, to);
     }
 }

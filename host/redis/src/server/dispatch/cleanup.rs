@@ -23,7 +23,7 @@ impl Server {
         let room = MET_MAX - scheduler.met.borrow().len();
         scheduler.met.borrow_mut().extend(met.into_iter().take(room));
         if !scheduler.is_cleaning.replace(true) {
-            let remote = self.state.routed();
+            let remote = self.state.gateway();
             scheduler.spawn(|task| async move {
                 match remote {
                     Some(remote) => remote.clean_up().await,
@@ -39,7 +39,7 @@ impl Server {
     pub(in crate::server) fn sweep_stale_rows(&mut self) {
         if self.is_busy()
             || self.state.excludes_writers()
-            || self.state.is_routed()
+            || self.state.is_gateway()
             || self.are_writes_stopped()
         {
             return;
@@ -125,9 +125,8 @@ impl Task {
 
     /// Runs one cleanup transaction. Returns whether more work is waiting.
     pub async fn clean_once(&self, snapshot: Arc<dyn Backend>) -> Option<Answer<bool>> {
-        let is_remote = self.scheduler.is_remote;
-
-        if is_remote && !self.server().may_expire() {
+        let is_gateway = self.server().state.is_gateway();
+        if is_gateway && !self.server().may_expire() {
             return Some(Ok(false));
         }
         let met = self.scheduler.met.take();
@@ -142,11 +141,11 @@ impl Task {
         let work = move || {
             let deleted = collect(&mut keys, &met, is_active);
             // An embedded database commits on the connection thread, in the order of its replication stream.
-            let committed = (is_remote && deleted.is_ok()).then(|| keys.commit());
+            let committed = (is_gateway && deleted.is_ok()).then(|| keys.commit());
             (keys, deleted, committed)
         };
         let (mut keys, deleted, committed) = self.scheduler.worker(false).await?.run(work).await?;
-        let turn = if is_remote { None } else { self.turn_to_write().await };
+        let turn = if is_gateway { None } else { self.turn_to_write().await };
         self.until_resumed(false).await;
         let server = &mut *self.server();
         let is_valid = server.may_expire()

@@ -66,7 +66,7 @@ impl Server {
         };
         let Request { entry, args, multi, .. } = request;
         let flags = entry.command.flags;
-        if let Some(remote) = self.state.remote.as_ref().filter(|_| scheduler.is_remote) {
+        if let Some(remote) = self.state.gateway() {
             // On a gateway, only units that need no round trip to the cluster run inline.
             let is_local =
                 multi.map_or_else(|| remote.is_local(&self.state, entry, args), |multi| multi.is_broken);
@@ -108,8 +108,10 @@ impl Server {
         let mut execution = self.state.execution(&self.keys, client, !mode.is_tentative);
         let user = request.multi.map(|_| client.borrow().user.clone());
         let answer = match mode.is_tentative {
-            true => self.without_blocking(|server| server.tries(client, request, mode, &mut execution)),
-            false => self.tries(client, request, mode, &mut execution),
+            true => {
+                self.without_blocking(|server| server.run_with_retries(client, request, mode, &mut execution))
+            }
+            false => self.run_with_retries(client, request, mode, &mut execution),
         };
         if let Some(user) = user.filter(|_| !matches!(answer, Ok(Ok(_)))) {
             // Roll back an `AUTH` inside a transaction that did not commit.
@@ -120,7 +122,7 @@ impl Server {
             // A paused script commits whenever it ends, so it cannot run beside a unit that excludes all writers.
             if mode.yields && mode.ticket.is_none() && self.state.excludes_writers() {
                 self.state.scripts.abandon();
-                self.libraries_as_stored();
+                self.roll_back_functions();
                 return Err(Deferral::Queued(Vec::new()));
             }
             self.state.busy = Some(Busy::new(client, request, db, Some(execution)));
@@ -146,7 +148,7 @@ impl Server {
     }
 
     /// Runs a unit, retrying on commit conflicts up to `TRIES` times.
-    pub(in crate::server) fn tries(
+    pub(in crate::server) fn run_with_retries(
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
@@ -183,13 +185,13 @@ impl Server {
             return Ok(Some(result));
         }
         if mode.is_tentative && self.has_torn_reads() {
-            self.libraries_as_stored();
+            self.roll_back_functions();
             return Err(Deferral::Slow);
         }
         let reply = match result {
             Ok(reply) => reply,
             Err(fail) => {
-                self.libraries_as_stored();
+                self.roll_back_functions();
                 // An error such as WRONGTYPE reveals stored data too.
                 let seq = self.keys.txn().backend().seq();
                 self.state.wait_until_durable(client, seq);
@@ -198,11 +200,11 @@ impl Server {
             }
         };
         if let Some(keys) = self.held_by_others(mode) {
-            self.libraries_as_stored();
+            self.roll_back_functions();
             return Err(Deferral::Queued(keys));
         }
         if !mode.is_tentative && !self.reserves_reply(client, request, mode) {
-            self.libraries_as_stored();
+            self.roll_back_functions();
             return Err(Deferral::Queued(Vec::new()));
         }
         // Rebuilding a collection that does not fit one batch takes long.
@@ -215,7 +217,7 @@ impl Server {
             }
             Err(error) => error,
         };
-        self.libraries_as_stored();
+        self.roll_back_functions();
         execution.session.selected = None;
         match error {
             CommitError::Conflict => Ok(None),
@@ -288,7 +290,7 @@ impl State {
         session.is_master = client.is_master;
         session.is_subscribed = client.subscriptions() > 0;
         // A cluster does not keep the snapshot of a cursor for long.
-        session.may_stream = may_stream && client.reply_mode == ReplyMode::On && !keys.is_remote();
+        session.may_stream = may_stream && client.reply_mode == ReplyMode::On && !keys.is_shared();
         let mut journal = Journal::default();
         journal.is_monitored = self.monitors > 0;
         journal.slow_from = Some(self.slow_from().unwrap_or(Duration::MAX));
@@ -362,7 +364,7 @@ pub(in crate::server) fn is_large<'a>(args: impl Iterator<Item = &'a [u8]>) -> b
 /// The error of a unit whose commit failed.
 pub fn commit_failure(keys: &Keyspace, error: Error) -> Fail {
     match error {
-        Error::BatchTooLarge { limit, .. } if keys.is_remote() => Fail::text(format!(
+        Error::BatchTooLarge { limit, .. } if keys.is_shared() => Fail::text(format!(
             "ERR a value or the changes of this command, or transaction, exceed the cluster's limit of {limit} bytes: nothing was changed"
         )),
         error => error.into(),

@@ -123,10 +123,10 @@ impl Task {
     /// Waits until `CLIENT PAUSE` has ended, or the request is cancelled.
     async fn until_unpaused(&self, client: &ClientRef) {
         while self.server().state.pause.is_some() && !client.borrow().is_cancelled() {
-            client.borrow_mut().life.is_paused = true;
+            client.borrow_mut().request.is_paused = true;
             self.scheduler.resumed.notified().await;
         }
-        client.borrow_mut().life.is_paused = false;
+        client.borrow_mut().request.is_paused = false;
     }
 
     /// Waits until the blocked clients woken by earlier writes to `keys` have been served. They may be waiting for memory,

@@ -23,7 +23,7 @@
 
 use nokv_redis_data::unit::Multi;
 
-use super::access::{is_of_multi, is_of_web_page};
+use super::access::{is_http_request, is_of_multi};
 use super::client::{ClientRef, Close, Queue, ReplyMode};
 use super::exec::Server;
 use super::prepare::Prepared;
@@ -105,8 +105,8 @@ impl Server {
         if args.is_empty() {
             return None;
         }
-        if is_of_web_page(args) {
-            self.end_web_page(client);
+        if is_http_request(args) {
+            self.close_http_client(client);
             return None;
         }
         client.borrow_mut().is_asking = true;
@@ -201,7 +201,7 @@ impl Server {
         self.state.note_error(&line);
         // On a cluster, a write whose outcome is unknown may still commit. It would land on top of the client's next
         // write, so the connection ends with the error.
-        if self.state.remote.is_some() && matches!(fail, Fail::Store(nokv_core::Error::OutcomeUnknown(_))) {
+        if !self.state.is_standalone() && matches!(fail, Fail::Store(nokv_core::Error::OutcomeUnknown(_))) {
             client.borrow_mut().end(Close::AfterReplies);
         }
         Reply::Error(line.into())

@@ -276,7 +276,7 @@ impl State {
         pending.needs_server |= self.table.data(entry).is_none();
         // Only the first unit of a batch passes admission again. A write that this server refuses now that it is a
         // replica must therefore not be batched.
-        pending.needs_server |= self.is_replica() && self.is_routed() && command.flags.has(Flags::WRITE);
+        pending.needs_server |= self.is_replica() && self.is_gateway() && command.flags.has(Flags::WRITE);
         pending.needs_transaction |= entry.at_leader.is_none();
         pending.needs_elements |= entry.at_leader == Some(Needs::Elements);
         match command.name {

@@ -98,7 +98,7 @@ impl Server {
         }
         let mut own = client.borrow_mut();
         // These may have run on this thread, with a reply of any size.
-        own.life.memory.has_written |= request.multi.is_some() || entry.command.flags.has(Flags::SCRIPT);
+        own.request.memory.has_written |= request.multi.is_some() || entry.command.flags.has(Flags::SCRIPT);
         own.db = session.selected.take().unwrap_or(own.db);
         own.rest = session.rest.take().or(own.rest.take());
         if state.tracking.is_on() && entry.parent.is_none_or(|parent| parent.name != "client") {
@@ -209,7 +209,7 @@ impl State {
         self.notify_remote(Event::Committed(effects, seq));
         if self.tracking.is_on() {
             self.send_invalidations(
-                self.remote.is_some().then_some(seq),
+                (!self.is_standalone()).then_some(seq),
                 Changed {
                     by,
                     written: &effects.touched,

@@ -18,7 +18,7 @@ use crate::executor::ScriptControl;
 use crate::server::client::{ClientRef, Close};
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
-use crate::server::remote::Event;
+use crate::server::remote::{Event, Topology};
 use crate::server::state::State;
 use crate::server::waiting::Expected;
 
@@ -37,8 +37,6 @@ pub type Work = Box<dyn FnOnce() + Send>;
 /// The worker pool and the coordination state of deferred units.
 pub struct Scheduler {
     shared: Weak<Shared>,
-    /// Units run in a [remote store](crate::server::remote).
-    pub(crate) is_remote: bool,
     /// Runs work on another thread.
     start: Box<dyn Fn(Work)>,
     workers: Semaphore,
@@ -74,16 +72,16 @@ pub struct Scheduler {
 
 impl Scheduler {
     /// Gives a server a scheduler, unless its backend can run units only inline.
-    pub(crate) fn install(shared: &Rc<Shared>, is_remote: bool, start: impl Fn(Work) + 'static) {
+    pub(crate) fn install(shared: &Rc<Shared>, is_gateway: bool, start: impl Fn(Work) + 'static) {
         let server = &mut *shared.server.borrow_mut();
         let backend = server.keys.txn().backend().clone();
-        let has_snapshots = is_remote || matches!(backend.snapshot(), Ok(Some(_)));
-        if !has_snapshots || !server.keys.set_blocking(!is_remote) {
+        let has_snapshots = is_gateway || matches!(backend.snapshot(), Ok(Some(_)));
+        if !has_snapshots || !server.keys.set_blocking(!is_gateway) {
             return;
         }
+        server.state.topology = if is_gateway { Topology::Gateway } else { Topology::Standalone };
         server.state.scheduler = Some(Rc::new(Self {
             shared: Rc::downgrade(shared),
-            is_remote,
             start: Box::new(start),
             workers: Semaphore::new(WORKERS),
             script_workers: Semaphore::new(WORKERS / 2),
@@ -250,9 +248,9 @@ impl Flight {
     pub fn start(client: &ClientRef, units: &[Pending]) -> Self {
         let mut own = client.borrow_mut();
         own.in_flight = true;
-        own.life.memory.unit_bytes = units.iter().map(|unit| unit.bytes).sum();
-        own.life.memory.has_written |= units.iter().any(Pending::writes);
-        own.life.is_pop = matches!(units, [.., unit] if unit.may_block() && unit.writes());
+        own.request.memory.unit_bytes = units.iter().map(|unit| unit.bytes).sum();
+        own.request.memory.has_written |= units.iter().any(Pending::writes);
+        own.request.is_pop = matches!(units, [.., unit] if unit.may_block() && unit.writes());
         let keys = match (&own.blocked, units.last().filter(|unit| unit.may_block())) {
             (Some(blocked), _) => &blocked.keys.iter().map(|key| (blocked.db, key.clone())).collect(),
             (None, Some(unit)) => &unit.keys,
@@ -279,7 +277,7 @@ impl Flight {
 impl Drop for Flight {
     fn drop(&mut self) {
         let Ok(mut client) = self.client.try_borrow_mut() else { return };
-        (client.in_flight, client.life.is_pop) = (false, false);
+        (client.in_flight, client.request.is_pop) = (false, false);
         if !self.has_ended {
             client.end(Close::Now);
         }
@@ -303,7 +301,7 @@ impl Task {
 
     /// Runs a client's units in order, and writes their replies. `None` if a worker has failed.
     pub(crate) async fn run(&self, client: &ClientRef, units: Vec<Pending>) -> Option<()> {
-        let remote = self.server().state.routed();
+        let remote = self.server().state.gateway();
         if let Some(remote) = remote {
             return remote.run(client.clone(), units).await;
         }

@@ -92,7 +92,7 @@ impl Lane {
                 wakers: (to_server.clone(), from_server),
                 credit: credit.clone(),
                 table: server.state.table,
-                backend: server.keys.txn_ref().backend().nonblocking().filter(|_| !server.keys.is_remote()),
+                backend: server.keys.txn_ref().backend().nonblocking().filter(|_| !server.keys.is_shared()),
             };
             (Self { doorbell, opened: sender }, end)
         };

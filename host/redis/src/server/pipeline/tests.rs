@@ -7,7 +7,7 @@ use nokv_vfs_mem::MemFs;
 use proptest::prelude::*;
 
 use super::super::client::ClientRef;
-use super::super::connection::{Link, Shared};
+use super::super::connection::{Connection, Shared};
 use super::super::syncer::Syncer;
 use super::{Apart, Pipeline};
 use crate::config::SyncPolicy;
@@ -37,7 +37,7 @@ impl Pipes {
 
     /// All lines arrive at once; gives the replies.
     fn send(&self, commands: &[&str]) -> String {
-        let mut link = Link::new(&self.shared, &self.client);
+        let mut link = Connection::new(&self.shared, &self.client);
         link.input = commands.iter().flat_map(|line| [line, "\r\n"]).collect::<String>().into_bytes();
         while link.take_requests() {}
         replies(&self.client)
@@ -80,7 +80,7 @@ fn a_pipeline_is_one_commit_beside_idle_clients() {
         let mut bench = Bench::new();
         let other = bench.connect();
         let pipes = Pipes::on(bench);
-        let mut link = Link::new(&pipes.shared, &other);
+        let mut link = Connection::new(&pipes.shared, &other);
         link.input = format!("{idle}\r\n").into_bytes();
         link.take_requests();
         assert!(!replies(&other).starts_with('-'), "{idle}");

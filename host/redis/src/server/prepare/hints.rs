@@ -34,7 +34,7 @@ impl Hints {
         if own.blocked.is_some() || own.is_postponed {
             return self.give_up();
         }
-        let Some(user) = own.user.as_ref().filter(|_| own.queue.is_none() && !server.keys.is_remote()) else {
+        let Some(user) = own.user.as_ref().filter(|_| own.queue.is_none() && !server.keys.is_shared()) else {
             self.view = None;
             return;
         };

@@ -18,7 +18,8 @@ use super::dispatch::{Pending, Scheduler, Work};
 use super::exec::Server;
 use super::state::State;
 use super::waiting::Key;
-use crate::acl::User;
+use crate::acl::user::hash;
+use crate::acl::{DEFAULT, User};
 use crate::commands::{Call, Entry};
 use crate::config::Config;
 use crate::fail::Answer;
@@ -39,6 +40,16 @@ mod waiters;
 pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
 /// As [`Later`], for a future that borrows.
 pub type Scoped<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Where a server's data is. Code below the server asks [`Keyspace::is_shared`](crate::store::keyspace::Keyspace::is_shared).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Topology {
+    Standalone,
+    /// Units run in a remote store, without blocking the connection thread.
+    Gateway,
+    /// A backend with the former `Cluster` interface: units run here, and only messages reach the peers.
+    LegacyPeer,
+}
 
 /// A remote store, before a server is attached to it.
 pub trait Connector {
@@ -69,9 +80,8 @@ pub(super) async fn attach(
     timeout: impl Future<Output = ()>,
 ) -> Answer<()> {
     let backend = shared.server.borrow_mut().keys.txn().backend().clone();
-    shared.server.borrow_mut().state.remote_status.is_gateway = connector.is_some();
     Scheduler::install(shared, connector.is_some(), start_worker);
-    match connector.filter(|_| shared.server.borrow().state.is_routed()) {
+    match connector.filter(|_| shared.server.borrow().state.is_gateway()) {
         Some(connector) => connector.attach(shared.clone(), bound, Box::pin(timeout)).await?,
         None => crate::compat::attach(shared, backend, bound, timeout).await,
     }
@@ -203,8 +213,6 @@ pub struct Peer {
 /// What a server knows of its remote store. Without one, all is empty.
 #[derive(Default)]
 pub struct RemoteStatus {
-    /// Whether the server was started with a [`Connector`].
-    pub(crate) is_gateway: bool,
     contact: contact::Contact,
     /// This server, as its peers know it.
     pub own: Peer,
@@ -289,23 +297,57 @@ impl KeyCount {
 }
 
 impl Call<'_> {
-    pub(crate) fn change_remote(&mut self, change: Change<'_>) -> Answer<()> {
-        let remote = self.state.remote.clone();
-        remote
-            .ok_or(crate::fail::Fail::of("ERR this backend keeps no state for its servers"))?
-            .change(self, change)
+    /// Changes users, settings or scripts: for the whole cluster on a gateway, and otherwise here.
+    pub(crate) fn change(&mut self, change: Change<'_>) -> Answer<()> {
+        if let Some(gateway) = self.state.gateway() {
+            return gateway.change(self, change);
+        }
+        let state = &mut *self.state;
+        match change {
+            Change::Begin | Change::CheckUser(_) | Change::SwitchOff(_) | Change::SaveUsers(_) => {}
+            Change::PutUser(user) => {
+                let user = state.acl.insert(user);
+                if user.name == DEFAULT {
+                    // `CONFIG GET` must not show an outdated password.
+                    let outdated =
+                        state.config.password.take_if(|old| !user.passwords.contains(&hash(old.as_bytes())));
+                    state.acl.outdated_password = outdated.or(state.acl.outdated_password.take());
+                }
+                state.replace_user(self.client, &user.name, Some(&user));
+            }
+            Change::DeleteUser(name) => {
+                if state.acl.remove(name) {
+                    state.replace_user(self.client, name, None);
+                }
+            }
+            Change::LoadUsers(file, wrong) => {
+                let old = Vec::from_iter(state.acl.all().map(|user| user.name.clone()));
+                state.acl.load(file).map_err(wrong)?;
+                for name in &old {
+                    state.replace_user(self.client, name, state.acl.get(name).cloned().as_ref());
+                }
+            }
+            Change::FlushScripts => state.scripts.flush(),
+            _ => return Err(crate::fail::Fail::of("ERR this backend keeps no state for its servers")),
+        }
+        Ok(())
     }
 }
 
 impl State {
-    /// Returns whether units run in a remote store, without blocking this thread.
-    pub(crate) fn is_routed(&self) -> bool {
-        self.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_remote)
+    #[inline]
+    pub(crate) fn is_gateway(&self) -> bool {
+        self.topology == Topology::Gateway
     }
 
-    /// The remote store, if [`State::is_routed`].
-    pub(crate) fn routed(&self) -> Option<Rc<dyn Remote>> {
-        self.remote.clone().filter(|_| self.is_routed())
+    #[inline]
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.topology == Topology::Standalone
+    }
+
+    /// The remote store, if [`State::is_gateway`].
+    pub(crate) fn gateway(&self) -> Option<Rc<dyn Remote>> {
+        self.remote.clone().filter(|_| self.is_gateway())
     }
 
     pub(crate) fn notify_remote(&mut self, event: Event<'_>) {

@@ -32,7 +32,7 @@ const SPARE_BYTES_MAX: usize = 256 << 10;
 
 /// What a client holds of the pool, and what it waits for.
 #[derive(Debug, Default)]
-pub(crate) struct Holdings {
+pub(crate) struct MemoryAccount {
     /// By [`Need`]: the buffers that the pool knows of.
     charged: [usize; 2],
     /// The arguments of the units in flight.
@@ -54,7 +54,7 @@ pub(crate) struct Holdings {
     pub(crate) is_set_aside: bool,
 }
 
-impl Holdings {
+impl MemoryAccount {
     pub(super) fn is_waiting(&self) -> bool {
         self.upload.iter().chain(&self.attempt).any(|reservation| !reservation.is_granted())
     }
@@ -77,7 +77,7 @@ impl Client {
     /// The memory of the replies that are not completely sent.
     #[inline]
     pub(crate) const fn reply_bytes(&self) -> usize {
-        self.out.len() + self.sending + self.life.memory.spent_bytes
+        self.out.len() + self.sending + self.request.memory.spent_bytes
     }
 
     /// Returns whether others fill the client's output buffer.
@@ -97,7 +97,7 @@ impl Client {
     /// What the pool should know of the client's buffers, by [`Need`].
     #[inline]
     fn buffers(&self) -> [usize; 2] {
-        let own = &self.life.memory;
+        let own = &self.request.memory;
         let queued = self.queue.as_ref().map_or(0, |queue| queue.bytes);
         // A transaction copies the arguments.
         let request = self.query_bytes + self.query_free + queued + 2 * own.unit_bytes;
@@ -111,13 +111,13 @@ impl Client {
     /// Returns whether the pool has refused the current attempt.
     #[doc(hidden)]
     pub fn lacks_memory(&self) -> bool {
-        self.life.memory.attempt.as_ref().is_some_and(|attempt| attempt.is_refused())
+        self.request.memory.attempt.as_ref().is_some_and(|attempt| attempt.is_refused())
     }
 
     /// Makes the next attempt wait until it has `bytes`.
     #[doc(hidden)]
     pub fn want_memory(&mut self, bytes: usize) {
-        self.life.memory.wanted_bytes = self.life.memory.wanted_bytes.max(bytes);
+        self.request.memory.wanted_bytes = self.request.memory.wanted_bytes.max(bytes);
     }
 
     /// Releases the memory of the last attempt, whose reply is charged by now. Returns whether the next one needs
@@ -125,10 +125,10 @@ impl Client {
     #[doc(hidden)]
     #[inline]
     pub fn end_attempt(&mut self) -> bool {
-        if let Some(attempt) = self.life.memory.attempt.take() {
+        if let Some(attempt) = self.request.memory.attempt.take() {
             self.want_memory(attempt.next_size());
         }
-        self.life.memory.wanted_bytes > 0
+        self.request.memory.wanted_bytes > 0
     }
 }
 
@@ -160,7 +160,7 @@ impl State {
     /// The replies that a leader may commit to for this client: its reservation, and its share of the free memory.
     #[doc(hidden)]
     pub fn reply_allowance(&self, client: &Client) -> usize {
-        let reserved = client.life.memory.attempt.as_ref().map_or(0, |attempt| attempt.reserved());
+        let reserved = client.request.memory.attempt.as_ref().map_or(0, |attempt| attempt.reserved());
         reserved + (self.pool.room() / self.clients.len().max(1)).max(RATION_BYTES)
     }
 
@@ -168,15 +168,15 @@ impl State {
     #[inline]
     pub(in crate::server) fn charge_buffers(&self, client: &mut Client) {
         let is_exempt =
-            client.close == Some(Close::Now) || client.life.memory.is_set_aside || client.is_master;
+            client.close == Some(Close::Now) || client.request.memory.is_set_aside || client.is_master;
         let bytes = if is_exempt { [0; 2] } else { client.buffers() };
-        if bytes != client.life.memory.charged {
+        if bytes != client.request.memory.charged {
             self.charge(client, bytes);
         }
     }
 
     fn charge(&self, client: &mut Client, bytes: [usize; 2]) {
-        client.life.memory.charged = bytes;
+        client.request.memory.charged = bytes;
         self.pool.change(|ledger| {
             for need in [Need::Request, Need::Reply] {
                 ledger.update((client.id, need), |account| account.held = bytes[need as usize]);
@@ -186,22 +186,22 @@ impl State {
 
     /// Releases the buffers of a client that is gone. An attempt that still runs keeps its reservation.
     pub(in crate::server) fn release_buffers(&self, client: &mut Client) {
-        client.life.memory.end_upload();
+        client.request.memory.end_upload();
         self.charge(client, [0; 2]);
     }
 
     /// Releases all that the units in flight have held.
     #[inline]
     pub(in crate::server) fn release_units(&mut self, client: &mut Client) {
-        client.life.memory.unit_bytes = 0;
+        client.request.memory.unit_bytes = 0;
         // ORDER: the reply is charged before the reservation for it ends.
         self.charge_buffers(client);
-        (client.life.memory.attempt, client.life.memory.wanted_bytes) = (None, 0);
+        (client.request.memory.attempt, client.request.memory.wanted_bytes) = (None, 0);
     }
 
-    /// Asks for `bytes` more of the query buffer. Once it has grown and is charged, call [`Holdings::end_upload`].
+    /// Asks for `bytes` more of the query buffer. Once it has grown and is charged, call [`MemoryAccount::end_upload`].
     pub(in crate::server) fn reserve_upload(&self, client: &mut Client, bytes: usize) -> bool {
-        let upload = &mut client.life.memory.upload;
+        let upload = &mut client.request.memory.upload;
         upload.take_if(|upload| upload.asked < bytes);
         upload
             .get_or_insert_with(|| Reservation::new(&self.pool, (client.id, Need::Request), bytes))
@@ -211,7 +211,7 @@ impl State {
     /// The meter of the client's current attempt.
     #[doc(hidden)]
     pub fn meter(&self, client: &mut Client) -> Arc<Meter> {
-        let Holdings { attempt, wanted_bytes, .. } = &mut client.life.memory;
+        let MemoryAccount { attempt, wanted_bytes, .. } = &mut client.request.memory;
         let reserve = || Reservation::new(&self.pool, (client.id, Need::Reply), std::mem::take(wanted_bytes));
         let meter = Arc::clone(attempt.get_or_insert_with(reserve));
         // A replica cannot refuse its master's stream.
@@ -225,7 +225,7 @@ impl State {
     /// the signal to wait for.
     #[doc(hidden)]
     pub fn drain(&self, client: &mut Client) -> Option<Rc<Notify>> {
-        let room = if client.life.memory.wanted_bytes > 0 { RATION_BYTES } else { self.reply_room() };
+        let room = if client.request.memory.wanted_bytes > 0 { RATION_BYTES } else { self.reply_room() };
         if client.reply_bytes() <= room || client.close.is_some() {
             return None;
         }
@@ -240,11 +240,11 @@ impl State {
         for shared in self.clients.values() {
             let client = &mut *shared.borrow_mut();
             let owes_input = (client.query_bytes > 0 || client.queue.is_some())
-                && !(client.in_flight || client.is_postponed || client.life.memory.is_waiting())
+                && !(client.in_flight || client.is_postponed || client.request.memory.is_waiting())
                 && client.sending == 0;
             let bytes: usize = client.buffers().iter().sum();
-            client.life.memory.has_written &= client.in_flight || client.reply_bytes() > 0;
-            let (own, is_sending) = (&mut client.life.memory, client.life.is_sending);
+            client.request.memory.has_written &= client.in_flight || client.reply_bytes() > 0;
+            let (own, is_sending) = (&mut client.request.memory, client.request.is_sending);
             if own.moved_bytes >= PROGRESS_BYTES || !(owes_input || is_sending) {
                 (own.moved_bytes, own.stalled_ticks, own.is_set_aside) = (0, 0, false);
                 // A client that still reads its last replies is not cut off.
@@ -265,8 +265,8 @@ impl State {
         for (bytes, client) in stuck {
             let client = &mut *client.borrow_mut();
             if limit == 0 || client.no_evict || aside_bytes + bytes <= limit / 4 {
-                (aside_bytes, client.life.memory.is_set_aside) = (aside_bytes + bytes, true);
-            } else if client.life.memory.may_be_evicted() && self.pool.is_awaited(client.id) {
+                (aside_bytes, client.request.memory.is_set_aside) = (aside_bytes + bytes, true);
+            } else if client.request.memory.may_be_evicted() && self.pool.is_awaited(client.id) {
                 tracing::warn!(
                     client = client.id,
                     bytes,
@@ -295,7 +295,7 @@ impl Task {
             return false;
         }
         let client = &mut *client.borrow_mut();
-        let is_granted = client.life.memory.attempt.as_ref().is_none_or(|attempt| attempt.is_granted());
+        let is_granted = client.request.memory.attempt.as_ref().is_none_or(|attempt| attempt.is_granted());
         if !is_granted {
             client.unblocked.get_or_insert(None);
         }

@@ -108,7 +108,7 @@ enum Departure {
 
 /// The state of a client's oldest unanswered request.
 #[derive(Debug, Default)]
-pub struct Life {
+pub struct RequestState {
     pub cancellation: Cancellation,
     wait: Wait,
     departure: Option<Departure>,
@@ -130,10 +130,10 @@ pub struct Life {
     pub(super) socket: Option<Socket>,
     /// An I/O thread serves the socket.
     pub(super) is_piped: bool,
-    pub(super) memory: memory::Holdings,
+    pub(super) memory: memory::MemoryAccount,
 }
 
-impl Life {
+impl RequestState {
     /// Starts over for the next request.
     #[inline]
     pub(super) fn end_wait(&mut self) {
@@ -173,15 +173,15 @@ impl Life {
 
 impl Client {
     /// What the client's request waits for. Waiting for the client itself does not count.
-    pub(super) fn held_up_by(&self, is_routed: bool) -> Option<Cause> {
-        if self.life.memory.is_waiting() {
+    pub(super) fn held_up_by(&self, is_gateway: bool) -> Option<Cause> {
+        if self.request.memory.is_waiting() {
             Some(Cause::Memory)
         } else if self.blocked.is_some() {
             Some(Cause::Blocking)
-        } else if self.is_postponed || self.life.is_paused {
+        } else if self.is_postponed || self.request.is_paused {
             Some(Cause::Pause)
         } else if self.in_flight && self.on_drained.is_none() {
-            Some(if is_routed { Cause::Cluster } else { Cause::Storage })
+            Some(if is_gateway { Cause::Cluster } else { Cause::Storage })
         } else {
             None
         }
@@ -189,20 +189,20 @@ impl Client {
 
     /// Returns whether the connection has to read while units are in flight, to see the client leave.
     pub(super) const fn is_watched(&self) -> bool {
-        self.life.wait.is_noticed || self.blocked.is_some()
+        self.request.wait.is_noticed || self.blocked.is_some()
     }
 
     /// Returns whether the request must start no further attempt.
     #[doc(hidden)]
     #[inline]
     pub fn is_cancelled(&self) -> bool {
-        self.life.cancellation.is_set() || (self.life.departure.is_some() && self.blocked.is_some())
+        self.request.cancellation.is_set() || (self.request.departure.is_some() && self.blocked.is_some())
     }
 
     /// Records a reply. If it `is_progress`, a client that only closed early is served on, however slow the reply was.
     #[inline]
     pub(super) fn note_reply(&mut self, is_progress: bool) {
-        let life = &mut self.life;
+        let life = &mut self.request;
         (life.wait, life.has_reply) = (Wait::default(), true);
         if matches!(life.departure, Some(Departure::AtOnce | Departure::AfterLoad))
             && is_progress
@@ -214,7 +214,7 @@ impl Client {
     }
 
     fn note_departure(&mut self) {
-        let life = &mut self.life;
+        let life = &mut self.request;
         life.departure.get_or_insert(
             if life.wait.is_awaited || life.wait.held_ms > AT_ONCE_MS || self.blocked.is_some() {
                 Departure::Late
@@ -229,26 +229,26 @@ impl Client {
     /// Records that a read has met the end of the input.
     pub(super) fn note_end_of_input(&mut self) {
         self.note_departure();
-        if self.life.wait.is_awaited && self.life.departure == Some(Departure::Late) {
-            self.life.cancellation.set();
+        if self.request.wait.is_awaited && self.request.departure == Some(Departure::Late) {
+            self.request.cancellation.set();
         }
         self.check_presence();
     }
 
     /// Cancels an overdue or blocked request if its client has left, even if there is unread input.
     pub(super) fn check_presence(&mut self) {
-        if self.life.has_left() {
+        if self.request.has_left() {
             self.note_departure();
         }
-        if self.life.departure.is_some() && (self.life.is_overdue() || self.blocked.is_some()) {
-            self.life.cancellation.set();
+        if self.request.departure.is_some() && (self.request.is_overdue() || self.blocked.is_some()) {
+            self.request.cancellation.set();
             self.wake.notify_one();
         }
     }
 
     /// The request may have lain in its socket while the process was paused.
     pub(super) fn assume_overdue(&mut self) {
-        (self.life.wait.is_noticed, self.life.wait.held_ms) = (true, SHORT_WAIT_MS);
+        (self.request.wait.is_noticed, self.request.wait.held_ms) = (true, SHORT_WAIT_MS);
         self.check_presence();
     }
 }

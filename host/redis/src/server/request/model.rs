@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use super::stall::Stall;
 use super::{CANCELLED, Cause};
 use crate::server::client::{Client, ClientRef};
-use crate::server::connection::{Link, Shared, serve_piped, serve_requests};
+use crate::server::connection::{Connection, Shared, serve_piped, serve_requests};
 use crate::server::dispatch::{Scheduler, Work};
 use crate::server::io::Lane;
 use crate::server::remote::Later;
@@ -446,13 +446,13 @@ fn after_a_stall_the_write_of_a_closed_connection_runs_before_that_of_an_open_on
         let (world, now) = (&mut World::new(1), std::time::Instant::now());
         let peers = [(); 2].map(|()| world.connect(Vec::new(), Vec::new()));
         peers[1].client.borrow_mut().note_end_of_input();
-        let mut links = peers.each_ref().map(|peer| Link::new(&world.shared, &peer.client));
+        let mut links = peers.each_ref().map(|peer| Connection::new(&world.shared, &peer.client));
         (links[0].input, links[1].input) = ("SET k new\n".into(), "SET k old\n".into());
         for (end, has_more) in
             [(now + std::time::Duration::from_secs(3600), [true, false]), (now, [false; 2])]
         {
             world.shared.server.borrow_mut().state.watch.stall = Stall::Draining(end);
-            assert_eq!(links.each_mut().map(Link::take_requests), has_more);
+            assert_eq!(links.each_mut().map(Connection::take_requests), has_more);
         }
         drop(links);
         assert_eq!(world.ask("GET k\n"), "$3\r\nnew");
@@ -493,8 +493,8 @@ fn the_last_replies_on_an_io_thread_reach_a_slow_reader_unless_it_is_killed() {
 async fn a_push_that_overtakes_the_close_of_a_waiter_on_an_io_thread_keeps_its_element() {
     let (mut bench, (near, far)) = (Bench::new(), tokio::net::UnixStream::pair().expect("a socket pair"));
     let waiter = bench.connect();
-    waiter.borrow_mut().life =
-        super::Life { socket: Some(near.into()), is_piped: true, ..Default::default() };
+    waiter.borrow_mut().request =
+        super::RequestState { socket: Some(near.into()), is_piped: true, ..Default::default() };
     bench.run_as(&waiter, "BLPOP jobs 0");
     socket2::SockRef::from(&far).shutdown(std::net::Shutdown::Both).expect("a shutdown");
     assert_eq!([bench.run("RPUSH jobs job"), bench.run("LLEN jobs")], [":1", ":1"]);
@@ -504,10 +504,10 @@ async fn a_push_that_overtakes_the_close_of_a_waiter_on_an_io_thread_keeps_its_e
 fn the_head_start_after_a_stall_waits_for_input_that_an_io_thread_holds() {
     let (mut bench, end) = (Bench::new(), std::time::Instant::now());
     bench.client.borrow_mut().note_end_of_input();
-    bench.client.borrow_mut().life.is_piped = true;
+    bench.client.borrow_mut().request.is_piped = true;
     bench.server.state.watch.stall = Stall::Draining(end);
     for is_reading in [true, false] {
-        bench.client.borrow_mut().life.is_reading = is_reading;
+        bench.client.borrow_mut().request.is_reading = is_reading;
         assert_eq!(bench.server.state.is_draining(end), is_reading);
     }
 }

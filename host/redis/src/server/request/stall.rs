@@ -57,7 +57,7 @@ impl State {
         self.clients
             .values()
             .map(|client| client.borrow())
-            .any(|client| client.life.is_piped && client.life.is_reading && client.life.has_left())
+            .any(|client| client.request.is_piped && client.request.is_reading && client.request.has_left())
     }
 }
 

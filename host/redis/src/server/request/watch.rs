@@ -41,26 +41,26 @@ impl Watch {
 }
 
 /// Every unit in flight waits for the cluster or the storage, so those count only from their first tick on.
-fn counted_cause(client: &Client, is_routed: bool) -> Option<Cause> {
-    let cause = client.held_up_by(is_routed)?;
-    (client.life.wait.is_noticed || !matches!(cause, Cause::Cluster | Cause::Storage)).then_some(cause)
+fn counted_cause(client: &Client, is_gateway: bool) -> Option<Cause> {
+    let cause = client.held_up_by(is_gateway)?;
+    (client.request.wait.is_noticed || !matches!(cause, Cause::Cluster | Cause::Storage)).then_some(cause)
 }
 
 impl State {
     /// Checks all requests. Call it on each tick.
     pub(in crate::server) fn watch_requests(&mut self) {
-        if !self.is_routed() && !self.is_draining(Instant::now()) {
+        if !self.is_gateway() && !self.is_draining(Instant::now()) {
             self.watch.stall.note_tick(Instant::now());
         }
-        let now_ms = self.routed().and_then(|remote| remote.now_ms());
+        let now_ms = self.gateway().and_then(|remote| remote.now_ms());
         self.watch_requests_at(now_ms.unwrap_or_else(|| self.started.elapsed().as_millis() as u64));
     }
 
     pub(super) fn watch_requests_at(&mut self, now_ms: u64) {
         let has_contact = self.silence_ms() < SUSPECT_MS;
-        let (is_routed, now, watch) = (self.is_routed(), Instant::now(), &mut self.watch);
+        let (is_gateway, now, watch) = (self.is_gateway(), Instant::now(), &mut self.watch);
         let passed_ms = watch.checked_ms.replace(now_ms).map_or(0, |last| now_ms.saturating_sub(last));
-        let was_paused = is_routed && passed_ms >= SHORT_WAIT_MS && !planted::is(Bug::PausesGoUnnoticed);
+        let was_paused = is_gateway && passed_ms >= SHORT_WAIT_MS && !planted::is(Bug::PausesGoUnnoticed);
         watch.resumed_ms = if was_paused {
             Some(now_ms)
         } else {
@@ -68,33 +68,33 @@ impl State {
         };
         for client in self.clients.values() {
             let client = &mut *client.borrow_mut();
-            let has_moved = std::mem::take(&mut client.life.has_moved);
+            let has_moved = std::mem::take(&mut client.request.has_moved);
             if has_moved {
                 client.active = now;
             }
             // The kernel reports a full socket as writable only when much of it is free, which hides a slow reader.
-            if client.life.is_sending {
+            if client.request.is_sending {
                 client.wake.notify_one();
             }
-            let Some(cause) = client.held_up_by(is_routed) else { continue };
-            if counted_cause(client, is_routed).is_some() {
+            let Some(cause) = client.held_up_by(is_gateway) else { continue };
+            if counted_cause(client, is_gateway).is_some() {
                 watch.waited_ms[cause as usize] += passed_ms;
             }
-            let wait = &mut client.life.wait;
+            let wait = &mut client.request.wait;
             if client.blocked.is_none() {
                 if wait.is_noticed || was_paused {
-                    let is_working =
-                        cause == Cause::Storage || (client.life.is_on_worker && has_contact && !was_paused);
+                    let is_working = cause == Cause::Storage
+                        || (client.request.is_on_worker && has_contact && !was_paused);
                     wait.held_ms += if is_working { 0 } else { passed_ms };
-                    wait.is_awaited = client.life.is_reading && !has_moved;
+                    wait.is_awaited = client.request.is_reading && !has_moved;
                 }
                 (wait.is_noticed, wait.moved_bytes) = (true, 0);
-                if client.in_flight && !client.life.is_reading {
+                if client.in_flight && !client.request.is_reading {
                     client.wake.notify_one();
                 }
             }
             // Idle waiters must not cost a system call on each tick.
-            if !(client.life.is_piped && client.life.is_reading && client.blocked.is_some()) {
+            if !(client.request.is_piped && client.request.is_reading && client.blocked.is_some()) {
                 client.check_presence();
             }
         }
@@ -123,7 +123,7 @@ impl State {
         let mut by_cause =
             Vec::from_iter(causes.map(|(cause, total_ms)| RedisWait { cause, clients: 0, total_ms }));
         for cause in
-            self.clients.values().filter_map(|client| counted_cause(&client.borrow(), self.is_routed()))
+            self.clients.values().filter_map(|client| counted_cause(&client.borrow(), self.is_gateway()))
         {
             by_cause[cause as usize].clients += 1;
         }

@@ -53,7 +53,7 @@ impl Server {
         }
         self.state.scripts.lacks_room = false;
         // A gateway checks `maxmemory` later, when it sends the command to the cluster, because it can wait there.
-        if self.state.config.eviction.bytes_max == 0 || self.state.is_routed() {
+        if self.state.config.eviction.bytes_max == 0 || self.state.is_gateway() {
             return Ok(());
         }
         let is_exec = command.name == "exec";
@@ -102,7 +102,7 @@ impl Server {
     pub(super) fn evict_in_background(&mut self) -> bool {
         // On a replica, the master controls eviction.
         let is_quiet = self.state.config.eviction.bytes_max == 0
-            || self.state.is_routed()
+            || self.state.is_gateway()
             || self.state.pause.is_some()
             || self.state.is_replica();
         is_quiet || self.evict_to_limit(Some(Duration::ZERO)) != Evicted::OutOfTime

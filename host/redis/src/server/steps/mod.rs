@@ -33,7 +33,7 @@ impl Call<'_> {
     pub(crate) fn may_stream(&self) -> bool {
         self.client.borrow().reply_mode == ReplyMode::On
             // A shared store may not keep a cursor's snapshot for long.
-            && !self.keys.txn_ref().backend().is_shared()
+            && !self.keys.is_shared()
     }
 
     /// Streams the next `count` elements of a cursor. Requires [`Call::may_step`].
@@ -100,7 +100,7 @@ impl Server {
             Rest::Elements { .. } => Ok(is_more),
         });
         client.note_reply(true);
-        client.life.memory.collected_bytes = match (&stepped, &*rest) {
+        client.request.memory.collected_bytes = match (&stepped, &*rest) {
             (Ok(true), Rest::Found { written, .. }) => written.capacity(),
             _ => 0,
         };

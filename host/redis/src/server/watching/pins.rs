@@ -31,7 +31,7 @@ impl Call<'_> {
     pub(crate) fn pin_watches(&mut self) -> Answer<u64> {
         let mut since = self.keys.txn().since();
         if self.state.watch_pins.0.is_empty()
-            && !self.keys.is_remote()
+            && !self.keys.is_shared()
             && let Some(pin) = self.keys.txn().backend().snapshot()?
         {
             since = since.max(pin.seq());

@@ -192,7 +192,7 @@ pub(super) fn replicate_expiry(call: &mut Call<'_>, fields: Words<'_>, time: u64
 }
 
 fn prefetch(call: &Call<'_>, of: &Collection<'_>, fields: Words<'_>) {
-    if call.keys.is_remote() {
+    if call.keys.is_shared() {
         call.keys.prefetch_members(call.db, of.key, fields);
         call.keys.prefetch_field_expiries(of, fields.iter().copied());
     }

@@ -299,7 +299,7 @@ impl Build<'_> {
 
     fn write_ahead(&mut self, keys: &mut Keyspace, key: &[u8]) -> Result<()> {
         // A non-blocking attempt may be a rehearsal, which must store nothing. A cluster's backend decides by itself.
-        if !keys.is_blocking() && !keys.is_remote() {
+        if !keys.is_blocking() && !keys.is_shared() {
             return Err(nokv_core::Error::WouldBlock);
         }
         keys.check_numbers()?;

@@ -30,7 +30,7 @@ impl Keyspace {
             "ERR nokv-chunk-all-databases needs the optimized format: start the server once with \
              --nokv-optimized-format yes, which cannot be undone",
         );
-        if self.is_remote || self.allows_packed { Ok(()) } else { Err(NOT_OPTIMIZED) }
+        if self.is_shared || self.allows_packed { Ok(()) } else { Err(NOT_OPTIMIZED) }
     }
 
     /// Records that a string of `bytes` is written whole, although only a part of it or its expiry changes.

@@ -206,7 +206,7 @@ impl Keyspace {
             Ok(_) => self.txn.begin(),
             Err(CommitError::Store(error)) => return Err(error.into()),
             // Another server changed a record first, so leave the cleanup to it.
-            Err(CommitError::Conflict) if self.txn.backend().is_shared() => {
+            Err(CommitError::Conflict) if self.is_shared => {
                 self.builds.forget_found();
                 self.txn.begin();
             }

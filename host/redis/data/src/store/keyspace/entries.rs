@@ -107,7 +107,7 @@ impl Keyspace {
         let space = self.space(slot.db);
         let found = self.unjoined(space, slot.key, &found)?.unwrap_or(found);
         if found.kind.is_single()
-            && !self.is_remote
+            && !self.is_shared
             && self.set_expiry_alone(slot.db, slot.key, &found, expires_at)?
         {
             return Ok(());

@@ -204,7 +204,7 @@ impl Keyspace {
     /// Leaves half of a batch for the next key and the counters.
     fn is_step_full(&self) -> bool {
         let changes = self.txn.changes();
-        if self.is_remote {
+        if self.is_shared {
             return changes.bytes() > STEP_BYTES_MAX;
         }
         let writes = changes.tables().map(|(_, writes)| writes.len()).sum::<usize>() + changes.ranges().len();

@@ -57,7 +57,7 @@ impl Keyspace {
     pub(crate) fn is_field_over(&mut self, of: &Collection<'_>, field: &[u8]) -> Answer<bool> {
         // On a cluster, a write command always reads the field's expiry, because that read makes the transaction commit
         // before the field expires.
-        if !(self.has_due_fields(of) || (self.takes_expired && self.is_remote)) {
+        if !(self.has_due_fields(of) || (self.takes_expired && self.is_shared)) {
             return Ok(false);
         }
         let time = self.field_expiry(of, field)?;
@@ -70,7 +70,7 @@ impl Keyspace {
         of: &Collection<'_>,
         fields: impl Iterator<Item = &'f [u8]>,
     ) {
-        if self.is_remote && field_expiry::first(&of.head).is_some() {
+        if self.is_shared && field_expiry::first(&of.head).is_some() {
             let (backend, fields) = (self.txn.backend(), fields.collect::<Vec<_>>());
             with_prefix(&of.element(&by_field(&[])), &fields, |rows| backend.prefetch(Table::Scores, rows));
         }

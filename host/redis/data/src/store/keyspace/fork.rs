@@ -70,7 +70,7 @@ impl Keyspace {
         } else if !origin.committed.is_empty() {
             self.due.add_all(&fork.due);
         }
-        if let Some(unix_ms) = self.due.committed().filter(|_| !self.is_remote) {
+        if let Some(unix_ms) = self.due.committed().filter(|_| !self.is_shared) {
             self.txn.backend().keep_expired_from(unix_ms);
         }
         if origin.committed.is_empty() {
@@ -105,8 +105,8 @@ impl Keyspace {
     }
 
     /// Returns whether other servers write to the backend too.
-    pub const fn is_remote(&self) -> bool {
-        self.is_remote
+    pub const fn is_shared(&self) -> bool {
+        self.is_shared
     }
 
     /// Deletes some or all orphaned elements.

@@ -106,7 +106,7 @@ pub struct Keyspace {
     budget: Budget,
     counted: Counted,
     /// Other servers write to the backend too, and each read may take a round trip.
-    is_remote: bool,
+    is_shared: bool,
     /// Whether the stored entry `spaces` allows packed collections, stale rows and chunked strings.
     allows_packed: bool,
     /// The current command's `nokv-chunk-all-databases`.
@@ -160,7 +160,7 @@ impl Keyspace {
     fn new(txn: Txn, spaces: [u8; SPACES]) -> Self {
         let builds = Builds::new(txn.backend().batch_limit());
         Self {
-            is_remote: txn.backend().is_shared(),
+            is_shared: txn.backend().is_shared(),
             allows_packed: false,
             chunks_all_databases: false,
             origin: None,

@@ -51,7 +51,7 @@ impl Keyspace {
     /// Returns whether the store may hold rows of the optimized format.
     #[doc(hidden)]
     pub const fn may_be_optimized(&self) -> bool {
-        self.is_remote || self.allows_packed
+        self.is_shared || self.allows_packed
     }
 
     pub(super) fn save_order(&mut self, of: &Collection<'_>) -> Result<()> {

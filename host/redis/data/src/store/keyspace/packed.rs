@@ -117,7 +117,7 @@ impl Keyspace {
     /// The commit failed.
     #[doc(hidden)]
     pub fn allow_packing(&mut self) -> Answer<()> {
-        if self.allows_packed || self.is_remote {
+        if self.allows_packed || self.is_shared {
             return Ok(());
         }
         self.txn.begin();
@@ -136,7 +136,7 @@ impl Keyspace {
     /// Returns whether a collection of this kind may become packed.
     pub(in crate::store) fn may_pack(&self, kind: Kind) -> bool {
         bytes_max(kind) > 0
-            && if self.is_remote { self.txn.backend().takes_packed() } else { self.allows_packed }
+            && if self.is_shared { self.txn.backend().takes_packed() } else { self.allows_packed }
     }
 
     /// Reads an element.

@@ -147,14 +147,14 @@ impl Keyspace {
     /// write.
     fn write_clock(&self) -> u64 {
         let own: usize = self.txn.changes().tables().map(|(_, writes)| writes.len()).sum();
-        own as u64 + if self.is_remote { self.now } else { self.txn.since() }
+        own as u64 + if self.is_shared { self.now } else { self.txn.since() }
     }
 
     fn advance_survey(&self, table: Table, survey: &mut Survey, space: &Space) -> Result<()> {
         let clock = self.write_clock();
         let writes = survey.clock.replace(clock).map_or(u64::MAX, |last| last.abs_diff(clock));
         survey.debt = survey.debt.saturating_add(writes.saturating_mul(SURVEYED_PER_WRITE));
-        let least = if self.is_remote { SURVEYED_MIN_REMOTE } else { SURVEYED_MIN };
+        let least = if self.is_shared { SURVEYED_MIN_REMOTE } else { SURVEYED_MIN };
         let mut left = survey.debt.clamp(least, SURVEYED_MAX);
         loop {
             let is_from_start = survey.fences.walked == 0;

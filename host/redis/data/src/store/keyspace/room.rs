@@ -89,7 +89,7 @@ impl Keyspace {
 
     /// Subtracts the size of a key that is about to be deleted without having been read.
     pub(super) fn unweigh(&mut self, space: u8, key: &[u8]) -> Answer<()> {
-        if !self.is_remote
+        if !self.is_shared
             && let Some(found) = self.found_unread(space, key)?
         {
             self.effects.counts.weigh(space, 0, sizes::of_key(key) + found.weight);

@@ -98,7 +98,7 @@ impl Keyspace {
             }
         }
         // An embedded fork cannot tell whether the collection is busy.
-        if !is_busy && (self.origin.is_none() || self.is_remote || of.head.count == 0) {
+        if !is_busy && (self.origin.is_none() || self.is_shared || of.head.count == 0) {
             self.reclaim(of);
         }
     }
@@ -107,7 +107,7 @@ impl Keyspace {
     fn count_removals(&mut self, of: &Collection<'_>, rows: usize) -> bool {
         let name = (of.space, of.head.collection);
         let may_leave = self.allows_packed
-            && !self.is_remote
+            && !self.is_shared
             && self.origin.is_none()
             && of.head.count > 0
             && !of.head.has(Head::HAS_GAPS)
@@ -174,7 +174,7 @@ impl Keyspace {
 
     /// Loads the `stale` records that an earlier process left.
     pub(super) fn load_stale_records(&mut self) -> Answer<()> {
-        if self.is_remote {
+        if self.is_shared {
             return Ok(());
         }
         let mut cursor = self.txn.scan(Table::System, redis::SYSTEM_STALE, None, false)?;

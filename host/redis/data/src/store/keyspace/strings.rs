@@ -233,7 +233,7 @@ impl Keyspace {
     pub(super) fn may_split(&self, db: u8, len: usize) -> bool {
         len > WHOLE_BYTES_MAX
             && (self.chunks_all_databases || self.space(db) != 0)
-            && if self.is_remote { self.txn.backend().takes_packed() } else { self.allows_packed }
+            && if self.is_shared { self.txn.backend().takes_packed() } else { self.allows_packed }
     }
 
     /// Replaces a key by `value` in chunks.

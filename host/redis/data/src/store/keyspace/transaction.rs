@@ -70,7 +70,7 @@ impl Keyspace {
             self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
         }
         let checked = self.numbers.check().and_then(|()| self.bring_home()).map_err(CommitError::Store);
-        if !self.is_remote {
+        if !self.is_shared {
             self.txn.deltas().complete(&self.effects.counts);
         }
         // ORDER: before the commit, or a flush right behind it could drop an entry with a short expiry.

@@ -40,7 +40,7 @@ impl Keyspace {
             }
             if created.binary_search(&of.head.collection).is_ok() {
                 self.move_rows(&mut piece, of.space, of.head.collection)?;
-            } else if self.is_remote() {
+            } else if self.is_shared() {
                 // A cluster deletes the old rows of a copy one by one, and its chunks are smaller than whole strings. The
                 // order row is only a hint.
                 self.txn().take_writes(Table::Scores, &lower, &[&lower[..], &[0]].concat());
