@@ -126,13 +126,11 @@ impl Server {
         let mut clients =
             std::iter::from_fn(|| waiting.next(key, progress)).filter_map(|id| self.state.clients.get(&id));
         let is_free = |client: &&ClientRef| {
-            if client.borrow().in_flight {
+            if client.borrow().is_in_flight() {
                 waiting.note_missed(key);
-            } else if client.borrow().request.is_piped {
-                // The write may have overtaken the client's close on another I/O thread.
-                client.borrow_mut().check_presence();
             }
-            !client.borrow().in_flight && !client.borrow().is_cancelled()
+            // The write may have overtaken the client's close.
+            !client.borrow().is_in_flight() && !client.borrow().check_cancelled()
         };
         clients.find(is_free).cloned()
     }
@@ -144,7 +142,7 @@ impl Server {
         };
         let args = borrowed(&owned);
         let Ok(entry) = self.state.table.resolve(&args) else { return Ok(()) };
-        client.borrow_mut().is_asking = true;
+        client.borrow_mut().hold_pushes();
         // The user's permission may have been revoked while the client was blocked.
         let answer = match self.state.check_access(client, entry, &args, false) {
             Ok(()) => self
@@ -175,7 +173,7 @@ impl Server {
         let owned = client.borrow().blocked.as_ref()?.args.clone();
         let args = borrowed(&owned);
         let entry = self.state.table.resolve(&args).ok()?;
-        let mut unit = self.defer(client, entry, (&args, None), Deferral::Queued(Vec::new()));
+        let mut unit = self.defer(client, entry, (&args, None), Deferral::Turn);
         unit.wake(key);
         Some(unit)
     }

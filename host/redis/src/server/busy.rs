@@ -126,15 +126,7 @@ impl Server {
         let Some(mut execution) = busy.execution.take() else { return };
         let args = borrowed(&busy.args);
         let request = Request { multi: busy.multi.as_ref(), ..Request::command(busy.entry, &args) };
-        let answer = match self.attempt(client, request, Mode::default(), &mut execution) {
-            // The commit conflicted with another writer: restart the script.
-            Ok(None) => {
-                execution = self.state.execution(&self.keys, client, false);
-                self.run_with_retries(client, request, Mode::default(), &mut execution)
-            }
-            Ok(Some(answer)) => Ok(answer),
-            Err(deferral) => Err(deferral),
-        };
+        let answer = self.run_with_retries(client, request, Mode::default(), &mut execution);
         if self.state.scripts.paused.is_some() {
             busy.execution = Some(execution);
             self.state.busy = Some(busy);
@@ -163,7 +155,7 @@ impl Server {
 
     /// Aborts the running script of a disconnected client and discards its changes.
     pub(super) fn abandon(&mut self, client: &ClientRef) {
-        if let Some(scheduler) = self.state.scheduler.as_ref().filter(|_| client.borrow().in_flight) {
+        if let Some(scheduler) = self.state.scheduler.as_ref().filter(|_| client.borrow().is_in_flight()) {
             scheduler.abort_scripts(Some(client.borrow().id));
         }
         if self.is_busy_for(client) {

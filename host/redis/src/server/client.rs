@@ -224,9 +224,6 @@ pub struct Client {
     pub rest: Option<Box<Rest>>,
     /// The client's socket; `None` for a TLS connection, and with I/O threads.
     pub socket: Option<Socket>,
-    /// A task of the scheduler is running its units, or writing a step of its reply.
-    #[doc(hidden)]
-    pub in_flight: bool,
     /// The `WAIT` or `WAITAOF` in which it is blocked.
     pub(crate) awaited_acks: Option<crate::replication::replicas::Waiting>,
     /// Set if the client was unblocked while its command was in flight. Holds the reply to send, or `None` for the
@@ -243,8 +240,6 @@ pub struct Client {
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
     #[doc(hidden)]
     pub request: RequestState,
-    /// Wakes the task of its units, which waits until the output is sent.
-    pub(super) on_drained: Option<Rc<Notify>>,
     /// The blocks that its next requests have missed.
     pub(super) fetch: Fetch,
 }
@@ -301,13 +296,11 @@ impl Client {
             deferred_pushes: Vec::new(),
             rest: None,
             socket: None,
-            in_flight: false,
             awaited_acks: None,
             unblocked: None,
             deadline_ms: None,
             unshared: 0,
             request: RequestState::default(),
-            on_drained: None,
             fetch: Fetch::default(),
             peer_answers: BTreeMap::new(),
         }
@@ -391,6 +384,13 @@ impl Client {
             self.out.extend_from_slice(&bytes);
         }
         self.hold_to_limits();
+    }
+
+    /// Holds back push messages until the reply is written, or until [`Client::answer_later`].
+    #[doc(hidden)]
+    #[inline]
+    pub const fn hold_pushes(&mut self) {
+        self.is_asking = true;
     }
 
     /// Releases held-back push messages once the command has replied or left the connection thread.
@@ -529,11 +529,6 @@ impl Client {
         }
         self.note_drained();
         self.wake.notify_one();
-    }
-
-    /// Lets units continue that have waited for the output to be sent.
-    pub(super) fn note_drained(&mut self) {
-        self.on_drained.take().inspect(|task| task.notify_one());
     }
 
     /// Removes the client from the wait queues and returns its blocked command.

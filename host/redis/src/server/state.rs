@@ -317,7 +317,7 @@ impl State {
     /// blocked.
     pub fn stop_waiting(&mut self, client: &ClientRef, instead: Option<Reply>) -> bool {
         // A command in flight may have taken an element, which must not be lost.
-        if client.borrow().in_flight && client.borrow().blocked.is_some() {
+        if client.borrow().is_in_flight() && client.borrow().blocked.is_some() {
             client.borrow_mut().unblocked = Some(instead);
             return true;
         }
@@ -398,7 +398,7 @@ impl State {
             let mut client = client.borrow_mut();
             client.hold_to_limits();
             let is_idle = timeout != 0 && client.active.elapsed().as_secs() > timeout;
-            if is_idle && !client.in_flight && client.held_up_by(false).is_none() && !client.is_fed() {
+            if is_idle && !client.is_in_flight() && client.held_up_by(false).is_none() && !client.is_fed() {
                 client.end(Close::AfterReplies);
             }
             if client.closing.is_some_and(|since| since.elapsed() > LAST_REPLIES) {

@@ -152,15 +152,17 @@ fn writes_commit_once_although_the_clocks_of_the_leaders_are_an_hour_ahead() {
 }
 
 #[test]
-fn a_client_that_closes_at_once_is_served_through_a_short_wait_and_cancelled_in_a_long_one() {
+fn a_client_that_closes_at_once_is_served_after_a_wait_and_one_that_waits_first_is_cancelled() {
     let mut lab = Lab::with_regions(3);
     let (process, redis) = lab.gateway();
     let cancelled = "-ERR request cancelled: the client closed the connection while it was waiting\r\n";
-    for (cut_ms, expected) in [(600, ":1\r\n+PONG\r\n:2\r\n"), (2500, cancelled)] {
+    for (waited_ms, expected) in [(0, ":1\r\n+PONG\r\n:2\r\n"), (250, cancelled)] {
         let mut connection = Connection::to(&lab.ports[0]).expect("it listens");
-        process.cut_off(cut_ms);
+        process.cut_off(2500);
+        let net = lab.cluster.net().clone();
         let replies = lab.wait(async move {
             connection.send("INCR a\nPING\nINCR a").await;
+            net.sleep(waited_ms).await;
             connection.finish().await
         });
         assert_eq!((&replies[..], lab.number(&redis, "GET a")), (expected, 2));

@@ -116,7 +116,9 @@ impl Frontend {
         server.keys.counts().expired_fields += report.expired_fields;
         report.expiries.iter().for_each(|(space, time)| server.keys.expect_expiry(*space, *time));
 
-        client.borrow_mut().is_asking = done > 0;
+        if done > 0 {
+            client.borrow_mut().hold_pushes();
+        }
         report.notifications.iter().for_each(|notification| server.state.publish_notification(notification));
         let wakes = server.state.has_blocked();
         for (unit, reply) in units.drain(..done).zip(report.replies) {

@@ -249,7 +249,8 @@ impl Task {
                 }
                 self.waiters.borrow_mut().note_commit(member.regions.as_ref());
                 let mut client = member.client.borrow_mut();
-                (client.deadline_ms, client.is_asking) = (None, true);
+                client.deadline_ms = None;
+                client.hold_pushes();
             }
             server.state.publish_effects(fork.effects(), commit, None);
             server.delete_expired(fork.take_met());

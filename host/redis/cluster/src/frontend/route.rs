@@ -266,7 +266,7 @@ impl Task {
             {
                 return server.fail(client, &unit, fail);
             }
-            client.borrow_mut().is_asking = true;
+            client.borrow_mut().hold_pushes();
             let before = self.last_request();
             self.census.borrow_mut().is_exact = is_counted;
             let ran = server.run_inline(client, unit.request(&args), Mode::default(), false);
@@ -459,7 +459,7 @@ fn try_inline(server: &mut Server, client: &ClientRef, unit: &Pending) -> bool {
     }
     server.refresh_clock();
     let (args, mode) = (borrowed(&unit.unit.args), Mode { is_tentative: true, ..Mode::default() });
-    client.borrow_mut().is_asking = true;
+    client.borrow_mut().hold_pushes();
     let Ok(answer) = server.run_inline(client, unit.request(&args), mode, false) else {
         client.borrow_mut().answer_later();
         return false;

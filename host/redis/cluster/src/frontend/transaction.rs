@@ -275,9 +275,7 @@ impl Task {
             let committed = begin_commit().and_then(|()| commit(&mut ran));
             Ended { ran, committed, rewatched: Rewatched::new() }
         };
-        client.borrow_mut().request.is_on_worker = true;
         let mut ended = worker.run(work).await?;
-        client.borrow_mut().request.is_on_worker = false;
         if would_block(&ended.ran.responses) && !client.borrow().lacks_memory() {
             match &mut ended.ran.units[..] {
                 [unit] => unit.escalate(),
@@ -502,7 +500,7 @@ impl Frontend {
                 if !responses.iter().any(is_unavailable) {
                     client.borrow_mut().deadline_ms = None;
                 }
-                client.borrow_mut().is_asking = true;
+                client.borrow_mut().hold_pushes();
                 server.state.rewatched = rewatched;
                 server.state.committed(&mut keys, client, seq);
                 let spent = started.elapsed() / units.len() as u32;

@@ -7,12 +7,12 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::Notify;
 
 use super::{Connection, READ_BYTES, requests, sleep_until};
-use crate::server::request::{Meter, RATION_BYTES};
+use crate::server::request::{Meter, RATION_BYTES, Transfer};
 
 /// The size of the first read for a client that has no query buffer yet.
 const FIRST_BYTES: usize = 256;
-/// How much of a pipeline is read behind a request that waits for a cluster, or is overdue.
-const WATCHED_BYTES_MAX: usize = 1 << 20;
+/// How much of a pipeline is read behind a request that waits.
+const WATCHED_BYTES_MAX: usize = 4 << 20;
 /// A client that has taken no output for this long has stopped reading.
 const STALL: Duration = Duration::from_secs(1);
 
@@ -57,7 +57,7 @@ impl Connection<'_> {
             }
             Ok(bytes) => {
                 self.shared.server.borrow_mut().state.counters.bytes_in += bytes as u64;
-                self.client.borrow_mut().request.note_moved(bytes);
+                self.client.borrow_mut().request.note_received(bytes);
                 self.holds_to_limits()
             }
         }
@@ -97,12 +97,11 @@ impl Connection<'_> {
         // The end of a long pipeline arrives only after what precedes it is read.
         let most = {
             let (state, client) = (&self.shared.server.borrow().state, self.client.borrow());
-            let reads_ahead = client.user.is_some() && (state.is_gateway() || client.request.is_overdue());
-            if reads_ahead { (state.reply_room() / 4).min(WATCHED_BYTES_MAX) } else { 0 }
+            if client.user.is_some() { (state.reply_room() / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
         let is_full = self.input.len() == self.input.capacity();
         let may_read = !self.is_at_end && (!is_full || self.input.len() < most.max(READ_BYTES));
-        self.client.borrow_mut().request.is_reading = may_read;
+        self.client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
         let is_open = tokio::select! {
             biased;
             read = read_next(reader, &mut self.input), if may_read => {
@@ -111,7 +110,7 @@ impl Connection<'_> {
             }
             () = wake.notified() => true,
         };
-        self.client.borrow_mut().request.is_reading = false;
+        self.client.borrow_mut().request.transfer = Transfer::Idle;
         is_open
     }
 
@@ -164,7 +163,7 @@ impl Connection<'_> {
                 return false;
             }
             state.note_bytes(&mut client);
-            if !client.in_flight {
+            if !client.is_in_flight() {
                 client.end_attempt();
             }
         }

@@ -32,7 +32,7 @@ use super::pipeline::Pipeline;
 use super::prefetch::Ahead;
 use super::prepare::Hints;
 use super::remote::Later;
-use super::request::RATION_BYTES;
+use super::request::{RATION_BYTES, Transfer};
 use super::steps::UNREAD_BYTES_MAX;
 use super::syncer::{Durable, SyncHandle};
 use crate::resp::reply::{Protocol, Reply};
@@ -136,10 +136,9 @@ async fn serve_halves(
         if in_phases && hints.is_none() {
             after_ready_tasks().await;
         }
-        if client.borrow().request.is_overdue() && !client.borrow().in_flight {
+        if client.borrow().request.has_waited() && !client.borrow().is_in_flight() {
             // The end of the input may have arrived with the last bytes. The runtime sees it in its next turn.
             tokio::task::yield_now().await;
-            client.borrow_mut().check_presence();
         }
         connection.is_more = connection.take_requests();
         // An I/O thread forms its own phases, but writers still have to share a sync.
@@ -154,8 +153,8 @@ async fn serve_halves(
         if std::mem::take(&mut connection.has_run_long) && in_phases && !connection.is_more {
             tokio::task::yield_now().await;
         }
-        if client.borrow().in_flight {
-            if !client.borrow().is_watched() {
+        if client.borrow().is_in_flight() {
+            if !client.borrow().request.has_waited() && client.borrow().blocked.is_none() {
                 wake.notified().await;
             } else if !Box::pin(connection.watch_in_flight(&mut reader, &wake)).await {
                 break;
@@ -177,17 +176,17 @@ async fn serve_halves(
             tokio::task::yield_now().await;
             continue;
         }
-        if connection.is_at_end && client.borrow().blocked.is_some() {
+        if connection.is_at_end && client.borrow().waits_for_others() {
             continue;
         }
-        if connection.is_at_end && !client.borrow().is_postponed {
+        if connection.is_at_end && !client.borrow().is_postponed && client.borrow().blocked.is_none() {
             connection.drain(&mut writer).await;
             break;
         }
         let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
         let upload = if connection.is_at_end { None } else { connection.make_room() };
         let may_read = upload.is_none() && !connection.is_at_end;
-        client.borrow_mut().request.is_reading = may_read;
+        client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
         tokio::select! {
             biased;
             () = sleep_until(until) => {
@@ -201,7 +200,7 @@ async fn serve_halves(
             () = wake.notified() => {}
             () = async { if let Some(upload) = &upload { upload.granted().await } }, if upload.is_some() => {}
         }
-        client.borrow_mut().request.is_reading = false;
+        client.borrow_mut().request.transfer = Transfer::Idle;
     }
     // Unblock the client now, because the stream shutdown may take a while.
     client.borrow_mut().end(Close::Now);
@@ -353,7 +352,8 @@ impl<'s> Connection<'s> {
             }
             let (state, mut client) = (&mut self.shared.server.borrow_mut().state, self.client.borrow_mut());
             state.counters.bytes_out += len as u64;
-            (client.sending, client.request.memory.spent_bytes, client.request.is_sending) = (0, 0, false);
+            (client.sending, client.request.memory.spent_bytes, client.request.transfer) =
+                (0, 0, Transfer::Idle);
             if client.out.is_empty() {
                 client.out =
                     if out.capacity() > KEPT_OUT_BYTES { Vec::with_capacity(KEPT_OUT_BYTES) } else { out };
@@ -386,7 +386,7 @@ impl<'s> Connection<'s> {
         let (mut sent, mut blocked) = (0, None);
         while sent < len {
             let may_run = {
-                self.client.borrow_mut().request.is_sending = true;
+                self.client.borrow_mut().request.transfer = Transfer::Sending;
                 let client = self.client.borrow();
                 if client.close == Some(Close::Now) {
                     return false;
@@ -395,39 +395,35 @@ impl<'s> Connection<'s> {
             };
             let room = if self.is_at_end { 0 } else { self.room() };
             tokio::select! {
-                            biased;
-                            written = writer.write(out, sent) => match written {
-                                Ok(0) | Err(_) => return self.outlives_peer(),
-                                Ok(bytes) => {
-                                    (sent, blocked) = (sent + bytes, None);
-                                    let mut client = self.client.borrow_mut();
-                                    client.request.note_moved(bytes);
-                                    client.request.memory.spent_bytes += bytes;
-                                    client.sending = len - sent;
-                                }
-                            },
-                            () = wake.notified() => {
-            // Each tick wakes a connection whose output is pending.
-            self.hints.inspect(|hints| hints.borrow_mut().give_up());
-            self.is_more = true;
+                biased;
+                written = writer.write(out, sent) => {
+                    let Ok(bytes @ 1..) = written else { return self.outlives_peer() };
+                    (sent, blocked) = (sent + bytes, None);
+                    let mut client = self.client.borrow_mut();
+                    client.request.note_moved(bytes);
+                    client.request.memory.spent_bytes += bytes;
+                    client.sending = len - sent;
+                }
+                // Each tick wakes a connection whose output is pending.
+                () = wake.notified() => {
+                    self.hints.inspect(|hints| hints.borrow_mut().give_up());
+                    self.is_more = true;
+                }
+                () = tokio::task::yield_now(), if self.is_more && may_run => self.is_more = self.take_requests(),
+                read = read_ahead(reader, (&mut self.input, self.taken), room, &mut blocked), if room > 0 => {
+                    if !self.has_read(read) {
+                        return false;
+                    }
+                    self.is_more = true;
+                }
             }
-                            () = tokio::task::yield_now(), if self.is_more && may_run => {
-                                self.is_more = self.take_requests();
-                            }
-                            read = read_ahead(reader, (&mut self.input, self.taken), room, &mut blocked), if room > 0 => {
-                                if !self.has_read(read) {
-                                    return false;
-                                }
-                                self.is_more = true;
-                            }
-                        }
         }
         self.drain(writer).await
     }
 
     /// Waits for the bytes that TLS or an I/O thread still holds. Returns false if the connection must close now.
     async fn drain(&mut self, writer: &mut impl Output) -> bool {
-        self.client.borrow_mut().request.is_sending = true;
+        self.client.borrow_mut().request.transfer = Transfer::Sending;
         loop {
             tokio::select! {
                 biased;
@@ -443,9 +439,13 @@ impl<'s> Connection<'s> {
     /// Waits until `seq` is durable. Returns false if the sync failed; the replies must not be sent then.
     async fn become_durable(&self, seq: u64, durable: &mut watch::Receiver<Durable>) -> bool {
         self.shared.sync.now();
-        durable
-            .wait_for(|durable| durable.seq >= seq || durable.failure.is_some())
-            .await
-            .is_ok_and(|d| d.seq >= seq)
+        self.client.borrow_mut().request.transfer = Transfer::Syncing;
+        let synced = durable.wait_for(|durable| durable.seq >= seq || durable.failure.is_some()).await;
+        let mut client = self.client.borrow_mut();
+        client.request.transfer = Transfer::Idle;
+        if client.held_up_by(false).is_none() {
+            client.note_reply();
+        }
+        synced.is_ok_and(|durable| durable.seq >= seq)
     }
 }

@@ -12,7 +12,7 @@ use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
 use crate::server::prepare::Prepared;
 use crate::server::remote::Event;
-use crate::server::request::RATION_BYTES;
+use crate::server::request::{Expects, Phase, RATION_BYTES};
 
 /// Maximum requests run before yielding to other clients.
 const REQUESTS_AT_ONCE: usize = 256;
@@ -56,8 +56,8 @@ impl<'a> ArgList<'a> {
 impl Connection<'_> {
     /// Runs the complete requests in the buffer. Returns true if there may be more work.
     pub(in crate::server) fn take_requests(&mut self) -> bool {
-        let is_more = !self.client.borrow().in_flight && self.run_buffered();
-        self.was_in_flight = self.client.borrow().in_flight;
+        let is_more = !self.client.borrow().is_in_flight() && self.run_buffered();
+        self.was_in_flight = self.client.borrow().is_in_flight();
         is_more && !self.was_in_flight
     }
 
@@ -94,7 +94,7 @@ impl Connection<'_> {
         };
         let fetch = scope.leave();
         if done > 0 && self.batch.is_empty() {
-            self.client.borrow_mut().note_reply(true);
+            self.client.borrow_mut().note_reply();
         }
         if let Some(scheduler) = server.state.scheduler.clone() {
             if self.needs_load {
@@ -127,12 +127,17 @@ impl Connection<'_> {
         if std::mem::take(&mut self.has_read_in_flight) || is_empty {
             client.deadline_ms = None;
         }
-        if is_empty {
+        if is_empty && client.blocked.is_none() {
             client.request.end_wait();
-        } else if server.state.watch.is_after_pause() {
-            client.assume_overdue();
+        } else if !is_empty && server.state.watch.is_after_pause() {
+            client.assume_long_wait();
         }
-        if !client.is_cancelled() || (is_empty && client.blocked.is_none()) || is_running {
+        client.enter(Phase::Ready);
+        let can_cancel =
+            if client.blocked.is_some() { client.waits_for_others() } else { !is_empty && !is_running };
+        let is_cancelled =
+            if client.request.has_waited() { client.check_cancelled() } else { client.is_cancelled() };
+        if !(can_cancel && is_cancelled) {
             return true;
         }
         server.state.answer_cancelled(&mut client);
@@ -212,7 +217,11 @@ impl Connection<'_> {
     #[inline]
     fn postpones(&self, server: &mut Server, args: &[&[u8]]) -> bool {
         let is_postponed = server.is_postponed(self.client, args);
-        self.client.borrow_mut().is_postponed = is_postponed;
+        if is_postponed && self.batch.is_empty() {
+            let mut client = self.client.borrow_mut();
+            client.enter(Phase::Postponed);
+            client.request.expects = server.state.table.resolve(args).map_or(Expects::Reply, Expects::of);
+        }
         is_postponed
     }
 

@@ -44,8 +44,22 @@ pub struct Mode<'m> {
 pub enum Deferral {
     /// The unit would wait for the disk or the network, or would run too long.
     Slow,
-    /// The unit must wait for the owners of these keys, and for the commit lock.
-    Queued(Vec<SpaceKey>),
+    /// Other units own these keys.
+    Owners(Vec<SpaceKey>),
+    /// It needs the commit lock: another unit holds it, or writers are parked.
+    Turn,
+    /// The pool has no room for its reply.
+    Memory,
+}
+
+/// How an attempt has ended.
+enum Outcome {
+    /// It has committed, or failed for good.
+    Replied(Answer<Reply>),
+    /// Its script has paused, with the transaction open.
+    Paused,
+    Conflict,
+    Wait(Deferral),
 }
 
 /// The session and journal produced by an attempt.
@@ -75,7 +89,7 @@ impl Server {
         }
         // Between a worker's commit and its effects, the counts of keys and the replication offset lag behind the data.
         if scheduler.is_committing.get() && self.state.sees_lag(entry) {
-            return Err(Deferral::Queued(Vec::new()));
+            return Err(Deferral::Turn);
         }
         // A read-only server command is tentative too: after a cache miss, a worker loads its keys into the cache.
         let is_tentative =
@@ -119,12 +133,6 @@ impl Server {
         }
         let answer = answer?;
         if self.state.scripts.paused.is_some() {
-            // A paused script commits whenever it ends, so it cannot run beside a unit that excludes all writers.
-            if mode.yields && mode.ticket.is_none() && self.state.excludes_writers() {
-                self.state.scripts.abandon();
-                self.roll_back_functions();
-                return Err(Deferral::Queued(Vec::new()));
-            }
             self.state.busy = Some(Busy::new(client, request, db, Some(execution)));
             return Ok(answer);
         }
@@ -147,7 +155,7 @@ impl Server {
         result
     }
 
-    /// Runs a unit, retrying on commit conflicts up to `TRIES` times.
+    /// Runs or resumes a unit, and ends each of its attempts. Retries on commit conflicts up to `TRIES` times.
     pub(in crate::server) fn run_with_retries(
         &mut self,
         client: &ClientRef,
@@ -159,72 +167,70 @@ impl Server {
             if attempt > 0 {
                 *execution = self.state.execution(&self.keys, client, !mode.is_tentative);
             }
-            self.begin();
-            self.keys.set_budget(self.state.budget(client, mode.is_tentative));
-            if let Some(answer) = self.attempt(client, request, mode, execution)? {
-                return Ok(answer);
+            if self.state.scripts.paused.is_none() {
+                self.begin();
+                self.keys.set_budget(self.state.budget(client, mode.is_tentative));
+            }
+            let outcome = self.attempt(client, request, mode, execution);
+            if !matches!(outcome, Outcome::Replied(Ok(_)) | Outcome::Paused) {
+                self.roll_back_functions();
+                execution.session.selected = None;
+            }
+            match outcome {
+                Outcome::Replied(answer) => return Ok(answer),
+                Outcome::Paused => return Ok(Ok(Reply::None)),
+                Outcome::Wait(deferral) => return Err(deferral),
+                Outcome::Conflict => {}
             }
         }
         Ok(Err(CONTENDED))
     }
 
-    /// Runs or resumes a unit in the open transaction, and commits. `None` after a conflict.
-    pub(in crate::server) fn attempt(
+    /// Runs or resumes a unit in the open transaction, and commits.
+    #[inline]
+    fn attempt(
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
         mode: Mode<'_>,
         execution: &mut Execution,
-    ) -> Result<Option<Answer<Reply>>, Deferral> {
+    ) -> Outcome {
         let result = self.execute(client, request, execution, mode.is_tentative);
         let may_defer = mode.is_tentative || !self.keys.is_blocking();
-        if may_defer && would_block(&result) {
-            return Err(Deferral::Slow);
-        }
         if self.state.scripts.paused.is_some() {
-            return Ok(Some(result));
-        }
-        if mode.is_tentative && self.has_torn_reads() {
-            self.roll_back_functions();
-            return Err(Deferral::Slow);
-        }
-        let reply = match result {
-            Ok(reply) => reply,
-            Err(fail) => {
-                self.roll_back_functions();
-                // An error such as WRONGTYPE reveals stored data too.
-                let seq = self.keys.txn().backend().seq();
-                self.state.wait_until_durable(client, seq);
-                execution.session.selected = None;
-                return Ok(Some(Err(fail)));
+            // A paused script commits whenever it ends, so it cannot run beside a unit that excludes all writers.
+            if mode.yields && mode.ticket.is_none() && self.state.excludes_writers() {
+                self.state.scripts.abandon();
+                return Outcome::Wait(Deferral::Turn);
             }
-        };
-        if let Some(keys) = self.held_by_others(mode) {
-            self.roll_back_functions();
-            return Err(Deferral::Queued(keys));
+            return Outcome::Paused;
+        }
+        if (may_defer && would_block(&result)) || (mode.is_tentative && self.has_torn_reads()) {
+            return Outcome::Wait(Deferral::Slow);
+        }
+        if result.is_err() {
+            // An error such as WRONGTYPE reveals stored data too.
+            self.state.wait_until_durable(client, self.keys.txn().backend().seq());
+            return Outcome::Replied(result);
+        }
+        if let Some(deferral) = self.held_by_others(mode) {
+            return Outcome::Wait(deferral);
         }
         if !mode.is_tentative && !self.reserves_reply(client, request, mode) {
-            self.roll_back_functions();
-            return Err(Deferral::Queued(Vec::new()));
+            return Outcome::Wait(Deferral::Memory);
         }
         // Rebuilding a collection that does not fit one batch takes long.
-        let committed = if mode.is_tentative { self.keys.commit_as_is() } else { self.keys.commit() };
-        let error = match committed {
+        match if mode.is_tentative { self.keys.commit_as_is() } else { self.keys.commit() } {
             Ok(seq) => {
                 self.state.scripts.libraries.is_changed = false;
                 self.state.committed(&mut self.keys, client, seq);
-                return Ok(Some(Ok(reply)));
+                Outcome::Replied(result)
             }
-            Err(error) => error,
-        };
-        self.roll_back_functions();
-        execution.session.selected = None;
-        match error {
-            CommitError::Conflict => Ok(None),
-            CommitError::Store(Error::WouldBlock | Error::BatchTooLarge { .. }) if may_defer => {
-                Err(Deferral::Slow)
+            Err(CommitError::Conflict) => Outcome::Conflict,
+            Err(CommitError::Store(Error::WouldBlock | Error::BatchTooLarge { .. })) if may_defer => {
+                Outcome::Wait(Deferral::Slow)
             }
-            CommitError::Store(error) => Ok(Some(Err(commit_failure(&self.keys, error)))),
+            Err(CommitError::Store(error)) => Outcome::Replied(Err(commit_failure(&self.keys, error))),
         }
     }
 
@@ -242,8 +248,8 @@ impl Server {
         self.state.is_committing() && !self.keys.reads_are_current().unwrap_or(false)
     }
 
-    /// If the open transaction must not commit now, returns the keys that it writes and other units own.
-    pub(in crate::server) fn held_by_others(&self, mode: Mode<'_>) -> Option<Vec<SpaceKey>> {
+    /// What the open transaction must wait for before it commits.
+    pub(in crate::server) fn held_by_others(&self, mode: Mode<'_>) -> Option<Deferral> {
         let writes = !self.keys.txn_ref().changes().is_empty();
         let scheduler = self.state.scheduler.as_ref().filter(|_| mode.yields && writes)?;
         let is_excluded = mode.ticket.is_none()
@@ -255,7 +261,7 @@ impl Server {
         if mode.ticket.is_none() {
             owned.extend(scheduler.served.owned_by_others(self.keys.written_keys(), None));
         }
-        (is_excluded || !owned.is_empty()).then_some(owned)
+        if owned.is_empty() { is_excluded.then_some(Deferral::Turn) } else { Some(Deferral::Owners(owned)) }
     }
 
     /// Begins a transaction in the server's keyspace.

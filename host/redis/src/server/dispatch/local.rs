@@ -11,6 +11,7 @@
 //! 5. A writer waits out `CLIENT PAUSE` without holding keys or the commit lock, so that readers can continue.
 //! 6. A unit waits for memory without holding keys, and for a pause or for blocked clients without holding memory.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 use std::time::Instant;
 
@@ -24,6 +25,7 @@ use crate::executor::{borrowed, would_block};
 use crate::fail::{Answer, Fail};
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
+use crate::server::request::Phase;
 use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
 
@@ -70,10 +72,10 @@ impl Task {
             writes: unit.writes(),
             is_exclusive: false,
             is_slow: matches!(unit.deferral, Deferral::Slow),
-            is_warm: matches!(unit.deferral, Deferral::Queued(_)),
+            is_warm: !matches!(unit.deferral, Deferral::Slow),
             started: Instant::now(),
         };
-        if let Deferral::Queued(keys) = &unit.deferral {
+        if let Deferral::Owners(keys) = &unit.deferral {
             attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
         }
         for _ in 0..TRIES {
@@ -104,7 +106,8 @@ impl Task {
                 match self.retry_inline(client, &unit, &ticket, attempts.is_exclusive).await {
                     Ok(()) => return Some(()),
                     Err(Deferral::Slow) => attempts.is_slow = true,
-                    Err(Deferral::Queued(keys)) => {
+                    Err(Deferral::Turn | Deferral::Memory) => continue,
+                    Err(Deferral::Owners(keys)) => {
                         attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
                         continue;
                     }
@@ -112,8 +115,8 @@ impl Task {
             }
             ticket.admit_writers(false);
             match self.on_worker(client, unit, &ticket, &mut attempts).await? {
-                Some(again) => unit = again,
-                None => return Some(()),
+                Continue(again) => unit = again,
+                Break(()) => return Some(()),
             }
         }
         self.server().fail(client, &unit, CONTENDED);
@@ -123,10 +126,10 @@ impl Task {
     /// Waits until `CLIENT PAUSE` has ended, or the request is cancelled.
     async fn until_unpaused(&self, client: &ClientRef) {
         while self.server().state.pause.is_some() && !client.borrow().is_cancelled() {
-            client.borrow_mut().request.is_paused = true;
+            client.borrow_mut().enter(Phase::Paused);
             self.scheduler.resumed.notified().await;
+            client.borrow_mut().enter(Phase::InFlight);
         }
-        client.borrow_mut().request.is_paused = false;
     }
 
     /// Waits until the blocked clients woken by earlier writes to `keys` have been served. They may be waiting for memory,
@@ -177,8 +180,8 @@ impl Task {
         self.until_resumed(false).await;
         {
             let mut server = self.server();
-            if (unit.writes() && server.state.pause.is_some()) || client.borrow().is_cancelled() {
-                return Err(Deferral::Queued(Vec::new()));
+            if (unit.writes() && server.state.pause.is_some()) || client.borrow().check_cancelled() {
+                return Err(Deferral::Turn);
             }
             if let Err(fail) = server.readmit(client, unit) {
                 server.fail(client, unit, fail);
@@ -187,7 +190,7 @@ impl Task {
             let mode = Mode { is_tentative: !unit.needs_server, yields: !is_exclusive, ticket: Some(ticket) };
             let args = borrowed(&unit.unit.args);
             server.state.scripts.lacks_room = unit.lacks_room;
-            client.borrow_mut().is_asking = true;
+            client.borrow_mut().hold_pushes();
             let answer = server
                 .run_inline(client, unit.request(&args), mode, unit.is_retry)
                 .inspect_err(|_| client.borrow_mut().answer_later())?;
@@ -205,14 +208,14 @@ impl Task {
         Ok(())
     }
 
-    /// Runs the unit once on a worker. Returns the unit if it must be retried.
+    /// Runs the unit once on a worker. Continues with the unit if it must be retried.
     async fn on_worker(
         &self,
         client: &ClientRef,
         unit: Pending,
         ticket: &Ticket,
         attempts: &mut Attempts,
-    ) -> Option<Option<Pending>> {
+    ) -> Option<ControlFlow<(), Pending>> {
         let scheduler = &self.scheduler;
         // ORDER: get a worker before taking the commit lock. Long scripts may occupy all workers, and other writers
         // must not wait for them.
@@ -224,7 +227,7 @@ impl Task {
         };
         self.until_resumed(false).await;
         if self.ends_cancelled(client) {
-            return Some(None);
+            return Some(Break(()));
         }
         let control = scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
         let (job, fork, at) = {
@@ -234,7 +237,7 @@ impl Task {
                 Ok(fork) => fork,
                 Err(fail) => {
                     server.fail(client, &unit, fail);
-                    return Some(None);
+                    return Some(Break(()));
                 }
             };
             let at = AtSnapshot {
@@ -292,7 +295,7 @@ impl Task {
             Err(CommitError::Conflict) => None,
         };
         let again = match committed {
-            None => units.pop(),
+            None => Continue(units.pop()?),
             Some(committed) => {
                 let server = &mut *self.server();
                 let response = server.publish_locally(client, &mut keys, committed, responses);
@@ -300,7 +303,7 @@ impl Task {
                     (execution.session.selected, execution.session.rest) = (None, None);
                 }
                 server.respond(client, &units[0], &mut execution, response, attempts.started.elapsed());
-                None
+                Break(())
             }
         };
         drop(turn);
@@ -325,7 +328,7 @@ fn with_small_commit(mut ran: Ran) -> Ran {
 /// Returns whether the client of a blocking command is gone. The command must not pop an element then.
 fn is_abandoned(client: &ClientRef, unit: &Pending) -> bool {
     let client = client.borrow();
-    (unit.is_retry && client.blocked.is_none()) || (unit.may_block() && client.is_cancelled())
+    (unit.is_retry && client.blocked.is_none()) || (unit.may_block() && client.check_cancelled())
 }
 
 impl Server {
@@ -405,7 +408,7 @@ impl Server {
                 Response::Answer(Err(fail))
             }
             (Ok(seq), Ok(mut responses)) => {
-                client.borrow_mut().is_asking = true;
+                client.borrow_mut().hold_pushes();
                 self.state.rewatched.clear();
                 self.state.committed(keys, client, seq);
                 responses.remove(0)

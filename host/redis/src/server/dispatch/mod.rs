@@ -109,7 +109,7 @@ impl Server {
             self.close_http_client(client);
             return None;
         }
-        client.borrow_mut().is_asking = true;
+        client.borrow_mut().hold_pushes();
         let answer = match self.check(client, args) {
             Ok(Admitted::Run(entry)) if self.state.is_sync_broken() => {
                 self.run_after_failed_sync(client, entry, args)

@@ -152,7 +152,10 @@ impl Server {
             }
         }
         let mut client = client.borrow_mut();
-        client.note_reply(is_progress);
+        // After a failure of the store, the client is still waiting for the rest of its pipeline.
+        if is_progress {
+            client.note_reply();
+        }
         if client.close.is_none() {
             client.out.extend_from_slice(&pending.later_replies);
         }

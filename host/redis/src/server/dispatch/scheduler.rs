@@ -19,6 +19,7 @@ use crate::server::client::{ClientRef, Close};
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
 use crate::server::remote::{Event, Topology};
+use crate::server::request::{Expects, Phase};
 use crate::server::state::State;
 use crate::server::waiting::Expected;
 
@@ -247,10 +248,12 @@ pub struct Flight {
 impl Flight {
     pub fn start(client: &ClientRef, units: &[Pending]) -> Self {
         let mut own = client.borrow_mut();
-        own.in_flight = true;
+        own.enter(Phase::InFlight);
         own.request.memory.unit_bytes = units.iter().map(|unit| unit.bytes).sum();
         own.request.memory.has_written |= units.iter().any(Pending::writes);
-        own.request.is_pop = matches!(units, [.., unit] if unit.may_block() && unit.writes());
+        if let Some(unit) = units.last() {
+            own.request.expects = Expects::of(unit.entry);
+        }
         let keys = match (&own.blocked, units.last().filter(|unit| unit.may_block())) {
             (Some(blocked), _) => &blocked.keys.iter().map(|key| (blocked.db, key.clone())).collect(),
             (None, Some(unit)) => &unit.keys,
@@ -277,7 +280,8 @@ impl Flight {
 impl Drop for Flight {
     fn drop(&mut self) {
         let Ok(mut client) = self.client.try_borrow_mut() else { return };
-        (client.in_flight, client.request.is_pop) = (false, false);
+        client.enter(Phase::Ready);
+        client.request.expects = Expects::Reply;
         if !self.has_ended {
             client.end(Close::Now);
         }
@@ -315,7 +319,7 @@ impl Task {
     /// Answers the client's request if it is cancelled, and returns whether it is.
     #[inline]
     pub fn ends_cancelled(&self, client: &ClientRef) -> bool {
-        let is_cancelled = client.borrow().is_cancelled();
+        let is_cancelled = client.borrow().check_cancelled();
         if is_cancelled {
             self.server().state.answer_cancelled(&mut client.borrow_mut());
         }

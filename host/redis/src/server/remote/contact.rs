@@ -90,7 +90,7 @@ impl State {
             let Some(mut client) = self.clients.get(id).map(|client| client.borrow_mut()) else {
                 return false;
             };
-            let awaits_reply = client.in_flight && client.blocked.is_none();
+            let awaits_reply = client.is_in_flight() && client.blocked.is_none();
             if !awaits_reply {
                 client.end(Close::AfterReplies);
             }

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::pool::{Need, RATION_BYTES};
 use super::reservation::{Meter, Reservation};
+use super::{Phase, Transfer};
 use crate::server::client::{Client, ClientRef, Close};
 use crate::server::dispatch::Task;
 use crate::server::state::State;
@@ -230,7 +231,9 @@ impl State {
             return None;
         }
         client.wake.notify_one();
-        Some(client.on_drained.insert(Rc::default()).clone())
+        let drained = Rc::<Notify>::default();
+        client.enter(Phase::Draining(drained.clone()));
+        Some(drained)
     }
 
     /// Finds the stuck clients, and takes them out of the way.
@@ -240,11 +243,12 @@ impl State {
         for shared in self.clients.values() {
             let client = &mut *shared.borrow_mut();
             let owes_input = (client.query_bytes > 0 || client.queue.is_some())
-                && !(client.in_flight || client.is_postponed || client.request.memory.is_waiting())
+                && !(client.is_in_flight() || client.is_postponed || client.request.memory.is_waiting())
                 && client.sending == 0;
             let bytes: usize = client.buffers().iter().sum();
-            client.request.memory.has_written &= client.in_flight || client.reply_bytes() > 0;
-            let (own, is_sending) = (&mut client.request.memory, client.request.is_sending);
+            client.request.memory.has_written &= client.is_in_flight() || client.reply_bytes() > 0;
+            let (own, is_sending) =
+                (&mut client.request.memory, client.request.transfer == Transfer::Sending);
             if own.moved_bytes >= PROGRESS_BYTES || !(owes_input || is_sending) {
                 (own.moved_bytes, own.stalled_ticks, own.is_set_aside) = (0, 0, false);
                 // A client that still reads its last replies is not cut off.

@@ -16,8 +16,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use nokv_testkit::Rng;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
+use super::cancel::CANCELLED;
 use super::stall::Stall;
-use super::{CANCELLED, Cause};
+use super::{Cause, Transfer};
 use crate::server::client::{Client, ClientRef};
 use crate::server::connection::{Connection, Shared, serve_piped, serve_requests};
 use crate::server::dispatch::{Scheduler, Work};
@@ -325,16 +326,20 @@ fn the_model_fails_without_cancellation_and_without_room_for_replies() {
 }
 
 #[test]
-fn a_client_that_closes_at_once_is_served_after_a_short_pause_and_cancelled_in_a_long_one() {
-    for (ticks, reply, cancelled) in [(8, ":1\r\n:2\r\n", 0), (12, &format!("-{CANCELLED}\r\n")[..], 1)] {
+fn a_close_during_a_pause_cancels_from_the_second_tick_on() {
+    for (ticks, reply, cancelled) in [(1, ":1\r\n:2\r\n", 0), (2, &format!("-{CANCELLED}\r\n")[..], 1)] {
         without_time(|| {
             let world = &mut World::new(1);
             world.ask("CLIENT PAUSE 3600000 WRITE\n");
             let mut peers = [world.connect("INCR n\nINCR n\n".into(), Vec::new())];
             peers[0].step();
-            peers[0].close_sending_side();
             assert!(world.ask("INFO clients\n").contains("waiting_clients_pause:1\r"));
-            (0..ticks).for_each(|tick| world.tick(tick));
+            for tick in 0..ticks {
+                world.tick(tick);
+                world.settle(&mut peers);
+            }
+            peers[0].close_sending_side();
+            world.settle(&mut peers);
             world.ask("CLIENT UNPAUSE\n");
             world.settle(&mut peers);
             assert_eq!(String::from_utf8_lossy(&peers[0].received), reply);
@@ -507,7 +512,8 @@ fn the_head_start_after_a_stall_waits_for_input_that_an_io_thread_holds() {
     bench.client.borrow_mut().request.is_piped = true;
     bench.server.state.watch.stall = Stall::Draining(end);
     for is_reading in [true, false] {
-        bench.client.borrow_mut().request.is_reading = is_reading;
+        bench.client.borrow_mut().request.transfer =
+            if is_reading { Transfer::Reading } else { Transfer::Idle };
         assert_eq!(bench.server.state.is_draining(end), is_reading);
     }
 }

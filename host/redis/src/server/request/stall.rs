@@ -6,10 +6,11 @@
 
 use std::time::{Duration, Instant};
 
+use super::Transfer;
 use crate::server::state::State;
 
 /// A longer gap between two ticks is a stall.
-const GAP_MAX: Duration = Duration::from_millis(super::SHORT_WAIT_MS);
+const GAP_MAX: Duration = Duration::from_millis(super::TICK_GAP_MS);
 /// The time for the runtime to accept and read the closed connections.
 const HEAD_START: Duration = Duration::from_millis(20);
 
@@ -54,10 +55,11 @@ impl State {
 
     #[cold]
     fn awaits_last_input(&self) -> bool {
-        self.clients
-            .values()
-            .map(|client| client.borrow())
-            .any(|client| client.request.is_piped && client.request.is_reading && client.request.has_left())
+        self.clients.values().map(|client| client.borrow()).any(|client| {
+            client.request.is_piped
+                && client.request.transfer == Transfer::Reading
+                && client.request.has_left()
+        })
     }
 }
 

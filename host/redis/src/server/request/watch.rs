@@ -5,11 +5,10 @@ use std::time::Instant;
 use nokv_db::stats::{RedisWait, RedisWaits};
 
 use super::stall::Stall;
-use super::{Cause, SHORT_WAIT_MS};
+use super::{Cause, TICK_GAP_MS, Transfer};
 use crate::planted::{self, Bug};
 use crate::server::client::Client;
 use crate::server::remote::Event;
-use crate::server::remote::contact::SUSPECT_MS;
 use crate::server::state::State;
 
 /// For this long after a pause, a gateway may still find requests that have lain in sockets, or in the listen queue.
@@ -43,7 +42,7 @@ impl Watch {
 /// Every unit in flight waits for the cluster or the storage, so those count only from their first tick on.
 fn counted_cause(client: &Client, is_gateway: bool) -> Option<Cause> {
     let cause = client.held_up_by(is_gateway)?;
-    (client.request.wait.is_noticed || !matches!(cause, Cause::Cluster | Cause::Storage)).then_some(cause)
+    (client.request.has_waited() || !matches!(cause, Cause::Cluster | Cause::Storage)).then_some(cause)
 }
 
 impl State {
@@ -57,10 +56,9 @@ impl State {
     }
 
     pub(super) fn watch_requests_at(&mut self, now_ms: u64) {
-        let has_contact = self.silence_ms() < SUSPECT_MS;
         let (is_gateway, now, watch) = (self.is_gateway(), Instant::now(), &mut self.watch);
         let passed_ms = watch.checked_ms.replace(now_ms).map_or(0, |last| now_ms.saturating_sub(last));
-        let was_paused = is_gateway && passed_ms >= SHORT_WAIT_MS && !planted::is(Bug::PausesGoUnnoticed);
+        let was_paused = is_gateway && passed_ms >= TICK_GAP_MS && !planted::is(Bug::PausesGoUnnoticed);
         watch.resumed_ms = if was_paused {
             Some(now_ms)
         } else {
@@ -73,30 +71,17 @@ impl State {
                 client.active = now;
             }
             // The kernel reports a full socket as writable only when much of it is free, which hides a slow reader.
-            if client.request.is_sending {
+            if client.request.transfer == Transfer::Sending {
                 client.wake.notify_one();
             }
             let Some(cause) = client.held_up_by(is_gateway) else { continue };
             if counted_cause(client, is_gateway).is_some() {
                 watch.waited_ms[cause as usize] += passed_ms;
             }
-            let wait = &mut client.request.wait;
-            if client.blocked.is_none() {
-                if wait.is_noticed || was_paused {
-                    let is_working = cause == Cause::Storage
-                        || (client.request.is_on_worker && has_contact && !was_paused);
-                    wait.held_ms += if is_working { 0 } else { passed_ms };
-                    wait.is_awaited = client.request.is_reading && !has_moved;
-                }
-                (wait.is_noticed, wait.moved_bytes) = (true, 0);
-                if client.in_flight && !client.request.is_reading {
-                    client.wake.notify_one();
-                }
+            if was_paused {
+                client.assume_long_wait();
             }
-            // Idle waiters must not cost a system call on each tick.
-            if !(client.request.is_piped && client.request.is_reading && client.blocked.is_some()) {
-                client.check_presence();
-            }
+            client.note_held_up();
         }
         self.watch_memory();
         if was_paused { self.recheck_after_pause(now_ms) } else { self.notify_remote(Event::Watched(now_ms)) }
@@ -112,7 +97,9 @@ impl State {
                 tokio::task::yield_now().await;
             }
             let state = &mut task.server().state;
-            state.clients.values().for_each(|client| client.borrow_mut().check_presence());
+            for client in state.clients.values() {
+                client.borrow().check_cancelled();
+            }
             state.notify_remote(Event::Watched(now_ms));
         });
     }

@@ -99,7 +99,7 @@ impl Server {
             }
             Rest::Elements { .. } => Ok(is_more),
         });
-        client.note_reply(true);
+        client.note_reply();
         client.request.memory.collected_bytes = match (&stepped, &*rest) {
             (Ok(true), Rest::Found { written, .. }) => written.capacity(),
             _ => 0,

@@ -53,7 +53,7 @@ impl Server {
         // ORDER: check after taking the new pin, and before releasing the old ones.
         let watches = state.restart_watches(&*pin);
         let is_running =
-            state.busy.is_some() || state.clients.values().any(|client| client.borrow().in_flight);
+            state.busy.is_some() || state.clients.values().any(|client| client.borrow().is_in_flight());
         state.watch_pins.0.retain(|(due, _)| is_running && now < *due + GRACE);
         if watches > 0 {
             state.watch_pins.0.push((now + PERIOD + PERIOD_PER_WATCH * watches, pin));

@@ -127,7 +127,7 @@ fn erasure_finishes_beside_an_idle_watcher_and_its_exec_succeeds() {
         bench.run(command);
     }
     // A request that never ends must not keep old pins either.
-    bench.connect().borrow_mut().in_flight = true;
+    bench.connect().borrow_mut().enter(crate::server::request::Phase::InFlight);
     let started = Instant::now();
     bench.server.renew_watches(started + MINUTE);
     let is_stuck = || started.elapsed() > MINUTE;

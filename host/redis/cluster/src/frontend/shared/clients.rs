@@ -62,7 +62,7 @@ impl Frontend {
             let new = state.acl.get(&old.name).filter(|_| !lacks_password && !recreated.contains(&old.name));
             if !new.is_some_and(|new| new.may_keep(&client)) {
                 // A unit in flight may have committed, and may be the one that made this change.
-                let close = if client.in_flight { Close::AfterReplies } else { Close::Now };
+                let close = if client.is_in_flight() { Close::AfterReplies } else { Close::Now };
                 client.end(close);
             }
             // Units in flight are checked against this user. Without one they would not be checked.
