@@ -7,7 +7,7 @@ use nokv_redis_data::commands::Session;
 use nokv_redis_data::unit::{Args, Multi};
 use nokv_redis_executor::catalog::Spec;
 use nokv_redis_executor::executor;
-pub use nokv_redis_executor::executor::{Executor, WOULD_BLOCK, borrowed, would_block};
+pub use nokv_redis_executor::executor::{Borrowed, Executor, WOULD_BLOCK, borrowed, would_block};
 use nokv_redis_executor::journal::Audited;
 pub use nokv_redis_executor::journal::{Journal, Origin};
 use nokv_redis_executor::leader::Runner;

@@ -50,7 +50,9 @@ impl Spec {
         self.data.is_some() && !self.flags.has(Flags::SCANS_KEYS) && !self.flags.has(Flags::LOCAL)
     }
 
-    const fn takes(&self, args: usize) -> bool {
+    /// Returns whether the arity allows this many arguments.
+    #[inline]
+    pub const fn takes(&self, args: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { args >= arity } else { args == arity }
     }

@@ -54,7 +54,7 @@ pub enum Borrowed<'a> {
 
 impl<'a> Borrowed<'a> {
     #[inline]
-    pub(crate) fn new(args: impl ExactSizeIterator<Item = &'a [u8]>) -> Self {
+    pub fn new(args: impl ExactSizeIterator<Item = &'a [u8]>) -> Self {
         let len = args.len();
         if len > FEW_ARGS {
             return Self::Many(args.collect());

@@ -187,13 +187,13 @@ impl State {
         let own = self.flags_of(command, args);
         let queue = client.queue.iter().filter(|_| is_exec).flat_map(|queue| &queue.commands);
         let queued = queue.filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
-        let flags: Vec<Flags> = queued.chain([own]).collect();
+        let flags = queued.chain([own]);
         // The check includes commands that `MULTI` queued before the load began. A gateway allows `REPLICAOF` while
         // loading; otherwise a cluster that lost its master would stay in `LOADING` forever.
         let ends_load = self.is_gateway() && is_replicaof(command);
-        let needs_data = !ends_load && flags.iter().any(|flags| !flags.has(Flags::LOADING));
-        let writes = flags.iter().any(|flags| flags.has(Flags::WRITE));
-        let needs_master = flags.iter().any(|flags| !flags.has(Flags::STALE));
+        let needs_data = !ends_load && flags.clone().any(|flags| !flags.has(Flags::LOADING));
+        let writes = flags.clone().any(|flags| flags.has(Flags::WRITE));
+        let needs_master = flags.clone().any(|flags| !flags.has(Flags::STALE));
         let why = match self.denies_writes().filter(|_| writes) {
             _ if needs_data && self.loading.is_some() => LOADING,
             _ if client.is_master => return Ok(()),

@@ -5,6 +5,7 @@
 //! accept        admits connections
 //! driven        the same for a simulator, which brings streams, tasks and ticks
 //!   connection  one client: bytes in, requests to `dispatch`, bytes out
+//!     parsed    its queue of requests
 //!     dispatch  admits a request, routes its unit to the executor, publishes its effects
 //!       access  whether a request may run
 //!       blocked runs blocked commands again
@@ -48,6 +49,7 @@ mod loan;
 mod metrics;
 pub mod monitor;
 pub mod oom;
+mod parsed;
 pub mod pipeline;
 pub(crate) mod prefetch;
 pub(crate) mod prepare;

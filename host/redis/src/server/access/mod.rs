@@ -16,7 +16,7 @@ use crate::fail::{Answer, Fail};
 use crate::resp::reply::Protocol;
 
 /// Why a request does not run.
-enum Objection {
+pub(super) enum Objection {
     /// The connection's state forbids the command.
     State(Fail),
     /// The user lacks an ACL permission.
@@ -81,6 +81,27 @@ impl Server {
             || (entry.command.name == "exec" && queue_writes())
     }
 
+    /// The rules of admission, for a single request as for one that shares a commit. A refused `EXEC` ends its transaction.
+    #[inline]
+    pub(super) fn objection_to(
+        &mut self,
+        client: &ClientRef,
+        entry: &Entry,
+        args: &[&[u8]],
+    ) -> Option<Objection> {
+        let of_client = objection(&client.borrow(), entry, args);
+        of_client.or_else(|| {
+            let allowed = self
+                .state
+                .check_cluster(client, entry.command)
+                .and_then(|()| self.check_storage(entry.command));
+            allowed
+                .and_then(|()| self.state.check_role(client, entry.command, args))
+                .err()
+                .map(Objection::State)
+        })
+    }
+
     /// Records the client's activity and checks that the command may run.
     ///
     /// # Errors
@@ -91,20 +112,14 @@ impl Server {
         entry: &'static Entry,
         args: &[&[u8]],
     ) -> Answer<()> {
-        let objection = {
+        {
             let mut client = client.borrow_mut();
-            client.active = self.clock.last();
-            client.last_command = &entry.full;
-            objection(&client, entry, args)
-        };
-        match objection {
-            None => self
-                .state
-                .check_cluster(client, entry.command)
-                .and_then(|()| self.check_storage(entry.command))
-                .and_then(|()| self.state.check_role(client, entry.command, args)),
+            (client.active, client.last_command) = (self.clock.last(), &entry.full);
+        }
+        match self.objection_to(client, entry, args) {
+            None => Ok(()),
             Some(Objection::State(fail)) => {
-                if client.borrow().user.is_none() {
+                if client.borrow().user.is_none() && !entry.command.flags.has(Flags::NO_AUTH) {
                     audit::actor(&client.borrow()).denied(&entry.full, "NOAUTH");
                 }
                 Err(fail)
@@ -139,24 +154,14 @@ impl Server {
 }
 
 impl State {
-    /// Returns whether this gateway's cached ACL rules or cached replication role would reject the request.
-    pub(crate) fn lacks_permission(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
-        self.may_refuse_by_role(args)
-            || client.borrow().user.as_ref().is_some_and(|user| {
-                !user.is_unrestricted()
-                    && self.table.resolve(args).is_ok_and(|entry| user.check(entry, args).is_err())
-            })
-    }
-
-    /// Returns whether the request may be rejected because this server is a replica or is loading. That may be stale:
-    /// the cluster may have just been promoted or restored.
-    fn may_refuse_by_role(&self, args: &[&[u8]]) -> bool {
-        (self.is_replica() || self.loading.is_some())
-            && self.table.resolve(args).is_ok_and(|entry| {
-                let flags = self.flags_of(entry.command, args);
-                flags.has(Flags::WRITE)
-                    || (!flags.has(Flags::LOADING) && (self.loading.is_some() || self.is_stale()))
-            })
+    /// Returns whether this gateway's cached ACL rules or replication role would reject the request. Both may be stale.
+    pub(crate) fn lacks_permission(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
+        let by_role = (self.is_replica() || self.loading.is_some()) && {
+            let flags = self.flags_of(entry.command, args);
+            flags.has(Flags::WRITE)
+                || (!flags.has(Flags::LOADING) && (self.loading.is_some() || self.is_stale()))
+        };
+        by_role || client.borrow().user.as_ref().is_some_and(|user| user.check(entry, args).is_err())
     }
 
     /// Returns the command's flags, adjusted by the flags that its script declares, if any.

@@ -34,12 +34,13 @@ pub(super) async fn read_next(
 /// A client that reads its replies only has to wait. One that does not may be sending a whole pipeline first.
 pub(super) async fn read_ahead(
     reader: &mut (impl AsyncRead + Unpin),
-    (input, taken): (&mut Vec<u8>, usize),
+    input: &mut Vec<u8>,
+    unread: usize,
     room: usize,
     blocked: &mut Option<Instant>,
 ) -> std::io::Result<usize> {
     let stalled_at = *blocked.get_or_insert_with(Instant::now) + STALL;
-    if input.len() - taken >= RATION_BYTES && Instant::now() < stalled_at {
+    if unread >= RATION_BYTES && Instant::now() < stalled_at {
         sleep_until(Some(stalled_at)).await;
     }
     input.reserve(READ_BYTES.min(room));
@@ -121,9 +122,10 @@ impl Connection<'_> {
         if std::mem::take(&mut client.is_idle) && self.input.is_empty() && client.out.is_empty() {
             (self.input, client.out) = (Vec::new(), Vec::new());
         }
-        let (arrived, spare) = (self.input.len() - self.taken, self.input.capacity() - self.input.len());
+        let (arrived, spare) = (self.unread(), self.input.capacity() - self.input.len());
         // A header alone reserves nothing. After it, an argument gets all of its memory at once, so that it can finish.
-        let missing = if arrived < READ_BYTES { 0 } else { self.parser.wanted(arrived) };
+        let missing =
+            if arrived < READ_BYTES { 0 } else { self.parser.wanted(self.input.len() - self.queue.end) };
         // A transaction grows like one request.
         let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
         if arrived + missing + queued <= RATION_BYTES {
@@ -146,7 +148,7 @@ impl Connection<'_> {
     /// Bytes left before the query buffer reaches its limit.
     pub(super) fn room(&self) -> usize {
         let max = self.shared.server.borrow().state.config.query_bytes_max;
-        max.saturating_sub(self.input.len() - self.taken)
+        max.saturating_sub(self.unread())
     }
 
     /// Updates buffer accounting. Returns false if `client-query-buffer-limit` is exceeded.
@@ -154,7 +156,7 @@ impl Connection<'_> {
         let state = &mut self.shared.server.borrow_mut().state;
         {
             let mut client = self.client.borrow_mut();
-            client.query_bytes = self.input.len() - self.taken;
+            client.query_bytes = self.unread();
             client.args_bytes = self.parser.taken().min(client.query_bytes);
             client.query_free = self.input.capacity() - client.query_bytes;
             let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);

@@ -12,7 +12,6 @@
 //!    the kernel's code and ours from evicting each other from the CPU caches, and wakes a client's process once.
 
 use std::cell::RefCell;
-use std::ops::Range;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -23,13 +22,12 @@ use tokio::sync::watch;
 
 use self::input::{read_ahead, read_next};
 pub(super) use self::output::Output;
-pub(super) use self::requests::{ArgList, FEW_ARGS};
 use super::client::{ClientRef, Close};
 use super::dispatch::Pending;
 use super::exec::Server;
 use super::io::{Piped, Threads};
+use super::parsed::Requests;
 use super::pipeline::Pipeline;
-use super::prefetch::Ahead;
 use super::prepare::Hints;
 use super::remote::Later;
 use super::request::{RATION_BYTES, Transfer};
@@ -207,7 +205,7 @@ async fn serve_halves(
 }
 
 /// Lets the tasks that are ready run first. Unlike [`tokio::task::yield_now`], it does not wait for a poll of the sockets.
-async fn after_ready_tasks() {
+pub(super) async fn after_ready_tasks() {
     let mut has_yielded = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_yielded, true) {
@@ -233,23 +231,16 @@ pub(super) struct Connection<'s> {
     /// Set if an I/O thread has the socket.
     pub(super) hints: Option<&'s RefCell<Hints>>,
     pub(super) input: Vec<u8>,
-    /// Consumed bytes of `input`. They are removed once they exceed half of it, to amortize copying.
-    taken: usize,
-    /// Requests that ran and did not commit yet.
+    /// The first complete requests of `input`.
+    queue: Requests,
+    /// The number of those that have run. They are removed in bulk, to amortize copying.
+    next: usize,
+    /// Requests that ran and did not commit yet. They are the last ones before `next`.
     pipeline: Pipeline,
-    /// Offset in `input` of the pipeline's first request.
-    pipeline_from: usize,
-    /// Requests before this offset were rolled back and must run individually.
-    unbatched_until: usize,
-    ahead: Ahead,
-    /// The bytes of `input` that `ahead` has covered.
-    seen: Range<usize>,
-    /// The next request runs again once the blocks that it has missed are loaded.
-    needs_load: bool,
+    /// The first request in `queue` that is not prefetched.
+    prefetched: usize,
     /// How often the next request has waited for the disk.
     loads: u32,
-    /// A rehearsal has found no miss in the requests before this offset, so none needs to repeat them.
-    rehearsed_to: usize,
     /// Requests have arrived while units were in flight, so they do not share their deadline.
     has_read_in_flight: bool,
     /// The last call of [`Connection::take_requests`] ran many requests.
@@ -276,15 +267,11 @@ impl<'s> Connection<'s> {
             parser: Parser::default(),
             hints: None,
             input: Vec::new(),
-            taken: 0,
+            queue: Requests::default(),
+            next: 0,
             pipeline: Pipeline::default(),
-            pipeline_from: 0,
-            unbatched_until: 0,
-            ahead: Ahead::default(),
-            seen: 0..0,
-            needs_load: false,
+            prefetched: 0,
             loads: 0,
-            rehearsed_to: 0,
             has_read_in_flight: false,
             has_run_long: false,
             batch: Vec::new(),
@@ -294,6 +281,11 @@ impl<'s> Connection<'s> {
             is_more: false,
             is_at_end: false,
         }
+    }
+
+    /// The bytes of the requests that have not run.
+    fn unread(&self) -> usize {
+        self.input.len() - self.queue.list.get(self.next).map_or(self.queue.end, |next| next.start)
     }
 
     /// The socket has failed. Returns whether the connection stays until the requests that have arrived have run, as
@@ -310,7 +302,7 @@ impl<'s> Connection<'s> {
         // While memory is short, requests still run if they take more of it than the replies.
         bytes + client.request.memory.spent_bytes <= RATION_BYTES
             || (bytes <= within_budget(if client.rest.is_some() { UNREAD_BYTES_MAX } else { OUT_PAUSE })
-                && client.reply_bytes() <= server.state.reply_room().max(self.input.len() - self.taken))
+                && client.reply_bytes() <= server.state.reply_room().max(self.unread()))
     }
 
     /// Sends pending output. Returns false if the connection must close now.
@@ -393,7 +385,7 @@ impl<'s> Connection<'s> {
                 }
                 !client.is_done() && self.may_run(&self.shared.server.borrow())
             };
-            let room = if self.is_at_end { 0 } else { self.room() };
+            let (room, unread) = (if self.is_at_end { 0 } else { self.room() }, self.unread());
             tokio::select! {
                 biased;
                 written = writer.write(out, sent) => {
@@ -410,7 +402,7 @@ impl<'s> Connection<'s> {
                     self.is_more = true;
                 }
                 () = tokio::task::yield_now(), if self.is_more && may_run => self.is_more = self.take_requests(),
-                read = read_ahead(reader, (&mut self.input, self.taken), room, &mut blocked), if room > 0 => {
+                read = read_ahead(reader, &mut self.input, unread, room, &mut blocked), if room > 0 => {
                     if !self.has_read(read) {
                         return false;
                     }

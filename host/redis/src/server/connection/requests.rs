@@ -1,15 +1,19 @@
 //! Parses and runs buffered requests, in batches where possible.
 
 use std::cell::RefCell;
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use nokv_core::engine::CompressedValue;
 use nokv_core::read::fetch::{Fetch, Missed, ROUNDS_MAX};
 
 use super::{Connection, KEPT_BYTES_MAX, READ_BYTES};
-use crate::resp::request::Limits;
-use crate::server::dispatch::{Deferral, Deferred, Pending};
+use crate::commands::Flags;
+use crate::executor::Request;
+use crate::resp::request::{Limits, ProtocolError};
+use crate::server::dispatch::{Deferral, Deferred};
 use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
+use crate::server::prefetch::prefetch;
 use crate::server::prepare::Prepared;
 use crate::server::remote::Event;
 use crate::server::request::{Expects, Phase, RATION_BYTES};
@@ -21,36 +25,22 @@ const LONG_RUN_REQUESTS: usize = 24;
 /// The limits of the units that are dispatched together.
 const BATCH_MAX: usize = 1024;
 pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Argument lists up to this length stay on the stack.
-pub(in crate::server) const FEW_ARGS: usize = 8;
 
-/// The result of trying to run the next request.
-enum Step {
-    /// A request was consumed.
-    Ran,
-    /// The pipeline had to be committed or rolled back first: parse again.
-    Again,
-    /// No request can run now.
-    End { is_more: bool },
-}
+/// The queue takes no further request beyond either limit.
+const QUEUED_MAX: usize = 128;
+const QUEUED_ARGS_MAX: usize = 2048;
 
-/// Room for the arguments of one request.
-#[derive(Default)]
-pub(in crate::server) struct ArgList<'a> {
-    few: [&'a [u8]; FEW_ARGS],
-    many: Vec<&'a [u8]>,
-}
-
-impl<'a> ArgList<'a> {
-    #[inline]
-    pub(in crate::server) fn fill(&mut self, given: impl ExactSizeIterator<Item = &'a [u8]>) -> &[&'a [u8]] {
-        let Some(few) = self.few.get_mut(..given.len()) else {
-            self.many.extend(given);
-            return &self.many;
-        };
-        few.iter_mut().zip(given).for_each(|(arg, given)| *arg = given);
-        few
-    }
+/// Why no further request runs now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    /// The connection has to wait for input, or for its units.
+    Idle,
+    /// Others go first.
+    Yield,
+    /// `CLIENT PAUSE` holds back the next request.
+    Postponed,
+    /// The next request runs again once the blocks that it has missed are loaded.
+    Load,
 }
 
 impl Connection<'_> {
@@ -68,6 +58,8 @@ impl Connection<'_> {
             server.state.shed_clients();
             return true;
         }
+        // An invalid request is reported when it is the next one.
+        let _ = self.fill_queue(&server);
         if !self.may_start(&mut server) {
             return false;
         }
@@ -76,35 +68,41 @@ impl Connection<'_> {
         if server.state.is_draining(now) && !self.client.borrow().request.has_left() {
             return true;
         }
-        (self.unbatched_until, self.seen) = (0, 0..0);
         let mut done = 0;
-        self.needs_load = false;
         let scope = std::mem::take(&mut self.client.borrow_mut().fetch).enter();
-        let is_more = loop {
-            match self.take_request(&mut server, done) {
-                Step::Ran => done += 1,
-                Step::Again => {}
-                // If the commit fails, the pipeline's requests run again.
-                Step::End { is_more } => {
-                    if self.settle(&mut server) {
-                        break is_more;
-                    }
-                }
+        let stop = loop {
+            match self.dispatch_next(&mut server, done) {
+                Continue(count) => done += count,
+                Break(stop) if self.settle(&mut server) => break stop,
+                Break(_) => {}
             }
         };
         let fetch = scope.leave();
-        if done > 0 && self.batch.is_empty() {
-            self.client.borrow_mut().note_reply();
+        if done > 0 && (self.batch.is_empty() || !server.state.is_gateway()) {
+            let mut client = self.client.borrow_mut();
+            client.note_reply();
+            client.request.end_wait();
         }
-        if let Some(scheduler) = server.state.scheduler.clone() {
-            if self.needs_load {
-                self.client.borrow_mut().fetch = fetch;
-                self.loads += 1;
-                scheduler.load(self.client);
-            } else if !self.batch.is_empty() {
+        match (&server.state.scheduler, stop) {
+            (Some(scheduler), _) if !self.batch.is_empty() => {
                 self.batch_bytes = 0;
                 scheduler.dispatch(self.client, std::mem::take(&mut self.batch));
             }
+            (Some(scheduler), Stop::Load) => {
+                self.loads += 1;
+                scheduler.load(self.client, fetch);
+                // After the load, they can share a commit again.
+                self.queue.list.iter_mut().for_each(|request| request.is_unbatched = false);
+            }
+            (_, Stop::Postponed) => {
+                let mut client = self.client.borrow_mut();
+                client.enter(Phase::Postponed);
+                client.request.expects = self.queue.list[self.next].entry.map_or(Expects::Reply, Expects::of);
+                if client.request.expects == Expects::Element {
+                    client.assume_long_wait();
+                }
+            }
+            _ => {}
         }
         self.has_run_long = done >= LONG_RUN_REQUESTS;
         self.drop_taken(&server);
@@ -116,14 +114,14 @@ impl Connection<'_> {
         if !self.holds_to_limits() {
             self.client.borrow_mut().drop_now();
         }
-        is_more
+        stop == Stop::Yield
     }
 
     /// Returns false if the next request is cancelled.
     #[inline]
     fn may_start(&mut self, server: &mut Server) -> bool {
         let is_running = server.is_busy_for(self.client);
-        let (mut client, is_empty) = (self.client.borrow_mut(), self.taken == self.input.len());
+        let (mut client, is_empty) = (self.client.borrow_mut(), self.unread() == 0);
         if std::mem::take(&mut self.has_read_in_flight) || is_empty {
             client.deadline_ms = None;
         }
@@ -135,9 +133,17 @@ impl Connection<'_> {
         client.enter(Phase::Ready);
         let can_cancel =
             if client.blocked.is_some() { client.waits_for_others() } else { !is_empty && !is_running };
-        let is_cancelled =
-            if client.request.has_waited() { client.check_cancelled() } else { client.is_cancelled() };
-        if !(can_cancel && is_cancelled) {
+        if client.request.has_waited() {
+            let next = self
+                .queue
+                .list
+                .get(self.next)
+                .and_then(|next| next.entry)
+                .filter(|_| client.blocked.is_none());
+            client.request.expects = next.map_or(Expects::Reply, Expects::of);
+            client.check_cancelled();
+        }
+        if !(can_cancel && client.is_cancelled()) {
             return true;
         }
         server.state.answer_cancelled(&mut client);
@@ -146,12 +152,13 @@ impl Connection<'_> {
 
     /// Removes consumed requests from the query buffer once they fill more than half of it.
     fn drop_taken(&mut self, server: &Server) {
-        if self.taken > self.input.len() / 2 {
-            self.input.drain(..self.taken);
-            self.hints.inspect(|hints| hints.borrow_mut().advance(self.taken));
-            self.rehearsed_to = self.rehearsed_to.saturating_sub(self.taken);
+        let taken = self.input.len() - self.unread();
+        if taken > self.input.len() / 2 {
+            self.input.drain(..taken);
+            self.queue.remove(std::mem::take(&mut self.next), taken);
+            self.hints.inspect(|hints| hints.borrow_mut().advance(taken));
             // The next requests are probably as large as these.
-            let kept = std::mem::take(&mut self.taken).clamp(READ_BYTES, KEPT_BYTES_MAX);
+            let kept = taken.clamp(READ_BYTES, KEPT_BYTES_MAX);
             if self.input.is_empty() && self.input.capacity() > 2 * kept {
                 self.input = Vec::with_capacity(kept);
             }
@@ -162,182 +169,181 @@ impl Connection<'_> {
         }
     }
 
-    /// Parses the next request, and runs or routes it if it is complete.
-    fn take_request(&mut self, server: &mut Server, done: usize) -> Step {
+    /// Parses further requests. The pipeline must be empty.
+    fn fill_queue(&mut self, server: &Server) -> Result<(), ProtocolError> {
+        if self.next > self.queue.list.len() / 2 {
+            self.queue.remove(std::mem::take(&mut self.next), 0);
+        }
+        self.prefetched = self.next;
+        let limits = match self.client.borrow().user {
+            None => Limits::STRANGER,
+            Some(_) => Limits { bulk_bytes_max: server.state.config.bulk_bytes_max, ..Limits::USUAL },
+        };
+        let (queue, hints) =
+            (&mut self.queue, self.hints.filter(|_| limits != Limits::STRANGER).map(RefCell::borrow));
+        while queue.end < self.input.len()
+            && queue.list.len() < QUEUED_MAX
+            && queue.arg_count() < QUEUED_ARGS_MAX
+        {
+            // These can lower the limits of the next request.
+            if let Some(last) = queue.list.last()
+                && last.entry.is_some_and(|entry| {
+                    entry.command.flags.has(Flags::ADMIN) || entry.command.name == "reset"
+                })
+            {
+                break;
+            }
+            let len_max = limits.bulk_bytes_max.min(self.input.len() - queue.end);
+            match hints.as_ref().and_then(|hints| hints.parsed_at(queue.end)) {
+                Some((others, request)) if request.len <= len_max => {
+                    self.parser.clear();
+                    queue.adopt(others, request);
+                }
+                _ if queue.parse(&mut self.parser, &mut self.input, &limits, server.state.table)? => {}
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs or routes the next request. Continues with the number of requests that it has consumed.
+    fn dispatch_next(&mut self, server: &mut Server, done: usize) -> ControlFlow<Stop, usize> {
         if server.is_busy_for(self.client) {
             server.go_on_with_script(self.client);
-            return Step::End { is_more: true };
+            return Break(Stop::Yield);
         }
-        let limits = {
+        {
             let client = self.client.borrow();
             if client.close.is_some() || client.blocked.is_some() {
-                return Step::End { is_more: false };
+                return Break(Stop::Idle);
             }
             // Units that are only gathered for a cluster take little time.
             if client.rest.is_some() || done >= REQUESTS_AT_ONCE + self.batch.len() || !self.may_run(server) {
-                return Step::End { is_more: true };
+                return Break(Stop::Yield);
             }
-            match client.user {
-                None => Limits::STRANGER,
-                Some(_) => Limits { bulk_bytes_max: server.state.config.bulk_bytes_max, ..Limits::USUAL },
-            }
-        };
-        let bytes = self.input.get(self.taken..).unwrap_or_default();
-        if self.seen.start < self.taken && self.taken < self.seen.end && limits != Limits::STRANGER {
-            self.ahead.reuse(self.taken - self.seen.start, &mut self.parser);
         }
-        let request = match self.parser.parse(bytes, &limits) {
-            Ok(None) => return Step::End { is_more: false },
-            Ok(Some(request)) => request,
-            // The replies of the batch come first.
-            Err(_) if !self.batch.is_empty() => {
-                self.parser.clear();
-                return Step::End { is_more: false };
-            }
-            Err(error) => {
-                if self.pipeline.is_empty() {
-                    protocol_error(self.client, &error.0);
-                    return Step::End { is_more: false };
-                }
-                // Finish the pipelined commands first, so that their replies precede the protocol error. Then parse
-                // again.
-                self.parser.clear();
-                self.settle(server);
-                return Step::Again;
-            }
-        };
-        if server.state.is_gateway() {
-            self.route_request(server, request.len)
-        } else {
-            self.run_request(server, request.len, limits != Limits::STRANGER)
+        if self.next == self.queue.list.len() && self.unread() > 0 && self.settle(server)
+&& let Err(error) = self.fill_queue(server)
+// The replies of earlier requests come first.
+&& self.queue.list.is_empty() && self.batch.is_empty()
+        {
+            protocol_error(self.client, &error.0);
         }
+        let Some(request) = self.queue.list.get(self.next) else { return Break(Stop::Idle) };
+        if server.state.pause.is_some()
+            && server.is_postponed(self.client, &self.queue.args(request, &self.input))
+        {
+            return Break(Stop::Postponed);
+        }
+        if server.state.is_gateway() { self.route_next(server) } else { self.run_next(server) }
     }
 
-    /// Records whether the request has to wait for the end of a pause.
-    #[inline]
-    fn postpones(&self, server: &mut Server, args: &[&[u8]]) -> bool {
-        let is_postponed = server.is_postponed(self.client, args);
-        if is_postponed && self.batch.is_empty() {
-            let mut client = self.client.borrow_mut();
-            client.enter(Phase::Postponed);
-            client.request.expects = server.state.table.resolve(args).map_or(Expects::Reply, Expects::of);
-        }
-        is_postponed
-    }
-
-    /// Answers the parsed request of `len` bytes, or adds it to the batch for the cluster.
-    fn route_request(&mut self, server: &mut Server, len: usize) -> Step {
-        let (bytes, mut list) = (&self.input[self.taken..], ArgList::default());
-        let (args, end) = (list.fill(self.parser.args(bytes)), self.taken + len);
-        if self.postpones(server, args) {
-            return self.seek(self.taken, Step::End { is_more: false });
-        }
-        if !self.batch.is_empty() && !server.may_follow(self.client, args) {
-            return self.seek(self.taken, Step::End { is_more: false });
+    /// Answers the next request, or adds it to the batch for the cluster.
+    fn route_next(&mut self, server: &mut Server) -> ControlFlow<Stop, usize> {
+        let request = &self.queue.list[self.next];
+        let args = self.queue.args(request, &self.input);
+        if !self.batch.is_empty() && !request.entry.is_some_and(|entry| server.may_follow(self.client, entry))
+        {
+            return Break(Stop::Idle);
         }
         // Refresh the cached ACL and role before rejecting: another gateway may have just granted the permission.
-        if self.fresh_bytes < len && server.state.lacks_permission(self.client, args) {
+        if self.fresh_bytes < request.len
+            && request.entry.is_some_and(|entry| server.state.lacks_permission(self.client, entry, &args))
+        {
             if self.batch.is_empty() {
-                self.fresh_bytes = bytes.len();
+                self.fresh_bytes = self.unread();
                 server.state.notify_remote(Event::Refused(self.client));
             }
-            return self.seek(self.taken, Step::End { is_more: false });
+            return Break(Stop::Idle);
         }
-        self.fresh_bytes = self.fresh_bytes.saturating_sub(len);
+        self.fresh_bytes = self.fresh_bytes.saturating_sub(request.len);
+        self.next += 1;
         let replied = self.client.borrow().out.len();
-        let unit = server.submit(self.client, args, true);
+        let deferred = server.try_inline(self.client, request.entry, &args, None, true);
         // A reply that is ready must not overtake those of the units before it.
         if let Some(last) = self.batch.last_mut() {
             let out = &mut self.client.borrow_mut().out;
             last.later_replies.extend(out.drain(replied.min(out.len())..));
         }
-        let step = unit.map_or(Step::Ran, |unit| self.gather(unit));
-        self.seek(end, step)
-    }
-
-    /// Runs the parsed request of `len` bytes here, alone or as part of the pipeline.
-    fn run_request(&mut self, server: &mut Server, len: usize, is_authenticated: bool) -> Step {
-        let (bytes, mut list) = (&self.input[self.taken..], ArgList::default());
-        let (args, end) = (list.fill(self.parser.args(bytes)), self.taken + len);
-        if self.postpones(server, args) {
-            return self.seek(self.taken, Step::End { is_more: false });
-        }
-        let mut hints = self.hints.map(RefCell::borrow_mut);
-        let prepared = hints.as_mut().and_then(|hints| hints.seek(self.taken));
-        let is_first = self.pipeline.is_empty();
-        let is_one_of_many = !is_first || len < bytes.len();
-        let may_name_many = len < bytes.len() || args.len() > FEW_ARGS;
-        if nokv_core::prefetch::WORKS
-            && may_name_many
-            && self.taken >= self.seen.end
-            && is_authenticated
-            && !matches!(prepared, Some(Prepared::Read(_)))
-            && server.state.is_standalone()
-        {
-            let db = self.client.borrow().db;
-            let covered = server
-                .without_blocking(|server| self.ahead.look((server.state.table, &server.keys), db, bytes));
-            self.seen = self.taken..self.taken + covered;
-        }
-        let joined = if is_one_of_many && self.taken >= self.unbatched_until {
-            server.join_prepared(&mut self.pipeline, self.client, args, prepared)
-        } else {
-            Err(Apart::Alone)
-        };
-        if joined == Err(Apart::Alone) && is_first {
-            // What earlier requests have missed says nothing about this one.
-            Fetch::take_missed();
-            if let Some(deferred) = server.try_inline(self.client, args, prepared, true) {
-                // After a cache miss, the request stays in the buffer and runs here again.
-                self.needs_load = matches!(deferred.deferral, Deferral::Slow)
-                    && Fetch::take_missed() == Missed::Blocks
-                    && self.loads < ROUNDS_MAX;
-                if self.needs_load {
-                    let later = if end < self.rehearsed_to { &[] } else { &bytes[len..] };
-                    let warm_bytes = server.rehearse(self.client, (args, deferred.multi.as_ref()), later);
-                    self.rehearsed_to = self.rehearsed_to.max(end + warm_bytes);
-                    deferred.withdraw(self.client);
-                    return self.seek(self.taken, Step::End { is_more: false });
-                }
-                let Deferred { entry, multi, deferral } = deferred;
-                self.batch.push(server.defer(self.client, entry, (args, multi), deferral));
-                self.loads = 0;
-                return self.seek(end, Step::End { is_more: false });
-            }
-        }
-        if is_first {
-            self.pipeline_from = self.taken;
-        }
-        match joined {
-            Err(Apart::Alone) if !is_first => {
-                self.settle(server);
-                return Step::Again;
-            }
-            Err(Apart::Failed) => {
-                self.undo(server, end);
-                return Step::Again;
-            }
-            _ => {}
-        }
-        self.loads = 0;
-        self.seek(end, Step::Ran)
-    }
-
-    /// Adds a unit to the batch for a cluster.
-    fn gather(&mut self, unit: Pending) -> Step {
+        let Some(deferred) = deferred else { return Continue(1) };
+        let unit = deferred.into_unit(server, self.client, &args);
         self.batch_bytes += unit.bytes;
         let is_last =
             unit.ends_batch() || self.batch.len() + 1 >= BATCH_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
         // Most batches have one unit. `Vec` would allocate four at the first push, and units are large.
         self.batch.reserve_exact(usize::from(self.batch.is_empty()));
         self.batch.push(unit);
-        if is_last { Step::End { is_more: false } } else { Step::Ran }
+        if is_last { Break(Stop::Idle) } else { Continue(1) }
     }
 
-    /// Moves the parser to offset `place`.
-    fn seek(&mut self, place: usize, step: Step) -> Step {
-        self.taken = place;
-        self.parser.clear();
+    /// Runs the next request here, alone or as part of the pipeline.
+    fn run_next(&mut self, server: &mut Server) -> ControlFlow<Stop, usize> {
+        let (request, client) = (&self.queue.list[self.next], self.client);
+        let mut hints = self.hints.map(RefCell::borrow_mut);
+        let prepared = hints.as_mut().and_then(|hints| hints.seek(request.start));
+        if self.next >= self.prefetched
+            && !matches!(prepared, Some(Prepared::Read(_)))
+            && client.borrow().user.is_some()
+            && server.state.is_standalone()
+        {
+            let db = client.borrow().db;
+            self.prefetched = server
+                .without_blocking(|server| prefetch(&self.queue, &self.input, self.next, &server.keys, db));
+        }
+        let (args, joined) = (self.queue.args(request, &self.input), self.pipeline.len());
+        let is_one_of_many = joined > 0 || self.next + 1 < self.queue.list.len();
+        let result = match request.entry.filter(|_| is_one_of_many && !request.is_unbatched) {
+            Some(entry) if entry.is_plain => server.join_command(
+                &mut self.pipeline,
+                client,
+                Request { prepared, ..Request::command(entry, &args) },
+            ),
+            Some(_) if request.is("multi") => {
+                server.join_transaction(&mut self.pipeline, client, &self.queue, &self.input, self.next)
+            }
+            _ => Err(Apart::Alone),
+        };
+        self.next += self.pipeline.len() - joined;
+        match result {
+            Ok(()) => {
+                self.loads = 0;
+                return Continue(self.pipeline.len() - joined);
+            }
+            Err(Apart::Failed) => self.undo(server),
+            Err(Apart::Alone) if joined > 0 => drop(self.settle(server)),
+            Err(Apart::Alone) => return self.run_alone(server, prepared),
+        }
+        Continue(0)
+    }
+
+    fn run_alone(&mut self, server: &mut Server, prepared: Option<&Prepared>) -> ControlFlow<Stop, usize> {
+        let request = &self.queue.list[self.next];
+        let args = self.queue.args(request, &self.input);
+        // What earlier requests have missed says nothing about this one.
+        Fetch::take_missed();
+        let step = match server.try_inline(self.client, request.entry, &args, prepared, true) {
+            None => Continue(1),
+            Some(deferred @ Deferred { deferral: Deferral::Slow, .. })
+                if Fetch::take_missed() == Missed::Blocks && self.loads < ROUNDS_MAX =>
+            {
+                let (mut parts, mut end) = (deferred.parts(server.state.table, &args), self.next + 1);
+                while let Some(later) =
+                    self.queue.list.get(end).filter(|later| !later.is_warm && !parts.is_full())
+                {
+                    parts.add(&self.queue.args(later, &self.input), false);
+                    end += 1;
+                }
+                let is_warm = server.rehearse(self.client, &parts);
+                self.queue.list[self.next + 1..end].iter_mut().for_each(|later| later.is_warm = is_warm);
+                deferred.withdraw(self.client);
+                return Break(Stop::Load);
+            }
+            Some(deferred) => {
+                self.batch.push(deferred.into_unit(server, self.client, &args));
+                Break(Stop::Idle)
+            }
+        };
+        (self.next, self.loads) = (self.next + 1, 0);
         step
     }
 
@@ -345,15 +351,16 @@ impl Connection<'_> {
     fn settle(&mut self, server: &mut Server) -> bool {
         let is_committed = server.commit(&mut self.pipeline, self.client);
         if !is_committed {
-            self.undo(server, self.taken);
+            self.undo(server);
         }
         is_committed
     }
 
-    /// Rolls back the pipeline and rewinds to its first request. Requests before `to` rerun individually.
-    fn undo(&mut self, server: &mut Server, to: usize) {
+    /// Rolls back the pipeline. Its requests run again, one by one.
+    fn undo(&mut self, server: &mut Server) {
+        let first = self.next - self.pipeline.len();
+        self.queue.list[first..self.next].iter_mut().for_each(|request| request.is_unbatched = true);
+        self.next = first;
         server.undo(&mut self.pipeline, self.client);
-        self.parser.clear();
-        (self.taken, self.unbatched_until) = (self.pipeline_from, to);
     }
 }

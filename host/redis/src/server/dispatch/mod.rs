@@ -27,13 +27,13 @@ use super::access::{is_http_request, is_of_multi};
 use super::client::{ClientRef, Close, Queue, ReplyMode};
 use super::exec::Server;
 use super::prepare::Prepared;
-use crate::commands::{Command, Entry, Flags};
-use crate::executor::Request;
+use crate::commands::{Command, Entry, Flags, Table};
+use crate::executor::{Request, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::server::remote::Event;
 
-pub(super) use self::cold::load_blocks;
+pub(super) use self::cold::Loader;
 pub use self::inline::{Deferral, Execution, Mode, commit_failure};
 pub(super) use self::inline::{is_large, tentative};
 pub use self::job::{Job, Ran, execute_all};
@@ -77,6 +77,24 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
+    pub(super) fn into_unit(self, server: &mut Server, client: &ClientRef, args: &[&[u8]]) -> Pending {
+        server.defer(client, self.entry, (args, self.multi), self.deferral)
+    }
+
+    /// The parts whose misses its attempt may not have reached.
+    pub(super) fn parts<'a>(&'a self, table: &'static Table, args: &[&'a [u8]]) -> Parts<'a> {
+        let mut parts = Parts::new(table);
+        match &self.multi {
+            None => parts.add(args, true),
+            Some(multi) => multi
+                .commands
+                .iter()
+                .take(parts::COMMANDS_MAX)
+                .for_each(|args| parts.add(&borrowed(args), false)),
+        }
+        parts
+    }
+
     /// Restores the client's transaction, so that the request can be submitted again.
     pub(super) fn withdraw(self, client: &ClientRef) {
         let Some(Multi { commands, watches, is_broken }) = self.multi else { return };
@@ -88,16 +106,11 @@ impl Deferred {
 }
 
 impl Server {
-    /// Answers a request, or returns its unit if that has to wait.
-    pub(super) fn submit(&mut self, client: &ClientRef, args: &[&[u8]], may_defer: bool) -> Option<Pending> {
-        let Deferred { entry, multi, deferral } = self.try_inline(client, args, None, may_defer)?;
-        Some(self.defer(client, entry, (args, multi), deferral))
-    }
-
-    /// Answers a request, unless it has to wait.
+    /// Answers a request, unless it has to wait. `entry` saves the lookup of its command.
     pub(super) fn try_inline(
         &mut self,
         client: &ClientRef,
+        entry: Option<&'static Entry>,
         args: &[&[u8]],
         prepared: Option<&Prepared>,
         may_defer: bool,
@@ -105,12 +118,12 @@ impl Server {
         if args.is_empty() {
             return None;
         }
-        if is_http_request(args) {
+        if entry.is_none() && is_http_request(args) {
             self.close_http_client(client);
             return None;
         }
         client.borrow_mut().hold_pushes();
-        let answer = match self.check(client, args) {
+        let answer = match self.check(client, entry, args) {
             Ok(Admitted::Run(entry)) if self.state.is_sync_broken() => {
                 self.run_after_failed_sync(client, entry, args)
             }
@@ -141,8 +154,13 @@ impl Server {
     }
 
     /// Decides whether a request may run. Queues it if the client is in `MULTI`.
-    pub(super) fn check(&mut self, client: &ClientRef, args: &[&[u8]]) -> Answer<Admitted> {
-        let entry = self.state.table.resolve(args).inspect_err(|_| {
+    pub(super) fn check(
+        &mut self,
+        client: &ClientRef,
+        entry: Option<&'static Entry>,
+        args: &[&[u8]],
+    ) -> Answer<Admitted> {
+        let entry = entry.map_or_else(|| self.state.table.resolve(args), Ok).inspect_err(|_| {
             self.state.table.named(args).inspect(|entry| self.state.note_rejected(entry));
         })?;
         self.may_run(client, entry, args)
@@ -174,8 +192,7 @@ impl Server {
 
     /// Returns whether this request may be admitted before the client's earlier units have run. That requires that its
     /// admission does not depend on them and has no side effect.
-    pub(super) fn may_follow(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
-        let Ok(entry) = self.state.table.resolve(args) else { return false };
+    pub(super) fn may_follow(&self, client: &ClientRef, entry: &Entry) -> bool {
         let (command, client) = (entry.command, client.borrow());
         let is_deferred = match &client.queue {
             Some(_) => !is_of_multi(command) || command.name == "exec",

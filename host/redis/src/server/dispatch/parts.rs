@@ -2,13 +2,12 @@
 
 use nokv_redis_data::commands::reads::Reads;
 
+use crate::acl::User;
 use crate::commands::{Flags, Table};
-use crate::resp::request::{Limits, Parser};
+use crate::executor::{Executor, Request, would_block};
 
 /// The most commands of one rehearsal. On the connection thread, they share the budget of one tentative attempt.
 pub(super) const COMMANDS_MAX: usize = 128;
-/// The most bytes of later requests that a rehearsal parses.
-const AHEAD_BYTES_MAX: usize = 256 << 10;
 
 /// The commands of a rehearsal.
 pub struct Parts<'a> {
@@ -21,7 +20,7 @@ impl<'a> Parts<'a> {
         Self { table, all: Vec::new() }
     }
 
-    fn is_full(&self) -> bool {
+    pub(in crate::server) fn is_full(&self) -> bool {
         self.all.len() >= COMMANDS_MAX
     }
 
@@ -50,21 +49,28 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Adds the parts of the complete requests in `input`, and returns the length of those requests.
-    pub(super) fn add_requests(&mut self, input: &'a [u8]) -> usize {
-        let (mut covered, mut parser) = (0, Parser::default());
-        for _ in 0..COMMANDS_MAX {
-            let bytes = &input[covered..input.len().min(AHEAD_BYTES_MAX)];
-            // The words of an inline request are not slices of `bytes`.
-            if self.is_full() || bytes.first() != Some(&b'*') {
-                break;
+    /// Runs the parts that `user` may run, so that the thread's fetch has all their misses. Returns whether there were none.
+    /// The transaction must not commit.
+    pub(in crate::server) fn find_misses(&self, executor: &mut Executor<'_>, user: Option<&User>) -> bool {
+        // A write that misses may leave its key half changed. Only plain commands can follow each other there.
+        let (mut interrupted, mut is_warm) = (Vec::new(), true);
+        for args in &self.all {
+            let Ok(entry) = self.table.resolve(args) else { continue };
+            let may_run = user.is_none_or(|user| user.check(entry, args).is_ok())
+                && interrupted
+                    .iter()
+                    .all(|(key, was_plain)| *key != args.get(1) || (*was_plain && entry.is_plain));
+            // The request reports any error when it runs.
+            if may_run && would_block(&executor.execute(Request::command(entry, args))) {
+                is_warm = false;
+                if executor.keys.budget().check().is_err() {
+                    break;
+                }
+                if entry.command.flags.has(Flags::WRITE) {
+                    interrupted.push((args.get(1), entry.is_plain));
+                }
             }
-            let Ok(Some(request)) = parser.parse(bytes, &Limits::USUAL) else { break };
-            let args: Vec<&[u8]> = parser.places().iter().map(|place| &bytes[place.clone()]).collect();
-            self.add(&args, false);
-            covered += request.len;
-            parser.clear();
         }
-        covered
+        is_warm
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 
 use super::Pending;
 use super::backpressure::Backpressure;
-use super::cold::Loads;
+use super::cold::Loader;
 use super::owners::Owners;
 use crate::executor::ScriptControl;
 use crate::server::client::{ClientRef, Close};
@@ -39,7 +39,7 @@ pub type Work = Box<dyn FnOnce() + Send>;
 pub struct Scheduler {
     shared: Weak<Shared>,
     /// Runs work on another thread.
-    start: Box<dyn Fn(Work)>,
+    pub(super) start: Box<dyn Fn(Work)>,
     workers: Semaphore,
     /// Scripts may loop for ever, so they get only half of the pool.
     script_workers: Semaphore,
@@ -65,7 +65,7 @@ pub struct Scheduler {
     /// Keys whose blocked clients a task is serving, and whether they were written again meanwhile.
     pub(crate) waking: RefCell<BTreeMap<(u8, Vec<u8>), bool>>,
     pub(super) backpressure: Backpressure,
-    pub(super) loads: Loads,
+    pub(super) loader: Loader,
     pub(crate) is_cleaning: Cell<bool>,
     /// Expired keys that reads have found, for the next cleanup.
     pub met: RefCell<Vec<SpaceKey>>,
@@ -98,7 +98,7 @@ impl Scheduler {
             slow_scripts: Arc::default(),
             waking: RefCell::default(),
             backpressure: Backpressure::new(),
-            loads: Loads::default(),
+            loader: Loader::new(WORKERS, server.state.pool.clone()),
             is_cleaning: Cell::new(false),
             met: RefCell::default(),
         }));

@@ -24,7 +24,8 @@ pub struct Server {
 impl Server {
     /// Runs one request of a client on this thread, and writes its reply.
     pub fn request(&mut self, client: &ClientRef, args: &[&[u8]]) {
-        if let Some(unit) = self.submit(client, args, false) {
+        if let Some(deferred) = self.try_inline(client, None, args, None, false) {
+            let unit = deferred.into_unit(self, client, args);
             self.fail(client, &unit, WOULD_BLOCK);
         }
         // Write the first chunk of a streamed reply.
@@ -36,7 +37,7 @@ impl Server {
     /// # Errors
     /// An admission error, or as [`Server::run`].
     pub fn admit(&mut self, client: &ClientRef, args: &[&[u8]]) -> Answer<Reply> {
-        match self.check(client, args)? {
+        match self.check(client, None, args)? {
             Admitted::Run(entry) => self.run(client, entry, args),
             Admitted::Answered(reply) => Ok(reply),
         }

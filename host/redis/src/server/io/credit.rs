@@ -12,7 +12,7 @@ const BYTES_MAX: usize = 64 << 20;
 const STEP_BYTES: usize = 4 << 10;
 
 pub(in crate::server) struct Credit {
-    pool: Arc<Pool>,
+    pub(super) pool: Arc<Pool>,
     used: AtomicUsize,
 }
 

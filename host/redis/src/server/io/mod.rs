@@ -6,7 +6,6 @@
 //! pipe      the only state that the two ends share
 //! pump      the other end: socket calls, TLS and preparation
 //! doorbell  wakes the tasks of another thread, once for all that were ready together
-//! loader    reads the blocks that preparations have missed, on a worker
 //! credit    bounds the memory that is in no client's account
 //! ```
 //! 1. A socket is read only when its connection asks for input, so every limit on input still holds a client back.
@@ -37,7 +36,6 @@ use crate::store::backend::Backend;
 
 mod credit;
 mod doorbell;
-mod loader;
 mod pipe;
 mod piped;
 mod pump;

@@ -13,13 +13,15 @@ use std::time::{Duration, Instant};
 use tokio::io::ReadBuf;
 
 use super::doorbell::Doorbell;
-use super::loader::Loader;
 use super::pipe::End;
 use super::{Credit, Demand, SharedPipe, Stream};
+use crate::server::dispatch::Loader;
 use crate::server::exec::now_ms;
 use crate::server::prepare::{Framer, Input, Job, Preparer, Progress};
 use crate::server::request::RATION_BYTES;
 
+/// The loads of one thread that can run at once.
+const LOADERS: usize = 4;
 const READ_BYTES_MAX: usize = 128 << 10;
 /// After writing this much, a connection lets the others run.
 const TURN_BYTES: usize = 1 << 20;
@@ -32,7 +34,7 @@ pub(super) struct Pump {
     credit: Arc<Credit>,
     buffer: RefCell<Vec<u8>>,
     preparer: Option<RefCell<Preparer>>,
-    loader: Rc<Loader>,
+    loader: Loader,
 }
 
 /// Tells the connection when its pump ends, even by a panic.
@@ -50,7 +52,7 @@ impl Pump {
             doorbell: Rc::default(),
             buffer: RefCell::new(vec![0; READ_BYTES_MAX]),
             preparer: preparer.map(RefCell::new),
-            loader: Loader::new(credit.clone()),
+            loader: Loader::new(LOADERS, credit.pool.clone()),
             credit,
         }
     }
@@ -68,7 +70,12 @@ impl Pump {
                 let input = match &self.preparer {
                     // The last requests of a client that has left must not fall behind those of others.
                     Some(preparer) if end.is_none() => {
-                        let mut job = framer.feed(&self.buffer.borrow()[..len], view, &self.credit);
+                        let mut job = framer.feed(
+                            &self.buffer.borrow()[..len],
+                            view,
+                            preparer.borrow().table,
+                            &self.credit,
+                        );
                         self.prepare(preparer, &mut job).await;
                         job.finish()
                     }
@@ -129,8 +136,10 @@ impl Pump {
             } else if progress == Progress::More {
                 tokio::task::yield_now().await;
             } else {
-                let load = self.loader.load(std::mem::take(&mut job.fetch));
-                let Ok(Ok(fetch)) = tokio::time::timeout_at(deadline.into(), load).await else { return };
+                let load = self
+                    .loader
+                    .load(std::mem::take(&mut job.fetch), |work| drop(tokio::task::spawn_blocking(work)));
+                let Ok(Some(fetch)) = tokio::time::timeout_at(deadline.into(), load).await else { return };
                 job.fetch = fetch;
             }
         }

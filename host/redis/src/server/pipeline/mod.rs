@@ -15,6 +15,7 @@
 //!    `SPOP` is excluded: it would scan all pending changes for each member.
 //! 4. Batching is off while anything must happen between two commands: a client is blocked on the key, `MONITOR` is
 //!    active, this client is subscribed, `SLOWLOG` records every command, or this thread has keys to expire.
+//! 5. A transaction of such commands joins as a whole, if all of it has arrived and no key is watched.
 
 use std::time::Duration;
 
@@ -24,10 +25,12 @@ use nokv_redis_data::commands::reads::Reads;
 use super::client::{ClientRef, ReplyMode};
 use super::dispatch::{Mode, is_large};
 use super::exec::Server;
+use super::parsed::Requests;
 use super::prepare::Prepared;
 use crate::commands::{Entry, Flags, Table};
 use crate::executor::Request;
 use crate::fail::Fail;
+use crate::resp::reply::push_integer;
 use crate::store::backend::CommitError;
 
 /// Maximum commands per transaction, which keeps lookups in its pending writes fast.
@@ -56,6 +59,11 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
+    /// The number of requests that have joined, including one that has failed.
+    pub(super) const fn len(&self) -> usize {
+        self.ran.len()
+    }
+
     /// Returns whether no command has joined.
     pub const fn is_empty(&self) -> bool {
         self.ran.is_empty()
@@ -77,79 +85,153 @@ impl Server {
     /// # Errors
     /// [`Apart`]: the request did not run, or must be rolled back.
     pub fn join(&mut self, pipeline: &mut Pipeline, client: &ClientRef, args: &[&[u8]]) -> Result<(), Apart> {
-        self.join_prepared(pipeline, client, args, None)
+        let entry = self.state.table.resolve(args).ok().filter(|entry| entry.is_plain).ok_or(Apart::Alone)?;
+        self.join_command(pipeline, client, Request::command(entry, args))
     }
 
-    pub(super) fn join_prepared(
+    /// As [`Server::join`], for a command that is known to be plain.
+    #[inline]
+    pub(super) fn join_command(
         &mut self,
         pipeline: &mut Pipeline,
         client: &ClientRef,
-        args: &[&[u8]],
-        prepared: Option<&Prepared>,
+        request: Request<'_>,
     ) -> Result<(), Apart> {
-        let is_full = pipeline.ran.len() == COMMANDS_MAX
-            || self.keys.txn().changes().bytes() > BYTES_MAX
-            || client.borrow().out.len() > pipeline.replies_from + REPLY_BYTES_MAX;
-        if (!pipeline.is_empty() && is_full) || client.borrow().queue.is_some() {
+        if !self.may_join(client, request.entry, request.args) || !self.extend(pipeline, client) {
             return Err(Apart::Alone);
         }
-        let entry = self.state.table.resolve(args).map_err(|_| Apart::Alone)?;
-        let needs_room = entry.command.flags.has(Flags::GROWS) && self.is_full();
-        if !entry.is_plain
-            || needs_room
-            || is_large(args.iter().copied())
-            || !self.may_join(client, entry, args)
+        self.run_joined(pipeline, client, request, self.clock.unix_ms())
+    }
+
+    /// As [`Server::join`], for the requests from the `MULTI` at `first` to its `EXEC`.
+    pub(super) fn join_transaction(
+        &mut self,
+        pipeline: &mut Pipeline,
+        client: &ClientRef,
+        requests: &Requests,
+        input: &[u8],
+        first: usize,
+    ) -> Result<(), Apart> {
+        let all = &requests.list[first..];
+        let count = all[1..]
+            .iter()
+            .take(COMMANDS_MAX)
+            .take_while(|request| request.entry.is_some_and(|entry| entry.is_plain))
+            .count();
+        let exec =
+            all.get(count + 1).filter(|last| last.is("exec") && last.start - all[0].start <= BYTES_MAX);
+        let (Some(multi), Some(exec)) = (all[0].entry, exec.and_then(|exec| exec.entry)) else {
+            return Err(Apart::Alone);
+        };
+        let commands = || {
+            all[..count + 2]
+                .iter()
+                .filter_map(|request| Some((request.entry?, requests.args(request, input))))
+        };
+        if !client.borrow().watched.is_empty()
+            || client.borrow().queue.is_some()
+            || !commands().all(|(entry, args)| self.may_join(client, entry, &args))
+            || !self.extend(pipeline, client)
         {
             return Err(Apart::Alone);
         }
         {
-            let mut client = client.borrow_mut();
+            let out = &mut client.borrow_mut().out;
+            out.extend_from_slice(b"+OK\r\n");
+            (0..count).for_each(|_| out.extend_from_slice(b"+QUEUED\r\n"));
+            out.push(b'*');
+            push_integer(out, count as i64);
+            out.extend_from_slice(b"\r\n");
+        }
+        pipeline.ran.push((multi, Duration::ZERO));
+        let (now, replies_to) =
+            (self.clock.unix_ms(), pipeline.replies_from + self.state.reply_room().min(BYTES_MAX));
+        self.keys.effects().stream.enter();
+        let result = commands().skip(1).take(count).try_for_each(|(entry, args)| {
+            self.run_joined(pipeline, client, Request::command(entry, &args), now)?;
+            if client.borrow().out.len() <= replies_to { Ok(()) } else { Err(Apart::Failed) }
+        });
+        self.keys.effects().stream.leave();
+        result?;
+        let spent = pipeline.ran.iter().rev().take(count).map(|(_, spent)| *spent).sum();
+        pipeline.ran.push((exec, spent));
+        client.borrow_mut().last_command = &exec.full;
+        Ok(())
+    }
+
+    /// Returns whether the pipeline takes more. Begins its transaction if it is empty.
+    #[inline]
+    fn extend(&mut self, pipeline: &mut Pipeline, client: &ClientRef) -> bool {
+        let (state, mut client) = (&self.state, client.borrow_mut());
+        if self.keys.next_due() <= self.clock.unix_ms() && !self.leaves_expiry_to_others() {
+            return false;
+        }
+        if !pipeline.is_empty() {
+            return pipeline.len() < COMMANDS_MAX
+                && self.keys.txn().changes().bytes() <= BYTES_MAX
+                && client.out.len() <= pipeline.replies_from + REPLY_BYTES_MAX;
+        }
+        // No plain command changes any of this.
+        let is_ordinary = !self.is_busy()
+            && (client.is_master || state.slow_script().is_none())
+            && client.reply_mode == ReplyMode::On
+            && client.queue.is_none()
+            && !client.is_listener()
+            && !client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked)
+            && state.pause.is_none()
+            && !state.is_sync_broken()
+            && state.monitors == 0
+            && state.config.slow_micros != 0;
+        if is_ordinary {
             client.active = self.clock.last();
-            client.last_command = &entry.full;
-            if pipeline.is_empty() {
-                pipeline.replies_from = client.out.len();
-                pipeline.reads_before = (self.state.counters.hits, self.state.counters.misses);
-            }
+            pipeline.replies_from = client.out.len();
+            pipeline.reads_before = (state.counters.hits, state.counters.misses);
+            if client.is_master { self.begin() } else { self.without_blocking(Self::begin) }
         }
+        is_ordinary
+    }
+
+    #[inline]
+    fn may_join(&mut self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
+        let flags = entry.command.flags;
+        let is_own_write =
+            || self.state.is_replica() && flags.has(Flags::WRITE) && !client.borrow().is_master;
+        !is_own_write()
+            && !is_large(args.iter().copied())
+            && (self.state.common.waiting.is_empty() || !self.may_wake(client, entry, args))
+            && !(flags.has(Flags::GROWS) && self.is_full())
+            && self.objection_to(client, entry, args).is_none()
+    }
+
+    fn run_joined(
+        &mut self,
+        pipeline: &mut Pipeline,
+        client: &ClientRef,
+        request: Request<'_>,
+        now: u64,
+    ) -> Result<(), Apart> {
         // The master's stream cannot be deferred.
         let is_tentative = self.state.scheduler.is_some() && !client.borrow().is_master;
         let mut execution = self.state.execution(&self.keys, client, false);
-        let mut run = |server: &mut Self| {
-            if pipeline.is_empty() {
-                server.begin();
-            }
-            server.keys.set_budget(server.state.budget(client, is_tentative));
-            server.keys.starts_at(server.clock.unix_ms(), false);
-            server.execute(
-                client,
-                Request { prepared, ..Request::command(entry, args) },
-                &mut execution,
-                is_tentative,
-            )
-        };
+        self.keys.set_budget(self.state.budget(client, is_tentative));
+        self.keys.starts_at(now, false);
+        let mut run = |server: &mut Self| server.execute(client, request, &mut execution, is_tentative);
         let reply = if is_tentative { self.without_blocking(&mut run) } else { run(self) };
         self.state.counters.hits += execution.session.hits;
         self.state.counters.misses += execution.session.misses;
         let spent = self.clock.step();
-        pipeline.ran.push((entry, spent));
-        let reply = reply.map_err(|_| Apart::Failed)?;
-        self.state.note_slow(client, entry.command, args, spent);
-        let mut client = client.borrow_mut();
-        let protocol = client.protocol;
-        match prepared.and_then(Prepared::take_reply) {
+        pipeline.ran.push((request.entry, spent));
+        let Ok(reply) = &reply else { return Err(Apart::Failed) };
+        if execution.journal.slow_from.is_some_and(|from| spent >= from) {
+            self.state.note_slow(client, request.entry.command, request.args, spent);
+        }
+        let client = &mut *client.borrow_mut();
+        client.last_command = &request.entry.full;
+        match request.prepared.and_then(Prepared::take_reply) {
             Some(encoded) => client.out.extend_from_slice(&encoded),
-            None => reply.write(protocol, &mut client.out),
+            None => reply.write(client.protocol, &mut client.out),
         }
         Ok(())
-    }
-
-    fn may_join(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
-        self.is_ordinary(client, entry, args)
-            && !self.state.is_sync_broken()
-            && self.state.monitors == 0
-            && self.state.config.slow_micros != 0
-            && (self.state.common.waiting.is_empty() || !self.may_wake(client, entry, args))
-            && (self.keys.next_due() > self.clock.unix_ms() || self.leaves_expiry_to_others())
     }
 
     /// Returns whether a command may write a key that a client is blocked on.
@@ -161,28 +243,6 @@ impl Server {
                 Reads::Keys(keys) => keys.of(args).any(is_awaited),
                 Reads::Other => args.iter().any(is_awaited),
             }
-    }
-
-    /// Returns whether the command may run now and the client is in plain request-reply mode.
-    fn is_ordinary(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
-        let client = client.borrow();
-        !self.is_busy()
-            && (client.is_master || self.state.slow_script().is_none())
-            && client.reply_mode == ReplyMode::On
-            && !client.is_listener()
-            && !client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked)
-            && client.user.as_ref().is_some_and(|user| user.check(entry, args).is_ok())
-            && self.state.pause.is_none()
-            && (self.state.takes_all()
-                || self.state.loading.is_none() && (client.is_master || self.role_allows(entry)))
-    }
-
-    /// Returns whether a replica, or a master that needs replicas, runs a client's command as any other server does.
-    fn role_allows(&self, entry: &Entry) -> bool {
-        let state = &self.state;
-        !state.is_stale()
-            && (!entry.command.flags.has(Flags::WRITE)
-                || !state.is_replica() && state.denies_writes().is_none())
     }
 
     /// Commits the pipeline. Returns false if nothing was written; call [`Server::undo`] then.

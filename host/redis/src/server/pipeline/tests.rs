@@ -259,12 +259,45 @@ fn command() -> impl Strategy<Value = String> {
     (of, key).prop_map(|(of, key)| of.replace('K', key))
 }
 
+/// Commands, some of them in short transactions.
+fn commands() -> impl Strategy<Value = Vec<String>> {
+    let run =
+        (prop::collection::vec(command(), 0..5), any::<bool>()).prop_map(|(commands, is_transaction)| {
+            if is_transaction {
+                [vec!["multi".into()], commands, vec!["exec".into()]].concat()
+            } else {
+                commands
+            }
+        });
+    prop::collection::vec(run, 1..60).prop_map(|runs| runs.concat())
+}
+
+#[test]
+fn transactions_of_a_pipeline_share_its_commit() {
+    let pipes = Pipes::new();
+    let before = pipes.seq();
+    assert_eq!(
+        pipes.send(&["multi", "incr a", "get a", "exec"].repeat(2)),
+        "+OK +QUEUED +QUEUED [:1 1] +OK +QUEUED +QUEUED [:2 2]"
+    );
+    assert_eq!(pipes.seq(), before + 1 + ROWS_PER_COMMIT);
+}
+
+#[test]
+fn queued_requests_get_the_limits_that_hold_after_auth_and_reset() {
+    let (pipes, long) = (Pipes::new(), "exists a b c d e f g h i j");
+    assert_eq!(
+        pipes.send(&["config set requirepass p", "reset", "auth p", long, "reset", long]),
+        "+OK +RESET +OK :0 +RESET -ERR Protocol error: unauthenticated multibulk length"
+    );
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     /// Whatever arrives together, replies, keys and counters are those of one command after another.
     #[test]
-    fn pipelines_are_as_single_commands(sent in prop::collection::vec(prop::collection::vec(command(), 1..60), 1..4)) {
+    fn pipelines_are_as_single_commands(sent in prop::collection::vec(commands(), 1..3)) {
         let (pipes, mut single) = (Pipes::new(), Bench::new());
         for commands in &sent {
             let commands: Vec<&str> = commands.iter().map(String::as_str).collect();

@@ -6,6 +6,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 
 use super::*;
 use crate::resp::reply::bulk;
+use crate::resp::request::{Limits, Parser};
 use crate::testing::{Bench, database, keyspace_with};
 
 fn encoded(requests: &[&str]) -> Vec<u8> {
@@ -19,17 +20,18 @@ fn encoded(requests: &[&str]) -> Vec<u8> {
 
 /// Keys, members, and how many of the requests were looked at.
 fn names(requests: &[&str]) -> (String, String, usize) {
-    let (mut ahead, bytes) = (Ahead::default(), encoded(requests));
-    let seen = ahead.gather(Table::shared(), &bytes);
-    let text = |places: &[Range<usize>]| {
-        places
-            .iter()
-            .map(|place| bytes[place.clone()].escape_ascii().to_string())
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
-    let count = (0..=requests.len()).position(|count| encoded(&requests[..count]).len() == seen);
-    (text(&ahead.keys), text(&ahead.members), count.expect("it ends where a request does"))
+    let mut bytes = encoded(requests);
+    let (keys, members, count) = gather(&parsed(&mut bytes), &bytes, 0);
+    let text = |names: Vec<&[u8]>| names.join(&b' ').escape_ascii().to_string();
+    (text(keys), text(members), count)
+}
+
+fn parsed(bytes: &mut [u8]) -> Requests {
+    let mut requests = Requests::default();
+    while requests.parse(&mut Parser::default(), bytes, &Limits::USUAL, crate::commands::Table::shared())
+        == Ok(true)
+    {}
+    requests
 }
 
 #[test]
@@ -50,7 +52,8 @@ fn reads_no_string_that_is_named_as_a_collection() {
     bench.run("SADD set a");
     let reads_of = |request| {
         let before = db.stats().engine.counters["reads"];
-        Ahead::default().look((Table::shared(), &bench.server.keys), 0, &encoded(&[request]));
+        let mut bytes = encoded(&[request, "PING"]);
+        prefetch(&parsed(&mut bytes), &bytes, 0, &bench.server.keys, 0);
         db.stats().engine.counters["reads"] - before
     };
     // One for the type, one for the head.
@@ -70,9 +73,9 @@ fn gets_on_in_any_bytes() {
         |(len, damages)| {
             let mut bytes = whole.clone();
             damages.into_iter().for_each(|(at, byte)| bytes[at] = byte);
-            let seen =
-                Ahead::default().look((Table::shared(), &bench.server.keys), len as u8 % 2, &bytes[..len]);
-            prop_assert!((1..=len).contains(&seen));
+            let requests = parsed(&mut bytes[..len]);
+            let seen = prefetch(&requests, &bytes, 0, &bench.server.keys, len as u8 % 2);
+            prop_assert!((requests.list.len().min(1)..=requests.list.len()).contains(&seen));
             Ok(())
         },
     );

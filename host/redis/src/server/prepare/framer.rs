@@ -5,8 +5,10 @@
 use std::sync::Arc;
 
 use super::{Input, Job, View};
+use crate::commands::Table;
 use crate::resp::request::{Limits, Parser};
 use crate::server::io::{Charge, Credit};
+use crate::server::parsed::Requests;
 
 /// A larger request runs on a worker anyway.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -28,13 +30,24 @@ impl Framer {
         &mut self,
         new: &[u8],
         view: Option<Arc<View>>,
+        table: &'static Table,
         credit: &Arc<Credit>,
     ) -> Job {
         let known = self.tail.len();
         let start = self.position - known as u64;
         self.position += new.len() as u64;
         self.tail.extend_from_slice(new);
-        let (complete, is_valid) = self.skip_requests();
+        let mut requests = Requests::default();
+        let is_valid = loop {
+            if self.tail.get(requests.end) != Some(&b'*') {
+                break requests.end == self.tail.len();
+            }
+            match requests.parse(&mut self.parser, &mut self.tail, &LIMITS, table) {
+                Ok(true) => {}
+                other => break other.is_ok(),
+            }
+        };
+        let complete = requests.end;
         let (bytes, taken) = if complete == 0 {
             (new.to_vec(), 0)
         } else {
@@ -46,19 +59,10 @@ impl Framer {
         if !is_valid || self.tail.len() > REQUEST_BYTES_MAX || !self.charge.add(credit, grown) {
             *self = Self { position: self.position, ..Self::default() };
         }
-        Job::new(Input::new(bytes, taken, credit), (start, complete), view)
-    }
-
-    /// Returns the length of the complete requests in the tail, and whether the rest can become one.
-    fn skip_requests(&mut self) -> (usize, bool) {
-        let mut complete = 0;
-        while self.tail.get(complete) == Some(&b'*') {
-            match self.parser.parse(&self.tail[complete..], &LIMITS) {
-                Ok(Some(request)) => complete += request.len,
-                other => return (complete, other.is_ok()),
-            }
-            self.parser.clear();
+        let mut input = Input::new(bytes, taken, credit);
+        if view.is_some() && input.batch.charge.add(credit, requests.memory()) {
+            (input.batch.start, input.batch.requests) = (start, requests);
         }
-        (complete, complete == self.tail.len())
+        Job::new(input, view)
     }
 }

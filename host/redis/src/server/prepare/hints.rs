@@ -8,6 +8,7 @@ use super::{Batch, Input, Prepared, View};
 use crate::acl::User;
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
+use crate::server::parsed::{Parsed, Requests};
 
 /// A connection with this many unused batches is held up, and further results would go stale.
 const BATCHES_MAX: usize = 2;
@@ -60,7 +61,7 @@ impl Hints {
     }
 
     pub(in crate::server) fn take_from(&mut self, input: &mut Input) {
-        if !input.batch.results.is_empty() {
+        if !input.batch.requests.list.is_empty() {
             self.batches.push_back(std::mem::take(&mut input.batch));
         }
     }
@@ -68,14 +69,24 @@ impl Hints {
     /// The result for the request at `offset` of the query buffer. Drops those before it.
     pub(in crate::server) fn seek(&mut self, offset: usize) -> Option<&Prepared> {
         let position = self.origin + offset as u64;
-        while let Some(batch) = self.batches.front_mut().filter(|batch| batch.results[0].0 < position) {
-            batch.results.pop_front();
-            if batch.results.is_empty() {
-                self.batches.pop_front();
-            }
+        while self.batches.front().is_some_and(|batch| batch.start + batch.requests.end as u64 <= position) {
+            self.batches.pop_front();
         }
-        let (at, prepared) = self.batches.front()?.results.front()?;
-        (*at == position).then_some(prepared)
+        let results = &mut self.batches.front_mut()?.results;
+        while results.front().is_some_and(|(at, _)| *at < position) {
+            results.pop_front();
+        }
+        results.front().filter(|(at, _)| *at == position).map(|(_, prepared)| prepared)
+    }
+
+    /// The request at `offset` of the query buffer, if the I/O thread has parsed it.
+    pub(in crate::server) fn parsed_at(&self, offset: usize) -> Option<(&Requests, &Parsed)> {
+        self.batches.iter().find_map(|Batch { start, requests, .. }| {
+            let at = requests
+                .list
+                .binary_search_by_key(&(self.origin + offset as u64), |request| start + request.start as u64);
+            Some((requests, &requests.list[at.ok()?]))
+        })
     }
 
     /// Records that `bytes` have left the front of the query buffer.

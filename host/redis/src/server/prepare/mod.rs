@@ -2,7 +2,7 @@
 //! write it brings the old rows into the cache and compresses large values.
 //!
 //! ```text
-//! framer    finds the requests in a connection's input
+//! framer    parses the requests in a connection's input
 //! preparer  runs them, and changes nothing
 //! hints     keeps the results until the connection reaches their requests
 //! adopt     validates a result, and uses it in place of the command's handler
@@ -67,9 +67,13 @@ pub(crate) struct Read {
     is_adopted: Cell<bool>,
 }
 
-/// The results for one piece of input, each with the position of its request, in that order.
+/// The requests of one piece of input.
 #[derive(Default)]
 struct Batch {
+    /// The position of the piece in the connection's input.
+    start: u64,
+    requests: super::parsed::Requests,
+    /// Each with the position of its request, in that order.
     results: VecDeque<(u64, Prepared)>,
     charge: Charge,
 }

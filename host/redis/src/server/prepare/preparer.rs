@@ -17,11 +17,9 @@ use crate::budget::Budget;
 use crate::commands::{Entry, Flags, Table};
 use crate::executor::{Detached, Executor, Journal, Request, Runtime, Site, parse_user};
 use crate::resp::reply::Reply;
-use crate::resp::request::{Limits, Parser};
-use crate::server::connection::{ArgList, FEW_ARGS};
 use crate::server::dispatch::{Parts, tentative};
 use crate::server::io::Credit;
-use crate::server::prefetch::Ahead;
+use crate::server::prefetch::prefetch;
 use crate::store::backend::{self, Backend};
 use crate::store::keyspace::Keyspace;
 
@@ -39,12 +37,10 @@ const FRAME_BYTES: usize = 16;
 /// The preparation of one piece of input.
 pub(in crate::server) struct Job {
     input: Input,
-    /// The position of the piece in the connection's input.
-    start: u64,
     view: Option<Arc<View>>,
-    /// The complete requests that have had no attempt.
+    /// The numbers of the requests that have had no attempt.
     fresh: Range<usize>,
-    /// The offsets of the requests whose blocks are loaded, and of those that wait for the next load.
+    /// The requests whose blocks are loaded, and of those that wait for the next load.
     loaded: VecDeque<usize>,
     missed: VecDeque<usize>,
     loads: u32,
@@ -62,9 +58,9 @@ pub(in crate::server) enum Progress {
 }
 
 impl Job {
-    pub(super) fn new(input: Input, (start, complete): (u64, usize), view: Option<Arc<View>>) -> Self {
+    pub(super) fn new(input: Input, view: Option<Arc<View>>) -> Self {
         let (loaded, missed, fetch) = Default::default();
-        Self { input, start, view, fresh: 0..complete, loaded, missed, loads: 0, fetch }
+        Self { fresh: 0..input.batch.requests.list.len(), input, view, loaded, missed, loads: 0, fetch }
     }
 
     /// Ends the job, done or not.
@@ -105,20 +101,17 @@ const fn is_pure_read(flags: Flags) -> bool {
 }
 
 pub(in crate::server) struct Preparer {
-    parser: Parser,
-    ahead: Ahead,
-    runner: Runner,
+    pub(in crate::server) table: &'static Table,
+    keys: Keyspace,
+    runtime: Runtime,
+    now_ms: u64,
 }
 
 impl Preparer {
     /// `backend` must be non-blocking.
     pub(in crate::server) fn new(table: &'static Table, backend: Arc<dyn Backend>) -> Self {
         let (keys, runtime) = (Keyspace::for_preparing(backend), Runtime::new(None, parse_user));
-        Self {
-            parser: Parser::default(),
-            ahead: Ahead::default(),
-            runner: Runner { table, keys, runtime, now_ms: 0 },
-        }
+        Self { table, keys, runtime, now_ms: 0 }
     }
 
     /// Prepares some of the job's requests.
@@ -126,12 +119,12 @@ impl Preparer {
         let Some(view) = job.view.take().filter(|_| credit.room() >= ROOM_BYTES_MIN) else {
             return Progress::Done;
         };
-        self.runner.now_ms = now_ms;
-        self.runner.keys.assume(view.caller.spaces, view.is_optimized);
+        self.now_ms = now_ms;
+        self.keys.assume(view.caller.spaces, view.is_optimized);
         let scope = std::mem::take(&mut job.fetch).enter();
         // A command may see a collection's head and rows of different commits. That must cost no more than its result.
         let progress = catch_unwind(AssertUnwindSafe(|| self.run(job, &view, credit))).unwrap_or_else(|_| {
-            *self = Self::new(self.runner.table, self.runner.keys.txn_ref().backend().clone());
+            *self = Self::new(self.table, self.keys.txn_ref().backend().clone());
             Progress::Done
         });
         (job.fetch, job.view) = (scope.leave(), Some(view));
@@ -139,19 +132,18 @@ impl Preparer {
     }
 
     fn run(&mut self, job: &mut Job, view: &Arc<View>, credit: &Arc<Credit>) -> Progress {
-        let (runner, mut seen_to) = (&mut self.runner, 0);
+        let mut prefetched = 0;
         for _ in 0..STEP_REQUESTS {
-            let Some(at) = job.fresh.clone().next().or_else(|| job.loaded.pop_front()) else {
+            let Some(at) = job.fresh.next().or_else(|| job.loaded.pop_front()) else {
                 return job.end_round();
             };
-            let (bytes, mut list) = (&job.input.bytes[at..], ArgList::default());
-            self.parser.clear();
-            let Ok(Some(request)) = self.parser.parse(bytes, &Limits::USUAL) else { return Progress::Done };
-            let args = list.fill(self.parser.args(bytes));
-            job.fresh.start += request.len;
-            let Ok(entry) = runner.table.resolve(args) else { continue };
+            let (Input { bytes, batch, .. }, db) = (&mut job.input, view.caller.db);
+            let request = &batch.requests.list[at];
+            let (Some(entry), args) = (request.entry, &*batch.requests.args(request, bytes)) else {
+                continue;
+            };
             let flags = entry.command.flags;
-            let is_of_server = runner.table.data(entry).is_none() && !flags.has(Flags::SCRIPT);
+            let is_of_server = self.table.data(entry).is_none() && !flags.has(Flags::SCRIPT);
             if is_of_server || flags.has(Flags::BLOCKING) || entry.command.name == "select" {
                 // It may begin a transaction, wait, or change the view.
                 job.fresh = 0..0;
@@ -163,44 +155,37 @@ impl Preparer {
             {
                 continue;
             }
-            let may_name_many = !job.fresh.is_empty() || args.len() > FEW_ARGS;
-            if nokv_core::prefetch::WORKS && may_name_many && job.loads == 0 && at >= seen_to {
-                seen_to = at + self.ahead.look((runner.table, &runner.keys), view.caller.db, bytes);
+            if job.loads == 0 && at >= prefetched {
+                prefetched = prefetch(&batch.requests, bytes, at, &self.keys, db);
             }
             Fetch::take_missed();
             let result = if writes {
-                runner.write(view, entry, args)
+                self.write(view, entry, args)
             } else {
-                runner.read(view, entry, args, credit.room())
+                self.read(view, entry, args, credit.room())
             };
             if let Some((prepared, bytes)) = result {
-                let batch = &mut job.input.batch;
                 if !batch.charge.add(credit, bytes + size_of::<Prepared>()) {
                     return Progress::Done;
                 }
                 batch.results.reserve_exact(usize::from(batch.results.is_empty()));
-                batch.results.push_back((job.start + at as u64, prepared));
+                batch.results.push_back((batch.start + request.start as u64, prepared));
                 if batch.charge.bytes() > JOB_BYTES_MAX {
                     return Progress::Done;
                 }
             } else if Fetch::take_missed() == Missed::Blocks {
                 job.missed.push_back(at);
-                runner.find_misses(view, args, credit.room());
+                if !writes {
+                    let mut parts = Parts::new(self.table);
+                    parts.add(args, true);
+                    self.execute(view, credit.room(), |executor| parts.find_misses(executor, None));
+                }
             }
         }
         Progress::More
     }
-}
 
-/// Prepares single requests. Each result comes with the memory that it holds.
-struct Runner {
-    table: &'static Table,
-    keys: Keyspace,
-    runtime: Runtime,
-    now_ms: u64,
-}
-
-impl Runner {
+    /// Each result comes with the memory that it holds.
     fn read(
         &mut self,
         view: &Arc<View>,
@@ -208,8 +193,10 @@ impl Runner {
         args: &[&[u8]],
         room: usize,
     ) -> Option<(Prepared, usize)> {
-        self.begin(view, room);
-        let (reply, Session { hits, misses, .. }) = self.execute(view, entry, args)?;
+        let (reply, Session { hits, misses, .. }) =
+            self.execute(view, room, |executor| executor.execute(Request::command(entry, args)));
+        // The connection thread reports any error.
+        let reply = reply.ok().filter(|reply| !reply.is_error())?;
         let footprint = self.keys.take_footprint()?;
         let mut encoded =
             Vec::with_capacity(FRAME_BYTES + if let Reply::Value(value) = &reply { value.len() } else { 0 });
@@ -234,27 +221,14 @@ impl Runner {
         (bytes > 0).then(|| (Prepared::Write(values.into()), bytes))
     }
 
-    /// Runs the parts of a read that has missed, so that one load serves them all.
-    fn find_misses(&mut self, view: &View, args: &[&[u8]], room: usize) {
-        let mut parts = Parts::new(self.table);
-        parts.add(args, true);
-        self.begin(view, room);
-        for args in &parts.all {
-            if let Some(entry) =
-                self.table.resolve(args).ok().filter(|entry| is_pure_read(entry.command.flags))
-            {
-                self.execute(view, entry, args);
-            }
-        }
-    }
-
-    fn begin(&mut self, view: &View, room: usize) {
+    fn execute<T>(
+        &mut self,
+        view: &View,
+        room: usize,
+        work: impl FnOnce(&mut Executor<'_>) -> T,
+    ) -> (T, Session) {
         self.keys.begin_footprint(self.now_ms);
         self.keys.set_budget(tentative(Budget::new(view.caller.settings.request_bytes_max, None), room));
-    }
-
-    /// `None` after any error: the connection thread reports it.
-    fn execute(&mut self, view: &View, entry: &'static Entry, args: &[&[u8]]) -> Option<(Reply, Session)> {
         let (catalog, caller) = (self.table.catalog(), &view.caller);
         let (mut session, needs_server) = (Session::new(caller.settings, caller.protocol), Cell::new(false));
         let site = Site::Detached(Detached {
@@ -271,7 +245,6 @@ impl Runner {
             db: caller.db,
             slices_left: None,
         };
-        let reply = executor.execute(Request::command(entry, args)).ok()?;
-        (!reply.is_error()).then_some((reply, session))
+        (work(&mut executor), session)
     }
 }

@@ -4,7 +4,7 @@ use nokv_testkit::Rng;
 
 use super::adopt::Rule;
 use super::*;
-use crate::executor::borrowed;
+use crate::executor::{Request, borrowed};
 use crate::server::client::ClientRef;
 use crate::server::exec::{Clock, Server};
 use crate::server::io::Credit;
@@ -86,7 +86,8 @@ impl World {
         sent.extend_from_slice(commands);
         for piece in Vec::from_iter(commands.iter().flat_map(|command| encoded(command))).chunks(piece_bytes)
         {
-            let mut job = framer.feed(piece, hints.wanted().filter(|_| prepares), &self.credit);
+            let mut job =
+                framer.feed(piece, hints.wanted().filter(|_| prepares), self.preparer.table, &self.credit);
             while self.preparer.step(&mut job, self.server.clock.unix_ms(), &self.credit) != Progress::Done {}
             let mut input = job.finish();
             hints.take_from(&mut input);
@@ -103,15 +104,15 @@ impl World {
             let (owned, prepared) = (words(&command), hints.seek(0));
             let args = borrowed(&owned);
             joined.push(owned.clone());
-            match if is_alone {
-                Err(Apart::Alone)
-            } else {
-                server.join_prepared(&mut pipeline, client, &args, prepared)
-            } {
+            let entry = server.state.table.resolve(&args).ok().filter(|entry| entry.is_plain && !is_alone);
+            let request = entry.map(|entry| Request { prepared, ..Request::command(entry, &args) });
+            match request
+                .map_or(Err(Apart::Alone), |request| server.join_command(&mut pipeline, client, request))
+            {
                 Ok(()) => {}
                 Err(Apart::Alone) => {
                     assert!(server.commit(&mut pipeline, client));
-                    assert!(server.try_inline(client, &args, prepared, false).is_none());
+                    assert!(server.try_inline(client, None, &args, prepared, false).is_none());
                     while server.go_on(client) {}
                     joined.clear();
                 }

@@ -143,7 +143,7 @@ impl State {
 
     /// Applies `maxmemory-clients` to the pool.
     pub(in crate::server) fn resize_pool(&self) {
-        self.pool.set_capacity(self.pool_capacity());
+        self.pool.set_capacity(self.pool_capacity(), self.clients.len());
     }
 
     /// Returns whether more than half of the pool is taken.

@@ -126,6 +126,7 @@ pub(crate) struct Pool {
     /// Copies from the ledger, so that small requests take no lock.
     free: AtomicUsize,
     reserved: AtomicUsize,
+    share: AtomicUsize,
 }
 
 impl Pool {
@@ -139,11 +140,18 @@ impl Pool {
         result
     }
 
-    pub(super) fn set_capacity(&self, capacity: usize) {
+    pub(super) fn set_capacity(&self, capacity: usize, clients: usize) {
+        self.share.store(capacity / clients.max(1), Ordering::Relaxed);
         self.change(|ledger| {
             ledger.capacity = capacity;
             ledger.used = ledger.accounts.keys().map(|id| ledger.charge(*id)).sum();
         });
+    }
+
+    /// The capacity for each client.
+    #[inline]
+    pub(crate) fn share(&self) -> usize {
+        self.share.load(Ordering::Relaxed)
     }
 
     /// The size of the largest new account that fits.
@@ -193,7 +201,7 @@ mod tests {
 
     fn pool() -> Arc<Pool> {
         let pool = Arc::<Pool>::default();
-        pool.set_capacity(16 * MIB);
+        pool.set_capacity(16 * MIB, 1);
         pool
     }
 
