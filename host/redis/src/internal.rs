@@ -13,4 +13,4 @@ pub use crate::server::remote::{
     Change, ClusterVersion, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers,
     Subscription, Topic, peer_query,
 };
-pub use crate::server::request::{Cancellation, Meter, RATION_BYTES};
+pub use crate::server::request::{Cancellation, Meter};

@@ -221,7 +221,7 @@ fn apply(state: &mut State, old: &Config) {
     state.common.output.set(config.output_limits());
     state.slow.commands.truncate(config.slow_kept);
     state.acl.log.truncate(config.acl_log_kept);
-    state.recheck_clients_limit();
+    state.resize_pool();
     state.acl.all_channels = config.all_channels;
     if config.sync != old.sync
         && let Some(sync) = &state.sync

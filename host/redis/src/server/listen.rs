@@ -262,8 +262,8 @@ impl Bound {
         }
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
-        state.client_memory.request_bytes_min = self.request_bytes;
-        state.client_memory.loan = self.loan;
+        state.ledger.request_bytes_min = self.request_bytes;
+        state.ledger.loan = self.loan;
         state.loading = to_load.is_some().then(Arc::default);
         state.config.log_ignored_settings();
         super::oom::follow_role(&state.config);

@@ -42,7 +42,6 @@ mod health;
 pub mod held;
 mod io;
 pub mod jobs;
-mod limits;
 pub mod listen;
 pub mod listeners;
 mod loan;

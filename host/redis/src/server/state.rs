@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::busy::Busy;
-use super::client::{Client, ClientRef, Close, Common};
+use super::client::{ClientRef, Close, Common};
 pub use super::counters::{CommandCounters, Counters, Rate};
 use super::cursors::Cursors;
 use super::diagnosis::{Latency, Slow, SlowLog, cut, without_values};
@@ -16,13 +16,12 @@ use super::dispatch::Scheduler;
 use super::exec::now_ms;
 use super::expiring::CleanupLog;
 use super::jobs::Jobs;
-use super::limits::ClientMemory;
 use super::listeners::Listeners;
 use super::metrics::CommandsRefresh;
 pub use super::metrics::Shared;
 use super::pubsub::PubSub;
 use super::remote::{Remote, RemoteStatus, Topology};
-use super::request::{Pool, Watch};
+use super::request::{Ledger, Pool, Watch};
 use super::syncer::SyncHandle;
 use super::tracking::Tracking;
 use super::watching::{Rewatched, WatchPins};
@@ -42,8 +41,6 @@ use crate::scripts::Scripts;
 
 /// How long a closing client may take to read its pending replies.
 const LAST_REPLIES: Duration = Duration::from_secs(5);
-/// Idle time after which a client's empty buffers are freed.
-const IDLE: Duration = Duration::from_secs(2);
 /// The error sent to remote clients in protected mode.
 const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode: the default user needs no password, so only this \
     machine may connect. Give it one (CONFIG SET requirepass, from this machine), or start the server with protected-mode \
@@ -148,7 +145,7 @@ pub struct State {
     commands_refresh: CommandsRefresh,
     next_client: u64,
     directory: Directory,
-    pub(crate) client_memory: ClientMemory,
+    pub(crate) ledger: Ledger,
 }
 
 /// An active `CLIENT PAUSE`.
@@ -227,7 +224,7 @@ impl State {
             shared: Arc::default(),
             commands_refresh: CommandsRefresh::default(),
             next_client: 0,
-            client_memory: ClientMemory::new(),
+            ledger: Ledger::new(),
         };
         state.resize_pool();
         Ok(state)
@@ -359,37 +356,6 @@ impl State {
         (is_open && !is_known && !peer.to_canonical().is_loopback()).then_some(PROTECTED)
     }
 
-    /// Updates the client's share of `clients_bytes`.
-    pub fn note_bytes(&mut self, client: &mut Client) {
-        client.trim_output();
-        // A client that is being dropped must not cause further evictions.
-        let bytes = if client.close == Some(Close::Now) { 0 } else { client.bytes() };
-        self.clients_bytes = (self.clients_bytes + bytes).saturating_sub(client.counted);
-        client.counted = bytes;
-        self.charge_buffers(client);
-        if let Some(loan) = &mut self.client_memory.loan {
-            loan.recall(self.clients_bytes + self.pool.reserved());
-        }
-    }
-
-    /// Disconnects the largest clients until the total is within `maxmemory-clients`.
-    pub fn shed_clients(&mut self) {
-        self.counters.evicted_clients += self.client_memory.take_evicted();
-        let max = self.config.clients_limit();
-        while max != 0 && self.clients_bytes > max {
-            let Some(victim) = self.victim(self.clients_bytes, |client| client.counted) else { return };
-            let mut client = victim.borrow_mut();
-            tracing::warn!(
-                client = client.id,
-                bytes = client.counted,
-                "clients take too much memory; one is let go"
-            );
-            client.drop_now();
-            self.note_bytes(&mut client);
-            self.counters.evicted_clients += 1;
-        }
-    }
-
     /// Periodic client checks: idle timeout, buffer limits, memory accounting and the end of `CLIENT PAUSE`.
     pub fn look_at_clients(&mut self) {
         let timeout = self.config.timeout;
@@ -404,16 +370,11 @@ impl State {
             if client.closing.is_some_and(|since| since.elapsed() > LAST_REPLIES) {
                 client.drop_now();
             }
-            if client.close != Some(Close::Now) {
-                self.note_bytes(&mut client);
-            }
-            if client.query_bytes == 0 && client.query_free > 0 && client.active.elapsed() >= IDLE {
-                client.is_idle = true;
-                client.wake.notify_one();
-            }
+            self.trim_client(&mut client);
         }
+        self.resize_pool();
         self.shed_clients();
-        if let Some(loan) = &mut self.client_memory.loan {
+        if let Some(loan) = &mut self.ledger.loan {
             loan.tick(self.clients_bytes + self.pool.reserved());
         }
         if self.pause.is_some_and(|pause| pause.until <= Instant::now()) {
@@ -458,6 +419,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::client::Client;
     use std::cell::RefCell;
 
     #[test]

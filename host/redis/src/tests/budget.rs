@@ -9,7 +9,7 @@ const MEMORY: &str = "would exceed the memory limit of one request (8388608 byte
 /// A server with a small limit, and one value of 60,000 bytes in each type.
 fn bench() -> Bench {
     let mut bench = Bench::new();
-    bench.server.state.client_memory.request_bytes_min = LIMIT;
+    bench.server.state.ledger.request_bytes_min = LIMIT;
     bench.server.state.config.clients_bytes_max = 0;
     let large = "x".repeat(60_000);
     for command in [

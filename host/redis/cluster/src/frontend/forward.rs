@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use nokv_core::Error;
 use nokv_redis::commands::Flags;
-use nokv_redis::internal::{Pending, RATION_BYTES, Response, Stop, UnitBatch, UnitReport, is_use};
+use nokv_redis::internal::{Pending, Response, Stop, UnitBatch, UnitReport, is_use};
 use nokv_redis::planted::{self, Bug};
 use nokv_redis::resp::reply::Reply;
 use nokv_redis::server::client::ClientRef;
@@ -56,7 +56,7 @@ impl Task {
                 let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);
                 // A read can be repeated once there is memory for its reply. A write had its limit from the start.
                 let bytes = report.replies.iter().map(Vec::len).sum();
-                if bytes > RATION_BYTES
+                if bytes > server.state.allowance()
                     && !units[0].writes()
                     && !server.state.meter(&mut client.borrow_mut()).cover(bytes)
                 {

@@ -1,33 +1,46 @@
 //! Reads from a client's socket into its query buffer, within the memory that the pool grants.
 
+use std::future::poll_fn;
+use std::mem::MaybeUninit;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::sync::Notify;
 
 use super::{Connection, READ_BYTES, requests, sleep_until};
-use crate::server::request::{Meter, RATION_BYTES, Transfer};
+use crate::server::request::{Meter, Pool, Transfer};
 
-/// The size of the first read for a client that has no query buffer yet.
-const FIRST_BYTES: usize = 256;
+/// The smallest read, and the room that a growing query buffer keeps.
+const STEP_BYTES: usize = 256;
 /// How much of a pipeline is read behind a request that waits.
 const WATCHED_BYTES_MAX: usize = 4 << 20;
 /// A client that has taken no output for this long has stopped reading.
 const STALL: Duration = Duration::from_secs(1);
 
-/// Reads into the spare capacity of `input`, or through a small stack buffer if it has none.
-pub(super) async fn read_next(
+/// Reads into the spare capacity of `input`, or through the stack. So a buffer grows only by what has arrived.
+pub(super) fn read_next(
     reader: &mut (impl AsyncRead + Unpin),
     input: &mut Vec<u8>,
-) -> std::io::Result<usize> {
-    if input.capacity() > input.len() {
-        return reader.read_buf(input).await;
-    }
-    let mut first = [0; FIRST_BYTES];
-    let read = reader.read(&mut first).await?;
-    input.extend_from_slice(first.get(..read).unwrap_or_default());
-    Ok(read)
+    pool: &Pool,
+) -> impl Future<Output = std::io::Result<usize>> {
+    poll_fn(|context| {
+        let most = pool.unreserved_bytes().saturating_sub(input.len()).min(READ_BYTES);
+        if input.capacity() - input.len() >= most.max(1) {
+            return pin!(reader.read_buf(input)).poll(context);
+        }
+        let mut space = [MaybeUninit::uninit(); READ_BYTES];
+        let mut space = ReadBuf::uninit(&mut space[..most.max(STEP_BYTES)]);
+        ready!(Pin::new(&mut *reader).poll_read(context, &mut space))?;
+        let read = space.filled();
+        if read.len() > input.capacity() - input.len() {
+            input.reserve_exact(read.len() + STEP_BYTES + input.len() / 4);
+        }
+        input.extend_from_slice(read);
+        Poll::Ready(Ok(read.len()))
+    })
 }
 
 /// Reads at most `room` bytes more, while a write is pending. `blocked` is when the write stopped making progress.
@@ -38,13 +51,13 @@ pub(super) async fn read_ahead(
     unread: usize,
     room: usize,
     blocked: &mut Option<Instant>,
+    pool: &Pool,
 ) -> std::io::Result<usize> {
     let stalled_at = *blocked.get_or_insert_with(Instant::now) + STALL;
-    if unread >= RATION_BYTES && Instant::now() < stalled_at {
+    if unread >= pool.unreserved_bytes() && Instant::now() < stalled_at {
         sleep_until(Some(stalled_at)).await;
     }
-    input.reserve(READ_BYTES.min(room));
-    reader.take(room as u64).read_buf(input).await
+    read_next(&mut reader.take(room as u64), input, pool).await
 }
 
 impl Connection<'_> {
@@ -64,7 +77,7 @@ impl Connection<'_> {
         }
     }
 
-    /// On a cluster, each batch costs round trips. So after a read that filled the buffer, this takes what else has
+    /// On a cluster, each batch costs round trips. So after a long read, this takes what else has
     /// arrived. Returns false if the connection must close now.
     pub(super) async fn read_rest_of_batch(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> bool {
         let may_grow = |connection: &Self| {
@@ -72,9 +85,9 @@ impl Connection<'_> {
             state.is_gateway()
                 && (READ_BYTES..requests::BATCH_BYTES_MAX.min(connection.room())).contains(&len)
                 && connection.client.borrow().user.is_some()
-                && !state.is_memory_short()
+                && !state.pool.is_short()
         };
-        while self.input.len() == self.input.capacity() && may_grow(self) {
+        while !self.is_at_end && may_grow(self) {
             self.input.reserve(READ_BYTES);
             let read = tokio::select! {
                 biased;
@@ -101,11 +114,12 @@ impl Connection<'_> {
             if client.user.is_some() { (state.reply_room() / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
         let is_full = self.input.len() == self.input.capacity();
-        let may_read = !self.is_at_end && (!is_full || self.input.len() < most.max(READ_BYTES));
+        let may_read =
+            !self.is_at_end && (!is_full || self.input.len() < most.max(self.shared.pool.unreserved_bytes()));
         self.client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
         let is_open = tokio::select! {
             biased;
-            read = read_next(reader, &mut self.input), if may_read => {
+            read = read_next(reader, &mut self.input, &self.shared.pool), if may_read => {
                 self.has_read_in_flight |= matches!(read, Ok(1..));
                 self.has_read(read)
             }
@@ -115,22 +129,23 @@ impl Connection<'_> {
         is_open
     }
 
-    /// Reserves capacity for the next read. New and idle clients get no buffer. Returns the reservation to wait for, if the
+    /// Reserves capacity for a large request. Returns the reservation to wait for, if the
     /// pool has no room.
     pub(super) fn make_room(&mut self) -> Option<Arc<Meter>> {
         let mut client = self.client.borrow_mut();
-        if std::mem::take(&mut client.is_idle) && self.input.is_empty() && client.out.is_empty() {
-            (self.input, client.out) = (Vec::new(), Vec::new());
-        }
+        let unreserved = self.shared.pool.unreserved_bytes();
         let (arrived, spare) = (self.unread(), self.input.capacity() - self.input.len());
         // A header alone reserves nothing. After it, an argument gets all of its memory at once, so that it can finish.
-        let missing =
-            if arrived < READ_BYTES { 0 } else { self.parser.wanted(self.input.len() - self.queue.end) };
+        let missing = if arrived < READ_BYTES.min(unreserved) {
+            0
+        } else {
+            self.parser.wanted(self.input.len() - self.queue.end)
+        };
         // A transaction grows like one request.
         let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
-        if arrived + missing + queued <= RATION_BYTES {
-            self.input.reserve(if self.input.capacity() > 0 { READ_BYTES } else { 0 });
-        } else if missing > spare || spare == 0 || (queued > 0 && missing == 0) {
+        if arrived + missing + queued >= unreserved
+            && (missing > spare || spare == 0 || (queued > 0 && missing == 0))
+        {
             let wanted = if missing > 0 { missing } else { READ_BYTES.max(arrived / 8) };
             let state = &mut self.shared.server.borrow_mut().state;
             if !state.reserve_upload(&mut client, wanted) {
@@ -141,8 +156,15 @@ impl Connection<'_> {
             state.note_bytes(&mut client);
         }
         client.request.memory.end_upload();
-        client.query_free = self.input.capacity() - arrived;
         None
+    }
+
+    /// Frees the query buffer if it is empty, and larger than `kept_max`.
+    #[inline]
+    pub(super) fn free_input(&mut self, kept_max: usize) {
+        if self.input.is_empty() && self.input.capacity() + self.queue.memory() > kept_max {
+            (self.input, self.queue) = Default::default();
+        }
     }
 
     /// Bytes left before the query buffer reaches its limit.
@@ -158,7 +180,7 @@ impl Connection<'_> {
             let mut client = self.client.borrow_mut();
             client.query_bytes = self.unread();
             client.args_bytes = self.parser.taken().min(client.query_bytes);
-            client.query_free = self.input.capacity() - client.query_bytes;
+            client.query_free = self.input.capacity() + self.queue.memory() - client.query_bytes;
             let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
             if client.query_bytes + queued > state.config.query_bytes_max {
                 tracing::warn!(client = client.id, "a command is too large; its client is let go");

@@ -30,7 +30,7 @@ use super::parsed::Requests;
 use super::pipeline::Pipeline;
 use super::prepare::Hints;
 use super::remote::Later;
-use super::request::{RATION_BYTES, Transfer};
+use super::request::{Pool, Transfer};
 use super::steps::UNREAD_BYTES_MAX;
 use super::syncer::{Durable, SyncHandle};
 use crate::resp::reply::{Protocol, Reply};
@@ -41,11 +41,11 @@ mod input;
 mod output;
 mod requests;
 
-/// Capacity reserved for each read.
+/// The most bytes of a read for which the query buffer has no room yet.
 const READ_BYTES: usize = 16 << 10;
-/// Largest capacity to which an empty, oversized query buffer is shrunk.
+/// An empty query buffer is freed if it has twice the size of its last requests, or of this.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// Capacity to which an empty output buffer is shrunk.
+/// A larger output buffer is freed once it is sent.
 const KEPT_OUT_BYTES: usize = 16 << 10;
 /// Pending output above which execution pauses: small requests may have large replies.
 const OUT_PAUSE: usize = 32 << 20;
@@ -63,6 +63,7 @@ pub(super) async fn close_requested(client: &ClientRef) {
 /// The state that all connection tasks share.
 pub struct Shared {
     pub server: RefCell<Server>,
+    pool: std::sync::Arc<Pool>,
     sync: SyncHandle,
     spawner: Box<dyn Fn(Later<()>)>,
     pub(super) threads: RefCell<Threads>,
@@ -71,6 +72,7 @@ pub struct Shared {
 impl Shared {
     pub(super) fn new(server: Server, sync: SyncHandle, spawner: impl Fn(Later<()>) + 'static) -> Rc<Self> {
         Rc::new(Self {
+            pool: server.state.pool.clone(),
             server: RefCell::new(server),
             sync,
             spawner: Box::new(spawner),
@@ -127,6 +129,7 @@ async fn serve_halves(
     let mut connection = Connection { hints, ..Connection::new(shared, client) };
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
+    shared.server.borrow().state.resize_pool();
     shared.server.borrow_mut().state.notify_remote(Event::Connected(client));
     loop {
         // A client that has left must stop waiting before another one's push can serve it.
@@ -190,7 +193,7 @@ async fn serve_halves(
             () = sleep_until(until) => {
                 shared.server.borrow_mut().state.stop_waiting(client, None);
             }
-            read = read_next(&mut reader, &mut connection.input), if may_read => {
+            read = read_next(&mut reader, &mut connection.input, &shared.pool), if may_read => {
                 if !connection.has_read(read) || !connection.read_rest_of_batch(&mut reader).await {
                     break;
                 }
@@ -300,7 +303,7 @@ impl<'s> Connection<'s> {
         let client = self.client.borrow();
         let bytes = client.waiting_bytes();
         // While memory is short, requests still run if they take more of it than the replies.
-        bytes + client.request.memory.spent_bytes <= RATION_BYTES
+        bytes + client.request.memory.spent_bytes <= server.state.allowance()
             || (bytes <= within_budget(if client.rest.is_some() { UNREAD_BYTES_MAX } else { OUT_PAUSE })
                 && client.reply_bytes() <= server.state.reply_room().max(self.unread()))
     }
@@ -338,7 +341,8 @@ impl<'s> Connection<'s> {
                 }
                 return false;
             }
-            let (len, is_large) = (out.len(), out.capacity() > KEPT_OUT_BYTES);
+            let (len, is_large) =
+                (out.len(), out.capacity() > KEPT_OUT_BYTES.min(self.shared.pool.allowance()));
             if !self.send(reader, writer, &mut out).await {
                 return false;
             }
@@ -346,13 +350,11 @@ impl<'s> Connection<'s> {
             state.counters.bytes_out += len as u64;
             (client.sending, client.request.memory.spent_bytes, client.request.transfer) =
                 (0, 0, Transfer::Idle);
-            if client.out.is_empty() {
-                client.out =
-                    if out.capacity() > KEPT_OUT_BYTES { Vec::with_capacity(KEPT_OUT_BYTES) } else { out };
-                client.out.clear();
-            }
             if is_large {
                 state.note_bytes(&mut client);
+            } else if client.out.is_empty() {
+                out.clear();
+                client.out = out;
             }
         }
     }
@@ -370,7 +372,7 @@ impl<'s> Connection<'s> {
         if self.client.borrow().close == Some(Close::Now) {
             return false;
         }
-        if writer.hand_over(out) {
+        if writer.hand_over(out, self.shared.pool.allowance()) {
             self.client.borrow_mut().request.note_moved(len);
             return true;
         }
@@ -402,7 +404,7 @@ impl<'s> Connection<'s> {
                     self.is_more = true;
                 }
                 () = tokio::task::yield_now(), if self.is_more && may_run => self.is_more = self.take_requests(),
-                read = read_ahead(reader, &mut self.input, unread, room, &mut blocked), if room > 0 => {
+                read = read_ahead(reader, &mut self.input, unread, room, &mut blocked, &self.shared.pool), if room > 0 => {
                     if !self.has_read(read) {
                         return false;
                     }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
 /// Takes one buffer at a time. Its futures may be dropped and created again.
 pub(in crate::server) trait Output {
     /// Starts on a buffer, and may take its bytes. Returns true if it counts as sent already.
-    fn hand_over(&mut self, _out: &mut Vec<u8>) -> bool {
+    fn hand_over(&mut self, _out: &mut Vec<u8>, _allowance: usize) -> bool {
         false
     }
 

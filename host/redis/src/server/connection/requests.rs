@@ -16,7 +16,7 @@ use crate::server::pipeline::Apart;
 use crate::server::prefetch::prefetch;
 use crate::server::prepare::Prepared;
 use crate::server::remote::Event;
-use crate::server::request::{Expects, Phase, RATION_BYTES};
+use crate::server::request::{Expects, Phase};
 
 /// Maximum requests run before yielding to other clients.
 const REQUESTS_AT_ONCE: usize = 256;
@@ -46,6 +46,9 @@ enum Stop {
 impl Connection<'_> {
     /// Runs the complete requests in the buffer. Returns true if there may be more work.
     pub(in crate::server) fn take_requests(&mut self) -> bool {
+        if std::mem::take(&mut self.client.borrow_mut().is_idle) {
+            self.free_input(0);
+        }
         let is_more = !self.client.borrow().is_in_flight() && self.run_buffered();
         self.was_in_flight = self.client.borrow().is_in_flight();
         is_more && !self.was_in_flight
@@ -105,7 +108,7 @@ impl Connection<'_> {
             _ => {}
         }
         self.has_run_long = done >= LONG_RUN_REQUESTS;
-        self.drop_taken(&server);
+        self.drop_taken();
         if let Some(hints) = self.hints {
             hints.borrow_mut().follow(&server, self.client);
             CompressedValue::withdraw_all();
@@ -151,20 +154,21 @@ impl Connection<'_> {
     }
 
     /// Removes consumed requests from the query buffer once they fill more than half of it.
-    fn drop_taken(&mut self, server: &Server) {
+    fn drop_taken(&mut self) {
+        let pool = &self.shared.pool;
         let taken = self.input.len() - self.unread();
         if taken > self.input.len() / 2 {
             self.input.drain(..taken);
             self.queue.remove(std::mem::take(&mut self.next), taken);
             self.hints.inspect(|hints| hints.borrow_mut().advance(taken));
             // The next requests are probably as large as these.
-            let kept = taken.clamp(READ_BYTES, KEPT_BYTES_MAX);
-            if self.input.is_empty() && self.input.capacity() > 2 * kept {
-                self.input = Vec::with_capacity(kept);
-            }
+            let kept_max =
+                if pool.is_short() { pool.allowance() } else { 2 * taken.clamp(READ_BYTES, KEPT_BYTES_MAX) };
+            self.free_input(kept_max);
             // Others may be waiting for the memory, or for the overdraft.
-            if self.input.capacity() > RATION_BYTES && server.state.pool.overdrawn() != [None; 2] {
-                self.input.shrink_to(READ_BYTES);
+            if self.input.capacity() > pool.allowance() && pool.overdrawn() != [None; 2] {
+                self.input.shrink_to_fit();
+                self.free_input(0);
             }
         }
     }

@@ -13,7 +13,6 @@ use crate::resp::reply::{Protocol, Reply, push_integer};
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::remote::Event;
-use crate::server::request::RATION_BYTES;
 use crate::server::state::State;
 use crate::server::tracking::Changed;
 use crate::store::effects::{Class, Effects, Listeners, Notice};
@@ -35,7 +34,7 @@ impl Response {
                 let mut bytes = Vec::new();
                 reply.write(protocol, &mut bytes);
                 // A large buffer becomes the client's, and its capacity counts towards `maxmemory-clients`.
-                if bytes.len() > RATION_BYTES {
+                if bytes.capacity() > bytes.len() + bytes.len() / 8 {
                     bytes.shrink_to_fit();
                 }
                 Self::Encoded(bytes)
@@ -97,8 +96,9 @@ impl Server {
             }
         }
         let mut own = client.borrow_mut();
-        // These may have run on this thread, with a reply of any size.
-        own.request.memory.has_written |= request.multi.is_some() || entry.command.flags.has(Flags::SCRIPT);
+        own.request.memory.has_written |= request.multi.is_some()
+            || entry.command.flags.has(Flags::SCRIPT)
+            || entry.command.flags.has(Flags::WRITE);
         own.db = session.selected.take().unwrap_or(own.db);
         own.rest = session.rest.take().or(own.rest.take());
         if state.tracking.is_on() && entry.parent.is_none_or(|parent| parent.name != "client") {

@@ -68,7 +68,6 @@ impl State {
         self.take_waiting(client);
         self.clients.remove(&client.id);
         self.forget_replica(client.id);
-        self.clients_bytes = self.clients_bytes.saturating_sub(std::mem::take(&mut client.counted));
         self.release_buffers(client);
         if client.is_monitor {
             self.monitors = self.monitors.saturating_sub(1);

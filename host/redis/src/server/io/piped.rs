@@ -13,7 +13,6 @@ use super::doorbell::Doorbell;
 use super::{Demand, SharedPipe};
 use crate::server::connection::Output;
 use crate::server::prepare::{Hints, Input};
-use crate::server::request::RATION_BYTES;
 
 /// Dropping it closes the socket.
 pub(in crate::server) struct Piped {
@@ -73,9 +72,9 @@ impl AsyncRead for &Piped {
 }
 
 impl Output for &Piped {
-    /// One buffer within the client's ration counts as sent at once. That saves a wake-up for each reply.
-    fn hand_over(&mut self, out: &mut Vec<u8>) -> bool {
-        let is_small = out.capacity() <= RATION_BYTES;
+    /// One buffer within the client's allowance counts as sent at once. That saves a wake-up for each reply.
+    fn hand_over(&mut self, out: &mut Vec<u8>, allowance: usize) -> bool {
+        let is_small = out.capacity() <= allowance;
         self.unreported.set(out.len());
         let (was_drained, pump) = self.pipe.lock().push_output(std::mem::take(out));
         self.doorbell.ring(pump);

@@ -18,7 +18,7 @@ use super::{Credit, Demand, SharedPipe, Stream};
 use crate::server::dispatch::Loader;
 use crate::server::exec::now_ms;
 use crate::server::prepare::{Framer, Input, Job, Preparer, Progress};
-use crate::server::request::RATION_BYTES;
+use crate::server::request::ALLOWANCE_BYTES_MAX;
 
 /// The loads of one thread that can run at once.
 const LOADERS: usize = 4;
@@ -198,7 +198,8 @@ impl Outbox {
 
     /// Discards the output. Small buffers get one attempt, as they would have had on the connection thread.
     fn close(&mut self, cx: &mut Context<'_>, stream: &mut dyn Stream) {
-        self.buffers.truncate(self.buffers.iter().take_while(|buffer| buffer.len() <= RATION_BYTES).count());
+        self.buffers
+            .truncate(self.buffers.iter().take_while(|buffer| buffer.len() <= ALLOWANCE_BYTES_MAX).count());
         // Nobody is left to learn of an error.
         let _ = (self.send(cx, stream), Pin::new(stream).poll_shutdown(cx));
     }

@@ -227,6 +227,7 @@ impl Server {
         }
         let client = &mut *client.borrow_mut();
         client.last_command = &request.entry.full;
+        client.request.memory.has_written |= request.entry.command.flags.has(Flags::WRITE);
         match request.prepared.and_then(Prepared::take_reply) {
             Some(encoded) => client.out.extend_from_slice(&encoded),
             None => reply.write(client.protocol, &mut client.out),

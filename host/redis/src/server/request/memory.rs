@@ -1,8 +1,4 @@
-//! Charges clients to the [pool](super::pool), which is half of `maxmemory-clients`. The other half is for what cannot
-//! wait for memory: subscribers, replicas, the ration of each connection, and stuck clients.
-//!
-//! A client is *stuck* if it stops in the middle of a request, or stops reading. Stuck clients leave the pool while they
-//! fit a quarter of `maxmemory-clients`. The others are disconnected if somebody waits for their memory.
+//! Charges clients to the [pool](super::pool), and bounds the memory of one request.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,24 +6,19 @@ use std::time::Instant;
 
 use tokio::sync::Notify;
 
-use super::pool::{Need, RATION_BYTES};
+use super::Phase;
+use super::pool::Need;
 use super::reservation::{Meter, Reservation};
-use super::{Phase, Transfer};
-use crate::server::client::{Client, ClientRef, Close};
+use crate::budget::{Budget, OutputBound};
+use crate::server::client::{Client, ClientRef, Close, ReplyMode};
 use crate::server::dispatch::Task;
 use crate::server::state::State;
 
 /// The bounds of the pool. No memory budget yields less than the lower one.
 const POOL_BYTES_MIN: usize = 8 << 20;
 const POOL_BYTES_MAX: usize = 512 << 20;
-/// A client is stuck after this many ticks in which it has moved less than [`PROGRESS_BYTES`].
-const STUCK_TICKS: u32 = 10;
-const PROGRESS_BYTES: usize = 4 << 10;
-/// It can be disconnected after this many.
-const EVICTION_TICKS: u32 = 30;
-/// The same while it is sent the reply to a write, which it cannot ask for again. TCP shows a reader's progress in steps of
-/// 100 KB or more, so a slow one looks stuck between them.
-const WRITER_EVICTION_TICKS: u32 = 200;
+/// One request may use `maxmemory-clients` divided by this, if that is more than the minimum request limit.
+const CLIENTS_SHARE: usize = 8;
 /// An output buffer with more unused capacity is shrunk.
 const SPARE_BYTES_MAX: usize = 256 << 10;
 
@@ -48,9 +39,11 @@ pub(crate) struct MemoryAccount {
     /// What the next attempt reserves before it starts.
     wanted_bytes: usize,
     pub(super) moved_bytes: usize,
-    stalled_ticks: u32,
+    pub(super) stalled_ticks: u32,
     /// A reply that is not yet sent may be that of a write.
     pub(crate) has_written: bool,
+    /// The messages among the output that is not yet sent.
+    pub(super) pushed_bytes: usize,
     /// The client is stuck, and has left the pool.
     pub(crate) is_set_aside: bool,
 }
@@ -58,10 +51,6 @@ pub(crate) struct MemoryAccount {
 impl MemoryAccount {
     pub(super) fn is_waiting(&self) -> bool {
         self.upload.iter().chain(&self.attempt).any(|reservation| !reservation.is_granted())
-    }
-
-    const fn may_be_evicted(&self) -> bool {
-        self.stalled_ticks >= if self.has_written { WRITER_EVICTION_TICKS } else { EVICTION_TICKS }
     }
 
     /// The reservation that the query buffer waits for.
@@ -97,15 +86,15 @@ impl Client {
 
     /// What the pool should know of the client's buffers, by [`Need`].
     #[inline]
-    fn buffers(&self) -> [usize; 2] {
+    pub(super) fn buffers(&self, allowance: usize) -> [usize; 2] {
         let own = &self.request.memory;
         let queued = self.queue.as_ref().map_or(0, |queue| queue.bytes);
         // A transaction copies the arguments.
         let request = self.query_bytes + self.query_free + queued + 2 * own.unit_bytes;
         let reply = self.out.capacity() + self.sending + own.spent_bytes + own.collected_bytes;
         [
-            if request > RATION_BYTES { request } else { 0 },
-            if reply > RATION_BYTES && !self.is_fed() { reply } else { 0 },
+            if request > allowance { request } else { 0 },
+            if reply > allowance && !self.is_fed() { reply } else { 0 },
         ]
     }
 
@@ -134,6 +123,26 @@ impl Client {
 }
 
 impl State {
+    /// The memory limit of one request.
+    pub(crate) fn request_bytes_max(&self) -> usize {
+        let share = self.config.clients_limit() / CLIENTS_SHARE;
+        self.ledger.request_bytes_min.max(share.min(usize::MAX / CLIENTS_SHARE))
+    }
+
+    /// The budget for the next request of a client.
+    #[inline]
+    pub(crate) fn budget_for(&self, client: &Client) -> Budget {
+        if client.is_master {
+            return Budget::unlimited();
+        }
+        let own = OutputBound { setting: "client-output-buffer-limit", bytes: client.output_limit().hard };
+        let all = if client.no_evict { 0 } else { self.config.clients_limit() };
+        let all = OutputBound { setting: "maxmemory-clients", bytes: all };
+        let bounds =
+            [own, all].into_iter().filter(|bound| bound.bytes != 0 && client.reply_mode == ReplyMode::On);
+        Budget::new(self.request_bytes_max(), bounds.min_by_key(|bound| bound.bytes))
+    }
+
     pub(crate) fn pool_capacity(&self) -> usize {
         match self.config.clients_limit() {
             0 => POOL_BYTES_MAX,
@@ -141,28 +150,31 @@ impl State {
         }
     }
 
-    /// Applies `maxmemory-clients` to the pool.
-    pub(in crate::server) fn resize_pool(&self) {
+    /// Applies `maxmemory-clients` and the number of clients to the pool.
+    pub(crate) fn resize_pool(&self) {
+        self.ledger.headroom.set(0);
         self.pool.set_capacity(self.pool_capacity(), self.clients.len());
     }
 
-    /// Returns whether more than half of the pool is taken.
-    pub(crate) fn is_memory_short(&self) -> bool {
-        self.pool.room() < self.pool_capacity() / 4
+    /// See [`Pool::allowance`](super::Pool::allowance).
+    #[doc(hidden)]
+    #[inline]
+    pub fn allowance(&self) -> usize {
+        self.pool.allowance()
     }
 
     /// The size of a reply that the pool could take now.
     #[doc(hidden)]
     #[inline]
     pub fn reply_room(&self) -> usize {
-        self.pool.room().max(RATION_BYTES)
+        self.pool.room().max(self.allowance())
     }
 
     /// The replies that a leader may commit to for this client: its reservation, and its share of the free memory.
     #[doc(hidden)]
     pub fn reply_allowance(&self, client: &Client) -> usize {
         let reserved = client.request.memory.attempt.as_ref().map_or(0, |attempt| attempt.reserved());
-        reserved + (self.pool.room() / self.clients.len().max(1)).max(RATION_BYTES)
+        reserved + (self.pool.room() / self.clients.len().max(1)).max(self.allowance())
     }
 
     /// Tells the pool what the client's buffers hold.
@@ -170,25 +182,19 @@ impl State {
     pub(in crate::server) fn charge_buffers(&self, client: &mut Client) {
         let is_exempt =
             client.close == Some(Close::Now) || client.request.memory.is_set_aside || client.is_master;
-        let bytes = if is_exempt { [0; 2] } else { client.buffers() };
+        let bytes = if is_exempt { [0; 2] } else { client.buffers(self.allowance()) };
         if bytes != client.request.memory.charged {
             self.charge(client, bytes);
         }
     }
 
-    fn charge(&self, client: &mut Client, bytes: [usize; 2]) {
+    pub(super) fn charge(&self, client: &mut Client, bytes: [usize; 2]) {
         client.request.memory.charged = bytes;
         self.pool.change(|ledger| {
             for need in [Need::Request, Need::Reply] {
                 ledger.update((client.id, need), |account| account.held = bytes[need as usize]);
             }
         });
-    }
-
-    /// Releases the buffers of a client that is gone. An attempt that still runs keeps its reservation.
-    pub(in crate::server) fn release_buffers(&self, client: &mut Client) {
-        client.request.memory.end_upload();
-        self.charge(client, [0; 2]);
     }
 
     /// Releases all that the units in flight have held.
@@ -226,7 +232,7 @@ impl State {
     /// the signal to wait for.
     #[doc(hidden)]
     pub fn drain(&self, client: &mut Client) -> Option<Rc<Notify>> {
-        let room = if client.request.memory.wanted_bytes > 0 { RATION_BYTES } else { self.reply_room() };
+        let room = if client.request.memory.wanted_bytes > 0 { self.allowance() } else { self.reply_room() };
         if client.reply_bytes() <= room || client.close.is_some() {
             return None;
         }
@@ -234,53 +240,6 @@ impl State {
         let drained = Rc::<Notify>::default();
         client.enter(Phase::Draining(drained.clone()));
         Some(drained)
-    }
-
-    /// Finds the stuck clients, and takes them out of the way.
-    pub(super) fn watch_memory(&mut self) {
-        self.resize_pool();
-        let (mut stuck, mut aside_bytes) = (Vec::new(), 0);
-        for shared in self.clients.values() {
-            let client = &mut *shared.borrow_mut();
-            let owes_input = (client.query_bytes > 0 || client.queue.is_some())
-                && !(client.is_in_flight() || client.is_postponed || client.request.memory.is_waiting())
-                && client.sending == 0;
-            let bytes: usize = client.buffers().iter().sum();
-            client.request.memory.has_written &= client.is_in_flight() || client.reply_bytes() > 0;
-            let (own, is_sending) =
-                (&mut client.request.memory, client.request.transfer == Transfer::Sending);
-            if own.moved_bytes >= PROGRESS_BYTES || !(owes_input || is_sending) {
-                (own.moved_bytes, own.stalled_ticks, own.is_set_aside) = (0, 0, false);
-                // A client that still reads its last replies is not cut off.
-                if is_sending && client.closing.is_some() {
-                    client.closing = Some(client.active);
-                }
-                continue;
-            }
-            own.stalled_ticks = own.stalled_ticks.saturating_add(1);
-            if own.is_set_aside {
-                aside_bytes += bytes;
-            } else if own.stalled_ticks >= STUCK_TICKS && bytes > 0 {
-                stuck.push((bytes, shared.clone()));
-            }
-        }
-        let limit = self.config.clients_limit();
-        stuck.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        for (bytes, client) in stuck {
-            let client = &mut *client.borrow_mut();
-            if limit == 0 || client.no_evict || aside_bytes + bytes <= limit / 4 {
-                (aside_bytes, client.request.memory.is_set_aside) = (aside_bytes + bytes, true);
-            } else if client.request.memory.may_be_evicted() && self.pool.is_awaited(client.id) {
-                tracing::warn!(
-                    client = client.id,
-                    bytes,
-                    "client disconnected: it is stuck, and others need its memory"
-                );
-                client.drop_now();
-                self.counters.evicted_clients += 1;
-            }
-            self.note_bytes(client);
-        }
     }
 }
 

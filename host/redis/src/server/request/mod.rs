@@ -9,6 +9,7 @@
 //! pool         who may hold how much memory
 //! reservation  the memory of one attempt, which grows while it runs on any thread
 //! memory       charges clients to the pool
+//! ledger       the total of all clients, and who goes when it is too high
 //! ```
 
 use std::rc::Rc;
@@ -20,12 +21,13 @@ use super::socket::Socket;
 
 pub use self::cancel::Cancellation;
 pub(super) use self::cancel::Expects;
-pub use self::pool::RATION_BYTES;
-pub(super) use self::pool::{Need, Pool};
+pub(super) use self::ledger::Ledger;
+pub(super) use self::pool::{ALLOWANCE_BYTES_MAX, Pool};
 pub use self::reservation::Meter;
 pub(super) use self::watch::Watch;
 
 mod cancel;
+mod ledger;
 mod memory;
 #[cfg(test)]
 mod model;

@@ -10,17 +10,20 @@
 //!    A client that holds memory for a reply never waits for that of a request, so the two kinds cannot either.
 //! 4. Buffers can also grow without asking, as for a client that sends a whole pipeline before it reads. Such an account
 //!    counts for at most half of the pool, and `maxmemory-clients` bounds it.
+//! 5. Each client has an *allowance* of each kind, for which it never waits. Allowances shrink as clients arrive, so that
+//!    together they take half as much as the pool.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
 use super::reservation::Meter;
 
-/// What a client may hold of each kind without an account. A query buffer that has doubled once fits.
-pub const RATION_BYTES: usize = 40 << 10;
+/// The bounds of [`Pool::allowance`].
+pub(crate) const ALLOWANCE_BYTES_MIN: usize = 1 << 10;
+pub(crate) const ALLOWANCE_BYTES_MAX: usize = 40 << 10;
 
 /// What a client needs memory for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,9 +44,9 @@ pub(super) struct Account {
 }
 
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct Accounts {
     capacity: usize,
-    /// The sum of [`Ledger::charge`].
+    /// The sum of [`Accounts::charge`].
     used: usize,
     /// None is empty.
     accounts: BTreeMap<AccountId, Account>,
@@ -54,7 +57,7 @@ pub(super) struct Ledger {
     reserved: usize,
 }
 
-impl Ledger {
+impl Accounts {
     fn size(&self, id: AccountId) -> usize {
         self.accounts.get(&id).map_or(0, |account| account.held + account.reserved)
     }
@@ -122,20 +125,22 @@ impl Ledger {
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Pool {
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<Accounts>,
     /// Copies from the ledger, so that small requests take no lock.
     free: AtomicUsize,
     reserved: AtomicUsize,
     share: AtomicUsize,
+    is_short: AtomicBool,
 }
 
 impl Pool {
     /// Changes the ledger, and grants the waiting reservations that then fit.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Accounts) -> T) -> T {
         let ledger = &mut *self.ledger.lock();
         let result = change(ledger);
         ledger.settle();
         self.free.store(ledger.capacity.saturating_sub(ledger.used), Ordering::Relaxed);
+        self.is_short.store(ledger.used > ledger.capacity / 2, Ordering::Relaxed);
         self.reserved.store(ledger.reserved, Ordering::Relaxed);
         result
     }
@@ -152,6 +157,24 @@ impl Pool {
     #[inline]
     pub(crate) fn share(&self) -> usize {
         self.share.load(Ordering::Relaxed)
+    }
+
+    /// What a client may hold of each kind without an account.
+    #[inline]
+    pub(crate) fn allowance(&self) -> usize {
+        (self.share() / 4).clamp(ALLOWANCE_BYTES_MIN, ALLOWANCE_BYTES_MAX)
+    }
+
+    /// Returns whether more than half of the pool is taken.
+    #[inline]
+    pub(crate) fn is_short(&self) -> bool {
+        self.is_short.load(Ordering::Relaxed)
+    }
+
+    /// The size to which a query buffer may grow without a reservation. It is charged afterwards.
+    #[inline]
+    pub(crate) fn unreserved_bytes(&self) -> usize {
+        if self.is_short() { self.allowance() } else { ALLOWANCE_BYTES_MAX }
     }
 
     /// The size of the largest new account that fits.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use tokio::sync::Notify;
 
-use super::pool::{AccountId, Pool, RATION_BYTES};
+use super::pool::{AccountId, Pool};
 use crate::budget::MemorySource;
 use crate::planted::{self, Bug};
 
@@ -64,7 +64,7 @@ impl Meter {
     }
 
     fn grow(&self) -> bool {
-        let missing = || self.needed().saturating_sub(RATION_BYTES + self.reserved());
+        let missing = || self.needed().saturating_sub(self.pool.allowance() + self.reserved());
         if missing() == 0 || planted::is(Bug::RepliesNeedNoRoom) {
             return true;
         }
