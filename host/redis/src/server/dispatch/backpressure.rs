@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | flushes or compactions | all writers, in the order of arrival | the store's pace is free |
 //! | expiry, by [`EXPIRY_LAG_MS`] | writers that add expiring keys, and those that have left the inline route | two keys have been deleted for each new one |
+//! | eviction, which reads the disk | writers that add data, in the order of arrival | the data fits, or a batch was evicted for this writer |
 
 use std::cell::Cell;
 
@@ -14,6 +15,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::Task;
 use super::scheduler::Turn;
 use crate::server::exec::Server;
+use crate::server::room::Evicted;
 use crate::store::backend::Table;
 use crate::store::changes::Changes;
 use crate::store::keyspace::Keyspace;
@@ -22,14 +24,18 @@ use crate::store::keyspace::Keyspace;
 const EXPIRY_LAG_MS: u64 = 1000;
 /// Keys that expiry then deletes for each new expiring key.
 const DELETED_PER_ADDED: i64 = 2;
+/// After this many cleanups that evict nothing, because they fail or conflict, a writer is let through.
+const VAIN_CLEANUPS_MAX: usize = 16;
 
 pub(super) struct Backpressure {
     /// The writers that wait for the store. Only the first one watches it.
     parked: Semaphore,
     is_stalled: Cell<bool>,
+    /// The same for eviction.
+    lacking_room: Semaphore,
     /// While expiry is behind: the deletions that writers have not used up.
     expiry_credit: Cell<Option<i64>>,
-    expired: Notify,
+    cleaned: Notify,
 }
 
 /// How many more expiry rows there are after `changes`.
@@ -43,9 +49,10 @@ impl Backpressure {
     pub(super) fn new() -> Self {
         Self {
             parked: Semaphore::new(1),
+            lacking_room: Semaphore::new(1),
             is_stalled: Cell::new(false),
             expiry_credit: Cell::new(None),
-            expired: Notify::new(),
+            cleaned: Notify::new(),
         }
     }
 
@@ -55,6 +62,10 @@ impl Backpressure {
         self.is_stalled.get()
             || txn.backend().write_pace() != WritePace::Free
             || (self.lacks_expiry_credit() && added_expiries(txn.changes()) > 0)
+    }
+
+    pub(super) fn awaits_eviction(&self) -> bool {
+        self.lacking_room.available_permits() == 0
     }
 
     fn lacks_expiry_credit(&self) -> bool {
@@ -72,7 +83,7 @@ impl Backpressure {
     pub(super) fn note_cleanup(&self, deleted: usize, lag_ms: u64) {
         let credit = self.expiry_credit.get().unwrap_or(0).min(0) + deleted as i64;
         self.expiry_credit.set((lag_ms >= EXPIRY_LAG_MS).then_some(credit));
-        self.expired.notify_waiters();
+        self.cleaned.notify_waiters();
     }
 }
 
@@ -85,9 +96,26 @@ impl Task {
     pub(super) async fn until_admitted(&self) -> Option<()> {
         let pressure = &self.scheduler.backpressure;
         while pressure.lacks_expiry_credit() {
-            pressure.expired.notified().await;
+            pressure.cleaned.notified().await;
         }
         self.until_writable().await
+    }
+
+    /// Parks a writer while cold keys are evicted. Returns false if there is no room, and no key can go.
+    pub(super) async fn until_evicted(&self) -> Option<bool> {
+        let pressure = &self.scheduler.backpressure;
+        let _first = pressure.lacking_room.acquire().await.ok()?;
+        let before = self.server().state.counters.evicted;
+        for _ in 0..VAIN_CLEANUPS_MAX {
+            self.until_resumed(true).await;
+            let patience = self.server().state.config.eviction.patience();
+            let result = self.server().evict_to_limit(patience);
+            if result != Evicted::Loading || self.server().state.counters.evicted != before {
+                return Some(result != Evicted::NoCandidate);
+            }
+            pressure.cleaned.notified().await;
+        }
+        Some(true)
     }
 
     async fn until_writable(&self) -> Option<()> {

@@ -1,4 +1,4 @@
-//! Deletes expired keys and leftover elements on a worker: always on a cluster, and on an embedded database when that
+//! Deletes expired keys, evicted keys and leftover elements on a worker: always on a cluster, and on an embedded database when that
 //! needs the disk. One cleanup runs at a time.
 
 use std::sync::Arc;
@@ -30,6 +30,7 @@ impl Server {
                     None => task.clean().await,
                 }
                 task.scheduler.is_cleaning.set(false);
+                task.scheduler.is_evicting.set(false);
                 task.scheduler.backpressure.note_cleanup(0, 0);
             });
         }
@@ -81,7 +82,7 @@ impl Server {
     }
 
     fn has_garbage(&mut self, scheduler: &Scheduler) -> bool {
-        let is_due = self.overdue_since().is_some();
+        let is_due = self.overdue_since().is_some() || scheduler.is_evicting.get();
         self.may_expire() && (is_due || self.keys.has_leftovers() || !scheduler.met.borrow().is_empty())
     }
 
@@ -130,16 +131,27 @@ impl Task {
             return Some(Ok(false));
         }
         let met = self.scheduler.met.take();
-        let (mut keys, is_active) = {
+        let evicts = self.scheduler.is_evicting.get();
+        let (mut keys, is_active, eviction, excess) = {
             let server = &mut *self.server();
             let mut keys = server.keys.fork_for_cleanup(snapshot, server.clock.unix_ms());
             server.state.health.swept_collections = keys.leftovers();
             server.state.prepare(&mut keys);
             keys.effects().is_watched = true;
-            (keys, server.state.config.active_expire)
+            let (eviction, excess) =
+                (server.state.config.eviction, if evicts { server.excess_bytes() } else { 0 });
+            if excess > 0 {
+                server.keys.lend_victims(&mut keys, eviction.policy, eviction.samples);
+            }
+            (keys, server.state.config.active_expire, eviction, excess)
         };
         let work = move || {
-            let deleted = collect(&mut keys, &met, is_active);
+            let deleted = collect(&mut keys, &met, is_active).and_then(|is_full| {
+                if excess > 0 {
+                    keys.evict_lent(eviction.samples, excess)?;
+                }
+                Ok(is_full)
+            });
             // An embedded database commits on the connection thread, in the order of its replication stream.
             let committed = (is_gateway && deleted.is_ok()).then(|| keys.commit());
             (keys, deleted, committed)
@@ -149,6 +161,7 @@ impl Task {
         self.until_resumed(false).await;
         let server = &mut *self.server();
         let is_valid = server.may_expire()
+            && eviction == server.state.config.eviction
             && keys.spaces() == server.keys.spaces()
             && keys.effects().stream.is_on == server.state.feeds_replicas();
         let result = deleted.and_then(|is_full| {
@@ -166,8 +179,17 @@ impl Task {
         server.keys.absorb(&mut keys);
         server.state.health.swept_collections = 0;
         drop(turn);
+        if evicts {
+            self.scheduler.is_evicting.set(false);
+            // Without a waiting writer, nobody else would go on before the next tick.
+            if result.is_ok() && !self.scheduler.backpressure.awaits_eviction() {
+                server.evict_in_background();
+            }
+        }
         server.serve_waiting();
-        Some(result.map(|is_full| is_full || !self.scheduler.met.borrow().is_empty()))
+        Some(result.map(|is_full| {
+            is_full || self.scheduler.is_evicting.get() || !self.scheduler.met.borrow().is_empty()
+        }))
     }
 }
 

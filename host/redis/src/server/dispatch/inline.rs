@@ -50,6 +50,8 @@ pub enum Deferral {
     Turn,
     /// The pool has no room for its reply.
     Memory,
+    /// `maxmemory` is exceeded, and the victims are on disk. If nothing can go, a unit that `grows` fails.
+    Eviction { grows: bool },
 }
 
 /// How an attempt has ended.

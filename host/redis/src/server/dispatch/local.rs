@@ -26,6 +26,7 @@ use crate::fail::{Answer, Fail};
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::request::Phase;
+use crate::server::room::{NO_ROOM, NO_ROOM_FOR_ALL};
 use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
 
@@ -65,6 +66,16 @@ impl Attempts {
 
 impl Task {
     pub(super) async fn run_locally(&self, client: &ClientRef, mut unit: Pending) -> Option<()> {
+        if let Deferral::Eviction { grows } = unit.deferral {
+            unit.lacks_room = !self.until_evicted().await?;
+            if unit.lacks_room && grows {
+                let (server, fail) =
+                    (&mut *self.server(), if unit.unit.multi.is_some() { NO_ROOM_FOR_ALL } else { NO_ROOM });
+                server.state.note_rejected(unit.entry);
+                server.write_response(client, &unit, Response::Answer(Err(fail)));
+                return Some(());
+            }
+        }
         let owned = |(space, key): (u8, &[u8])| (space, key.to_vec());
         let keys = unit.space_keys(&self.server().keys).take(KEYS_MAX).map(owned).collect();
         let mut attempts = Attempts {
@@ -106,7 +117,7 @@ impl Task {
                 match self.retry_inline(client, &unit, &ticket, attempts.is_exclusive).await {
                     Ok(()) => return Some(()),
                     Err(Deferral::Slow) => attempts.is_slow = true,
-                    Err(Deferral::Turn | Deferral::Memory) => continue,
+                    Err(Deferral::Turn | Deferral::Memory | Deferral::Eviction { .. }) => continue,
                     Err(Deferral::Owners(keys)) => {
                         attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
                         continue;

@@ -10,7 +10,7 @@
 //! job         what a worker runs
 //! owners      queues of units per key, so that a slow unit does not starve
 //! publish     effects, statistics and the reply
-//! cleanup     expiry and garbage in the background
+//! cleanup     expiry, eviction and garbage in the background
 //! backpressure  parks writers while compaction or expiry is behind
 //! failed_sync   what may still run after a sync has failed
 //! ```
@@ -63,9 +63,9 @@ const ARG_OVERHEAD: usize = 32;
 pub const TRIES: usize = 100;
 pub const CONTENDED: Fail = Fail::of("TRYAGAIN the keys were changed by other writers on every attempt");
 
-/// The result of admission: run the command, or send this reply instead.
+/// The result of admission: run the command, perhaps after a wait, or send this reply instead.
 pub(super) enum Admitted {
-    Run(&'static Entry),
+    Run(&'static Entry, Option<Deferral>),
     Answered(Reply),
 }
 
@@ -124,13 +124,13 @@ impl Server {
         }
         client.borrow_mut().hold_pushes();
         let answer = match self.check(client, entry, args) {
-            Ok(Admitted::Run(entry)) if self.state.is_sync_broken() => {
+            Ok(Admitted::Run(entry, _)) if self.state.is_sync_broken() => {
                 self.run_after_failed_sync(client, entry, args)
             }
-            Ok(Admitted::Run(entry)) => {
+            Ok(Admitted::Run(entry, wait)) => {
                 let multi = take_multi(client, entry.command);
                 let request = Request { multi: multi.as_ref(), prepared, ..Request::command(entry, args) };
-                match self.start(client, request, may_defer) {
+                match wait.filter(|_| may_defer).map_or_else(|| self.start(client, request, may_defer), Err) {
                     Ok(answer) => answer,
                     Err(deferral) => {
                         client.borrow_mut().answer_later();
@@ -163,7 +163,8 @@ impl Server {
         let entry = entry.map_or_else(|| self.state.table.resolve(args), Ok).inspect_err(|_| {
             self.state.table.named(args).inspect(|entry| self.state.note_rejected(entry));
         })?;
-        self.may_run(client, entry, args)
+        let wait = self
+            .may_run(client, entry, args)
             .and_then(|()| self.admit_data(client, entry.command, args))
             .inspect_err(|_| self.state.note_rejected(entry))?;
         if let Some(reply) = self.while_busy(client, entry, args)? {
@@ -176,7 +177,7 @@ impl Server {
             queue.commands.push(args.iter().map(|arg| arg.to_vec()).collect());
             return Ok(Admitted::Answered(Reply::Status("QUEUED".into())));
         }
-        Ok(Admitted::Run(entry))
+        Ok(Admitted::Run(entry, wait))
     }
 
     /// Runs an admitted command inline if it can.

@@ -67,6 +67,8 @@ pub struct Scheduler {
     pub(super) backpressure: Backpressure,
     pub(super) loader: Loader,
     pub(crate) is_cleaning: Cell<bool>,
+    /// The cleanup has taken over eviction.
+    pub(crate) is_evicting: Cell<bool>,
     /// Expired keys that reads have found, for the next cleanup.
     pub met: RefCell<Vec<SpaceKey>>,
 }
@@ -100,6 +102,7 @@ impl Scheduler {
             backpressure: Backpressure::new(),
             loader: Loader::new(WORKERS, server.state.pool.clone()),
             is_cleaning: Cell::new(false),
+            is_evicting: Cell::new(false),
             met: RefCell::default(),
         }));
     }

@@ -38,7 +38,7 @@ impl Server {
     /// An admission error, or as [`Server::run`].
     pub fn admit(&mut self, client: &ClientRef, args: &[&[u8]]) -> Answer<Reply> {
         match self.check(client, None, args)? {
-            Admitted::Run(entry) => self.run(client, entry, args),
+            Admitted::Run(entry, _) => self.run(client, entry, args),
             Admitted::Answered(reply) => Ok(reply),
         }
     }

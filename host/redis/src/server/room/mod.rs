@@ -1,9 +1,10 @@
 //! Eviction for `maxmemory`. It runs for a bounded time before a command that adds data, and continues
-//! between commands.
+//! between commands. Victims that need the disk go to a worker, and the command waits for it.
 
 use std::time::{Duration, Instant};
 
 use super::client::ClientRef;
+use super::dispatch::{Deferral, take_multi};
 use super::exec::Server;
 use crate::commands::{Command, Flags};
 use crate::config::Config;
@@ -32,29 +33,36 @@ pub const NO_ROOM_FOR_ALL: Fail = Fail::of(
 
 /// The result of an eviction run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Evicted {
+pub(super) enum Evicted {
     /// The data fits, or the limit cannot be enforced now.
     Enough,
     /// The time limit was reached; eviction continues later.
     OutOfTime,
+    /// A cleanup is loading the victims.
+    Loading,
     /// No key can be evicted.
     NoCandidate,
 }
 
 impl Server {
-    /// Evicts keys before a command that may add data.
+    /// Evicts keys before a command that may add data. Returns what the command has to wait for.
     ///
     /// # Errors
     /// `maxmemory` is exceeded and no key can be evicted.
-    pub(super) fn admit_data(&mut self, client: &ClientRef, command: &Command, args: &[&[u8]]) -> Answer<()> {
+    pub(super) fn admit_data(
+        &mut self,
+        client: &ClientRef,
+        command: &Command,
+        args: &[&[u8]],
+    ) -> Answer<Option<Deferral>> {
         // A paused script has a transaction open, and a replica must accept every write of its master.
         if self.is_busy() || client.borrow().is_master {
-            return Ok(());
+            return Ok(None);
         }
         self.state.scripts.lacks_room = false;
         // A gateway checks `maxmemory` later, when it sends the command to the cluster, because it can wait there.
         if self.state.config.eviction.bytes_max == 0 || self.state.is_gateway() {
-            return Ok(());
+            return Ok(None);
         }
         let is_exec = command.name == "exec";
         let (grows, runs_script) = if is_exec {
@@ -62,22 +70,29 @@ impl Server {
         } else {
             (self.state.flags_of(command, args).has(Flags::GROWS), command.runs_script())
         };
-        if !grows && !runs_script
-            || self.evict_to_limit(self.state.config.eviction.patience()) != Evicted::NoCandidate
-        {
-            return Ok(());
+        if !grows && !runs_script {
+            return Ok(None);
         }
-        if !grows {
-            self.state.scripts.lacks_room = true;
-            return Ok(());
+        match self.evict_to_limit(self.state.config.eviction.patience()) {
+            Evicted::Enough | Evicted::OutOfTime => {}
+            Evicted::Loading => return Ok(Some(Deferral::Eviction { grows })),
+            Evicted::NoCandidate if grows => {
+                return Err(take_multi(client, command).map_or(NO_ROOM, |_| NO_ROOM_FOR_ALL));
+            }
+            Evicted::NoCandidate => self.state.scripts.lacks_room = true,
         }
-        if is_exec {
-            let mut client = client.borrow_mut();
-            client.queue = None;
-            client.watched.clear();
-            return Err(NO_ROOM_FOR_ALL);
-        }
-        Err(NO_ROOM)
+        Ok(None)
+    }
+
+    /// The bytes that eviction is to free now.
+    pub(super) fn excess_bytes(&mut self) -> u64 {
+        let Eviction { bytes_max, policy, .. } = self.state.config.eviction;
+        self.without_blocking(Self::begin);
+        let size = self
+            .keys
+            .size()
+            .filter(|size| bytes_max != 0 && policy != Policy::NoEviction && !fits(*size, bytes_max));
+        size.map_or(0, |size| size.saturating_sub(target(bytes_max)))
     }
 
     /// Returns whether the queued transaction adds data, and whether it runs scripts.
@@ -118,7 +133,7 @@ impl Server {
         }
     }
 
-    fn evict_to_limit(&mut self, time_limit: Option<Duration>) -> Evicted {
+    pub(super) fn evict_to_limit(&mut self, time_limit: Option<Duration>) -> Evicted {
         // Do not evict during a paused script, during a load, or on a replica.
         if self.is_busy() || self.state.loading.is_some() || self.state.is_replica() {
             return Evicted::Enough;
@@ -127,7 +142,7 @@ impl Server {
         let most = eviction.bytes_max;
         let started = Instant::now();
         loop {
-            self.begin();
+            self.without_blocking(Self::begin);
             // Writes are admitted while the size is still being measured.
             if self.keys.size().is_none_or(|size| fits(size, most)) {
                 return Evicted::Enough;
@@ -135,14 +150,25 @@ impl Server {
             if eviction.policy == Policy::NoEviction {
                 return Evicted::NoCandidate;
             }
+            if self.state.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_evicting.get()) {
+                return Evicted::Loading;
+            }
             // A unit holds the commit lock, or nobody can write. Eviction resumes at the next tick.
             if self.state.excludes_writers() || self.are_writes_stopped() {
                 return Evicted::Enough;
             }
-            // Free some slack, so that not every command has to evict.
-            let wanted = most - (most / SLACK_PARTS).min(SLACK_BYTES_MAX);
-            let gone = self.keys.evict(eviction.policy, eviction.samples, wanted, AT_ONCE);
-            match gone.and_then(|gone| self.keys.commit().map(|seq| (gone, seq)).map_err(failure)) {
+            let evicted = self.without_blocking(|server| {
+                let gone = server.keys.evict(eviction.policy, eviction.samples, target(most), AT_ONCE)?;
+                server.keys.commit().map(|seq| (gone, seq)).map_err(failure)
+            });
+            match evicted {
+                Err(Fail::Store(nokv_core::Error::WouldBlock)) => {
+                    // The size includes the open transaction.
+                    self.without_blocking(Self::begin);
+                    self.state.scheduler.iter().for_each(|scheduler| scheduler.is_evicting.set(true));
+                    self.clean_up(Vec::new());
+                    return Evicted::Loading;
+                }
                 Ok((0, _)) => return Evicted::NoCandidate,
                 Ok((_, seq)) => self.publish_own_commit(seq),
                 Err(fail) => {
@@ -156,6 +182,11 @@ impl Server {
             }
         }
     }
+}
+
+/// Leaves some slack, so that not every command has to evict.
+fn target(most: u64) -> u64 {
+    most - (most / SLACK_PARTS).min(SLACK_BYTES_MAX)
 }
 
 const fn fits(size: u64, most: u64) -> bool {

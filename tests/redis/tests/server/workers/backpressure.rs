@@ -81,3 +81,34 @@ fn a_large_write_holds_no_snapshot_while_its_commit_waits() {
     server.release();
     assert_eq!(writer.reply(), "OK");
 }
+
+#[test]
+fn eviction_of_cold_keys_parks_the_writer_and_reads_on_a_worker() {
+    for policy in ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-ttl"] {
+        let server = Server::start(&format!("maxmemory 200000\nmaxmemory-policy {policy}"));
+        let hash = "redis.call('HSET', 'k' .. i, 'a', string.rep('a', 900), 'b', i) redis.call('EXPIRE', 'k' .. i, 9000)";
+        server.store_cold(&[&repeat(180, hash)]);
+        let replica = server.replica();
+        server.store(&["SET last-write 0", "SET new 0", "DEL last-write"]);
+        server.close(&[Op::Read]);
+        server.store(&["CONFIG SET maxmemory 100000"]);
+        let mut writer = server.pending("SET new 1");
+        server.open();
+        assert_eq!(writer.reply(), "OK", "{policy}");
+        while server.ask("DBSIZE").parse::<u32>().expect("a count") > 105 {
+            std::thread::yield_now();
+        }
+        server.store(&["CONFIG SET maxmemory 0"]);
+        assert!(server.contents().len() > 85, "{policy}");
+        server.assert_equals_replica(&replica);
+    }
+}
+
+#[test]
+fn a_write_is_refused_once_the_last_cold_volatile_key_is_evicted() {
+    let server = Server::start("maxmemory 1mb\nmaxmemory-policy volatile-lru");
+    server.store_cold(&["SETRANGE kept 2000 x", "SET volatile x EX 9000"]);
+    server.store(&["CONFIG SET maxmemory 1000"]);
+    server.until("DBSIZE", "1");
+    (0..3).for_each(|_| assert!(server.ask("SET new 1").starts_with("-OOM")));
+}

@@ -136,8 +136,12 @@ impl Due {
     }
 }
 
-/// Makes the first reads that deleting an expired collection takes.
-fn read_collection(backend: &dyn Backend, space: u8, (key, number): (&[u8], u64)) -> nokv_core::Result<()> {
+/// Makes the first reads that deleting a collection takes.
+pub(super) fn read_collection(
+    backend: &dyn Backend,
+    space: u8,
+    (key, number): (&[u8], u64),
+) -> nokv_core::Result<()> {
     let (lower, upper) =
         (redis::collection_prefix(space, number), redis::collection_prefix(space, number.saturating_add(1)));
     let scan = |table| {
@@ -202,7 +206,7 @@ impl Keyspace {
     }
 
     /// Leaves half of a batch for the next key and the counters.
-    fn is_step_full(&self) -> bool {
+    pub(super) fn is_step_full(&self) -> bool {
         let changes = self.txn.changes();
         if self.is_shared {
             return changes.bytes() > STEP_BYTES_MAX;

@@ -67,6 +67,7 @@ impl Keyspace {
         fork.due.not_committed();
         if origin.is_for_cleanup {
             self.due.take_back(&fork.due);
+            self.take_back_victims(fork);
         } else if !origin.committed.is_empty() {
             self.due.add_all(&fork.due);
         }

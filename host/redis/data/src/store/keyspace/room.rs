@@ -3,6 +3,9 @@
 //! Eviction scans the keys cyclically in key order, or the expiry index for the `volatile-*` policies. It samples
 //! a batch of keys at a time and evicts the coldest, one for every `maxmemory-samples`. This opens few cursors,
 //! needs no in-memory key list, and eventually visits every key.
+//!
+//! When that needs the disk, a fork deletes the victims and scans the next samples. Only the server's keyspace has the
+//! access statistics, so it ranks the samples in between.
 
 use std::collections::VecDeque;
 
@@ -10,19 +13,24 @@ use nokv_core::formats::redis::value::StoredValue;
 use nokv_core::formats::redis::{self, Kind, SPACES};
 use nokv_core::read::point::Value;
 
-use super::super::backend::Table;
+use super::super::backend::{Stored, Table};
 use super::super::effects::Class;
 use super::super::field_expiry::{INDEX_VALUE, first_of};
 use super::super::sizes;
 use super::super::uses::Uses;
+use super::expiry::read_collection;
 use super::{Found, Keyspace};
 use crate::eviction::Policy;
-use crate::fail::Answer;
+use crate::fail::{Answer, Fail};
 
 /// Maximum candidates from one sampling pass.
 const FOUND_MAX: usize = 32;
 /// Sampling passes without an eviction after which warm candidates are accepted too.
 const VAIN_LOOKS_MAX: usize = 8;
+
+/// The sampling passes that a fork scans ahead.
+const PASSES_AHEAD: usize = 4;
+const EMPTY_PASS_MS: u64 = 500;
 
 /// An eviction candidate.
 #[derive(Debug)]
@@ -42,8 +50,20 @@ pub(super) struct Hand {
     next: Vec<u8>,
     /// Candidates from the last sampling pass, best first.
     found: VecDeque<Candidate>,
+    /// Sampling passes that a fork has scanned, and that are not ranked yet.
+    scanned: VecDeque<Vec<Candidate>>,
+    /// After this time, an empty one of them no longer proves that no key can go.
+    scanned_until: u64,
     /// Moving average of the coldness (eviction priority) of recent candidates.
     usual: u64,
+}
+
+impl Hand {
+    fn follow(&mut self, policy: Policy) {
+        if self.policy != policy {
+            *self = Self { policy, ..Self::default() };
+        }
+    }
 }
 
 impl Keyspace {
@@ -120,40 +140,123 @@ impl Keyspace {
     /// # Errors
     /// Returns an error if a storage operation fails.
     pub fn evict(&mut self, policy: Policy, samples: usize, bytes: u64, limit: usize) -> Answer<usize> {
-        if self.hand.policy != policy {
-            self.hand = Hand { policy, ..Hand::default() };
-        }
-        let (mut gone, mut vain) = (0, 0);
+        self.hand.follow(policy);
+        let (mut tried, mut vain) = (Vec::new(), 0);
+        let mut gone = 0;
         while gone < limit && self.size().is_some_and(|size| size > bytes) {
-            if let Some(candidate) = self.hand.found.pop_front() {
-                if self.evict_one(&candidate, policy)? {
+            if let Some(candidate) = self.next_victim() {
+                let freed = self.evict_one(candidate.space, &candidate.key, policy);
+                tried.push(candidate);
+                // The transaction is lost, so they are all still to go.
+                if freed.inspect_err(|_| {
+                    tried.drain(..).rev().for_each(|lost| self.hand.found.push_front(lost))
+                })? > 0
+                {
                     (gone, vain) = (gone + 1, 0);
                 }
                 continue;
             }
-            if vain > VAIN_LOOKS_MAX || !self.sample_keys(policy, samples)? {
+            if vain > VAIN_LOOKS_MAX {
                 break;
             }
-            // Adjacent keys often have similar access patterns, so skip warm ranges, except on the last pass.
-            if vain < VAIN_LOOKS_MAX {
-                let least = self.hand.usual / 4 * 3;
-                self.hand.found.retain(|candidate| candidate.coldness >= least);
-            }
-            vain += 1;
+            let is_fresh = self.hand.scanned.is_empty();
+            let seen =
+                match self.hand.scanned.pop_front().map_or_else(|| self.sample_keys(policy, samples), Ok) {
+                    Ok(seen) if seen.is_empty() && (is_fresh || self.now <= self.hand.scanned_until) => break,
+                    Err(Fail::Store(nokv_core::Error::WouldBlock)) if gone > 0 => break,
+                    seen => seen?,
+                };
+            self.rank(seen, samples, vain < VAIN_LOOKS_MAX);
+            vain += usize::from(is_fresh);
         }
         Ok(gone)
     }
 
-    fn evict_one(&mut self, candidate: &Candidate, policy: Policy) -> Answer<bool> {
-        let Candidate { space, key, coldness } = candidate;
-        let Some(found) = self.found_unread(*space, key)? else { return Ok(false) };
-        // Skip a key that was accessed or lost its expiry after it was sampled.
-        let is_warmer =
-            (policy.is_lru() || policy.is_lfu()) && self.uses.coldness(*space, key, self.now) < *coldness;
-        if is_warmer || policy.is_volatile() && found.expires_at == 0 {
-            return Ok(false);
+    /// Skips the candidates that were accessed after they were ranked.
+    fn next_victim(&mut self) -> Option<Candidate> {
+        let is_by_use = self.hand.policy.is_lru() || self.hand.policy.is_lfu();
+        std::iter::from_fn(|| self.hand.found.pop_front())
+            .find(|of| !is_by_use || self.uses.coldness(of.space, &of.key, self.now) >= of.coldness)
+    }
+
+    /// Adds the coldest keys of a sampling pass to the candidates.
+    fn rank(&mut self, mut seen: Vec<Candidate>, samples: usize, skips_warm: bool) {
+        let (usual, policy) = (self.hand.usual, self.hand.policy);
+        let is_by_use = policy.is_lru() || policy.is_lfu();
+        if policy != Policy::VolatileTtl {
+            for of in &mut seen {
+                of.coldness = if is_by_use {
+                    self.uses.coldness(of.space, &of.key, self.now)
+                } else {
+                    crate::types::random::below(u64::MAX)
+                };
+            }
+            seen.sort_by_key(|candidate| std::cmp::Reverse(candidate.coldness));
+            seen.truncate(seen.len().div_ceil(samples.max(1)));
         }
-        self.evict_found(*space, key, &found).map(|()| true)
+        if let Some(last) = seen.last().filter(|_| is_by_use) {
+            let before = if usual == 0 { last.coldness } else { usual };
+            self.hand.usual = before - before / 8 + last.coldness / 8;
+        }
+        // Adjacent keys often have similar access patterns, so whole ranges can be too warm.
+        let least = if skips_warm { self.hand.usual / 4 * 3 } else { 0 };
+        self.hand.found.extend(seen.into_iter().filter(|candidate| candidate.coldness >= least));
+    }
+
+    /// Moves the eviction scan to `fork`, until [`Keyspace::absorb`].
+    #[doc(hidden)]
+    pub fn lend_victims(&mut self, fork: &mut Self, policy: Policy, samples: usize) {
+        self.hand.follow(policy);
+        while let Some(seen) = self.hand.scanned.pop_front() {
+            self.rank(seen, samples, true);
+        }
+        let found = std::iter::from_fn(|| self.next_victim()).collect();
+        fork.hand = Hand { found, ..std::mem::take(&mut self.hand) };
+    }
+
+    pub(super) fn take_back_victims(&mut self, fork: &mut Self) {
+        if fork.hand.policy != Policy::default() {
+            self.hand = Hand { scanned_until: self.now + EMPTY_PASS_MS, ..std::mem::take(&mut fork.hand) };
+        }
+    }
+
+    /// In a fork: evicts the lent victims until `bytes` are free, with their reads overlapped, and scans for the next ones.
+    ///
+    /// # Errors
+    /// The store's error.
+    #[doc(hidden)]
+    pub fn evict_lent(&mut self, samples: usize, mut bytes: u64) -> Answer<()> {
+        let Hand { policy, ref found, .. } = self.hand;
+        self.txn.backend().read_ahead(found.len(), &|backend, at| {
+            let Candidate { space, key, .. } = &found[at];
+            let stored = backend.get_metadata(Table::Keys(*space), key)?.map(|(stored, _)| stored);
+            let has_rows = |of: &Stored| {
+                Kind::from_byte(of.kind).is_some_and(|kind| !kind.is_single())
+                    && !redis::packed::is_packed(&of.value)
+            };
+            let head = stored.filter(has_rows).and_then(|stored| redis::Head::decode(&stored.value).ok());
+            head.map_or(Ok(()), |head| read_collection(backend, *space, (key, head.collection)))
+        })?;
+        while bytes > 0
+            && !self.is_step_full()
+            && let Some(victim) = self.hand.found.pop_front()
+        {
+            bytes = bytes.saturating_sub(self.evict_one(victim.space, &victim.key, policy)?);
+        }
+        // The keys that expire next are the same in each pass.
+        let passes = if policy == Policy::VolatileTtl { 1 } else { PASSES_AHEAD };
+        while self.hand.found.is_empty() && self.hand.scanned.len() < passes {
+            let seen = self.sample_keys(policy, samples)?;
+            let is_all = seen.len() < samples.saturating_mul(FOUND_MAX);
+            // An empty pass refuses the next write, so it is kept only for one that is waiting.
+            if !seen.is_empty() || self.effects.evicted == 0 {
+                self.hand.scanned.push_back(seen);
+            }
+            if is_all {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Evicts those of `keys` that the policy allows, in their order, until `bytes` are free. Returns the freed bytes.
@@ -167,16 +270,17 @@ impl Keyspace {
             if freed >= bytes {
                 break;
             }
-            let found = self.found_unread(*space, key)?;
-            if let Some(found) = found.filter(|found| !policy.is_volatile() || found.expires_at != 0) {
-                self.evict_found(*space, key, &found)?;
-                freed += sizes::of_key(key) + found.weight;
-            }
+            freed += self.evict_one(*space, key, policy)?;
         }
         Ok(freed)
     }
 
-    fn evict_found(&mut self, space: u8, key: &[u8], found: &Found) -> Answer<()> {
+    /// Returns the freed bytes: 0 if the key is gone, or has lost the expiry that the policy needs.
+    fn evict_one(&mut self, space: u8, key: &[u8], policy: Policy) -> Answer<u64> {
+        let found = self.found_unread(space, key)?;
+        let Some(found) = &found.filter(|found| !policy.is_volatile() || found.expires_at != 0) else {
+            return Ok(0);
+        };
         let db = self.db_of(space);
         self.remove_found(db, key, found)?;
         self.effects.evicted += 1;
@@ -184,11 +288,11 @@ impl Keyspace {
             self.effects.stream.say(db, vec![b"DEL".to_vec(), key.to_vec()]);
         }
         self.effects.event(Class::EVICTED, "evicted", db, key);
-        Ok(())
+        Ok(sizes::of_key(key) + found.weight)
     }
 
-    /// Samples the next batch of keys. Returns false if no database has a candidate.
-    fn sample_keys(&mut self, policy: Policy, samples: usize) -> Answer<bool> {
+    /// Samples the next batch of keys. It is empty if no database has a candidate.
+    fn sample_keys(&mut self, policy: Policy, samples: usize) -> Answer<Vec<Candidate>> {
         if policy == Policy::VolatileTtl {
             return self.sample_next_expiring();
         }
@@ -198,20 +302,14 @@ impl Keyspace {
         // The last turn wraps around to the first space and covers the keys before the starting position.
         for turn in 0..=SPACES {
             let until = (turn == SPACES).then_some(&began.1[..]);
-            let is_through = self.sample_space(policy, until, wanted, &mut seen)?;
+            let is_through = self
+                .sample_space(policy, until, wanted, &mut seen)
+                .inspect_err(|_| (self.hand.space, self.hand.next) = began.clone())?;
             if !is_through || (turn + 1 == SPACES && began.1.is_empty()) {
                 break;
             }
         }
-        seen.sort_by_key(|candidate| std::cmp::Reverse(candidate.coldness));
-        seen.truncate(seen.len().div_ceil(samples.max(1)));
-        if policy.is_lru() || policy.is_lfu() {
-            let coldness = seen.last().map_or(0, |candidate| candidate.coldness);
-            let before = if self.hand.usual == 0 { coldness } else { self.hand.usual };
-            self.hand.usual = before - before / 8 + coldness / 8;
-        }
-        self.hand.found = seen.into();
-        Ok(!self.hand.found.is_empty())
+        Ok(seen)
     }
 
     /// Samples one space until `seen` has `wanted` keys. Returns true if it reached the end and moved to the next
@@ -250,12 +348,7 @@ impl Keyspace {
             } else {
                 row
             };
-            let coldness = if policy.is_lru() || policy.is_lfu() {
-                self.uses.coldness(space, key, self.now)
-            } else {
-                crate::types::random::below(u64::MAX)
-            };
-            seen.push(Candidate { space, key: key.to_vec(), coldness });
+            seen.push(Candidate { space, key: key.to_vec(), coldness: 0 });
         }
         drop(cursor);
         if is_volatile && from.is_empty() && until.is_none() && (is_through || first.is_some()) {
@@ -268,7 +361,7 @@ impl Keyspace {
     }
 
     /// Looks for the keys that expire next.
-    fn sample_next_expiring(&mut self) -> Answer<bool> {
+    fn sample_next_expiring(&mut self) -> Answer<Vec<Candidate>> {
         let mut seen = Vec::new();
         for space in 0..SPACES as u8 {
             // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
@@ -286,7 +379,6 @@ impl Keyspace {
             self.due.move_to(space, first.unwrap_or((u64::MAX, Vec::new())));
         }
         seen.sort_by_key(|(time, _)| *time);
-        self.hand.found = seen.into_iter().take(FOUND_MAX).map(|(_, candidate)| candidate).collect();
-        Ok(!self.hand.found.is_empty())
+        Ok(seen.into_iter().take(FOUND_MAX).map(|(_, candidate)| candidate).collect())
     }
 }
