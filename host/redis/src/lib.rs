@@ -47,11 +47,12 @@
 //!
 //! # Memory
 //!
-//! Requests and replies above 40 KiB share a pool. An upload reserves its announced size. Each client may take half of
+//! Requests and replies beyond a client's allowance share a pool. An upload reserves its announced size.
+//! Each client may take half of
 //! what is free, which leaves room for smaller ones. One request and one reply at a time may take more, up to
 //! `maxmemory-clients`; the others wait.
 //!
-//! The rest of `maxmemory-clients` is for subscribers, replicas, small buffers and *stuck* clients, which have moved
+//! The rest of `maxmemory-clients` is for subscribers, replicas, allowances and *stuck* clients, which have moved
 //! less than 4 KiB in a second in the middle of a request, a `MULTI` or a reply. Apart from
 //! `client-output-buffer-limit`, clients are disconnected in two cases:
 //!
@@ -59,7 +60,7 @@
 //!   waits for its memory. The reply to a write, script or transaction gets 20 seconds, since TCP can hide 100 KB or
 //!   more of a reader's progress. Each stuck client in a queue has its own time.
 //! - All clients exceed the limit. The largest one goes: a subscriber or a stuck client if those hold more than a
-//!   quarter.
+//!   quarter. The reply to a write does not count while it is being read.
 //!
 //! Tables that only some workloads fill can each add a share of the memory budget:
 //!
@@ -73,12 +74,8 @@
 //!
 //! # Cancellation
 //!
-//! | The client closes its side | Its request is cancelled |
-//! |---|---|
-//! | after 0.2 seconds or more in which it waited and sent nothing | at once |
-//! | right after sending, as `nc` does | once it has waited a second for memory, `CLIENT PAUSE` or the cluster; five seconds for a bulk load, which has had a reply and has 16 KiB or more to go. Each reply restarts that time. |
-//! | after a large request whose upload waited a second for memory | when the upload is complete. If over 8 MiB arrived after the wait, the client was still there, and the request runs. |
-//! | in a blocking command that has found nothing | at once |
+//! `docs/redis.md` has the rule. A wait counts from the second tick that finds it, which is after 0.1 to 0.2 seconds. If
+//! over 8 MiB of an upload arrive after its wait, the client was still there, and the wait is forgotten.
 //!
 //! After a pause of a second or more, a gateway cancels the requests that it finds on closed connections, and a
 //! standalone server runs them before all others.

@@ -112,3 +112,12 @@ fn a_write_is_refused_once_the_last_cold_volatile_key_is_evicted() {
     server.until("DBSIZE", "1");
     (0..3).for_each(|_| assert!(server.ask("SET new 1").starts_with("-OOM")));
 }
+
+#[test]
+fn save_is_answered_after_its_client_has_closed_the_sending_side() {
+    let server = Server::start("");
+    let mut client = server.client();
+    client.send("SAVE");
+    client.stream().shutdown(std::net::Shutdown::Write).expect("a shutdown");
+    assert_eq!(client.reply(), "OK");
+}

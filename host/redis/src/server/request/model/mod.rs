@@ -27,6 +27,9 @@ use crate::server::remote::Later;
 use crate::server::syncer::SyncHandle;
 use crate::testing::Bench;
 
+mod crowds;
+mod departures;
+
 const LIMIT: usize = 16 << 20;
 const VALUE_BYTES_MAX: usize = 3 << 20;
 const SOCKET_BYTES: usize = 64 << 10;
@@ -48,20 +51,33 @@ struct World {
     spawned: Rc<RefCell<Vec<Later<()>>>>,
     tasks: Vec<(Later<()>, Arc<Woken>)>,
     work: Rc<RefCell<Vec<Work>>>,
+    holds_workers: bool,
     lanes: Vec<Lane>,
     rng: Rng,
 }
 
 impl World {
     fn new(seed: u64) -> Self {
-        let mut server = Bench::new().server;
+        Self::on(Bench::new(), seed)
+    }
+
+    fn on(bench: Bench, seed: u64) -> Self {
+        let mut server = bench.server;
         server.state.config.clients_bytes_max = LIMIT;
         server.state.resize_pool();
         let (spawned, work) = (Rc::<RefCell<Vec<_>>>::default(), Rc::<RefCell<Vec<_>>>::default());
         let (tasks, queue) = (spawned.clone(), work.clone());
         let shared = Shared::new(server, SyncHandle::needless(), move |task| tasks.borrow_mut().push(task));
         Scheduler::install(&shared, false, move |work| queue.borrow_mut().push(work));
-        Self { shared, spawned, tasks: Vec::new(), work, lanes: Vec::new(), rng: Rng::new(seed) }
+        Self {
+            shared,
+            spawned,
+            tasks: Vec::new(),
+            work,
+            holds_workers: false,
+            lanes: Vec::new(),
+            rng: Rng::new(seed),
+        }
     }
 
     fn with_io_threads(mut self, count: usize) -> Self {
@@ -107,7 +123,7 @@ impl World {
                 has_moved |= is_woken;
                 !is_woken || task.as_mut().poll(&mut Context::from_waker(&woken.clone().into())).is_pending()
             });
-            let count = self.work.borrow().len();
+            let count = if self.holds_workers { 0 } else { self.work.borrow().len() };
             if count > 0 && self.below(3) == 0 {
                 let at = self.below(count);
                 let work = self.work.borrow_mut().swap_remove(at);
@@ -306,10 +322,13 @@ fn run(seed: u64, io_threads: usize) -> Result<(), String> {
 }
 
 /// `NOKV_DEPARTURES` sets the number of seeds.
+fn seeds(default: u64) -> std::ops::RangeInclusive<u64> {
+    1..=std::env::var("NOKV_DEPARTURES").map_or(default, |seeds| seeds.parse().expect("a number"))
+}
+
 #[test]
 fn clients_that_keep_reading_are_served_beside_slow_stuck_and_departing_ones() {
-    let seeds = std::env::var("NOKV_DEPARTURES").map_or(4, |seeds| seeds.parse().expect("a number"));
-    for (seed, io_threads) in (1..=seeds).flat_map(|seed| [(seed, 0), (seed, 4)]) {
+    for (seed, io_threads) in seeds(4).flat_map(|seed| [(seed, 0), (seed, 4)]) {
         assert_eq!(without_time(|| run(seed, io_threads)), Ok(()), "seed {seed}, {io_threads} I/O threads");
     }
 }

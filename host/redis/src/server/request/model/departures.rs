@@ -1,0 +1,136 @@
+//! One rule cancels, for every cause of a wait, every class of command, and whatever else the connection carries.
+
+use nokv_db::Options;
+use nokv_vfs_mem::MemFs;
+
+use super::*;
+use crate::testing::{database_with, keyspace_with};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Obstacle {
+    Pause,
+    Memory,
+    Owner,
+    Disk,
+    Eviction,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    Stays,
+    ClosesAtOnce,
+    TimesOut,
+    WantsNoReply,
+}
+
+/// Each takes the job from `q`, and counts as adding data.
+const REQUESTS: [&str; 5] = [
+    "LMOVE q taken LEFT LEFT",
+    "MULTI\nLMOVE q taken LEFT LEFT\nEXEC",
+    "MULTI\nCLIENT GETNAME\nLMOVE q taken LEFT LEFT\nEXEC",
+    "EVAL \"return redis.call('LPOP', KEYS[1])\" 1 q",
+    "BLMOVE q taken LEFT LEFT 0",
+];
+
+/// Returns the client that is in the way.
+fn obstruct(world: &mut World, obstacle: Obstacle, flush: impl Fn()) -> Peer {
+    world.ask(format!(
+        "SETRANGE file {} x\nEXPIRE file 9000\n",
+        if obstacle == Obstacle::Memory { 5 << 20 } else { 900_000 }
+    ));
+
+    let job = "j".repeat(if obstacle == Obstacle::Memory { 2 << 20 } else { 1 }) + "job";
+    assert_eq!(world.ask(array(&["RPUSH", "q", &job])), ":1");
+    if matches!(obstacle, Obstacle::Disk | Obstacle::Eviction) {
+        flush();
+    }
+    world.holds_workers = obstacle != Obstacle::Memory;
+    let request = match obstacle {
+        Obstacle::Pause => "CLIENT PAUSE 3600000 WRITE\n",
+        Obstacle::Memory => "MGET file file\n",
+        Obstacle::Owner => "EVAL \"for n = 1, 300000 do end\" 1 q\n",
+        Obstacle::Disk => "",
+        Obstacle::Eviction => "CONFIG SET maxmemory 800000 maxmemory-policy volatile-lru\n",
+    };
+    Peer { credit: 200, ..world.connect(request.into(), Vec::new()) }
+}
+
+fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
+    let options = Options { block_cache_bytes: 0, background_threads: false, ..Options::new("db") };
+    let db = database_with(&MemFs::new(), options);
+    let world =
+        &mut World::on(Bench::on(keyspace_with(db.clone())), seed).with_io_threads((seed % 2) as usize);
+    let mut peers = vec![obstruct(world, obstacle, || db.flush().expect("a flush"))];
+    if obstacle == Obstacle::Memory {
+        // They leave the pool no room for the job.
+        peers.extend([3_000_000, 1_500_000].map(|bytes| {
+            world.connect(array(&["SET", "k", &"v".repeat(bytes)])[..50_000].into(), Vec::new())
+        }));
+    }
+    world.settle(&mut peers);
+    let (pages, is_shared, own) = ([0, 15, 17, 41, 200][world.below(5)], world.below(2) == 0, peers.len());
+    let mode = if habit == Habit::WantsNoReply { "OFF" } else { "ON" };
+    let pipeline = format!(
+        "CLIENT REPLY {mode}\n{request}\nSET behind 1\n{}",
+        array(&["SET", "page", &"p".repeat(1000)]).repeat(pages)
+    );
+    peers.push(world.connect(pipeline.into(), Vec::new()));
+    let case =
+        format!("seed {seed}: {obstacle:?}, {request:?}, {habit:?}, {pages} pages, shared: {is_shared}");
+    let closes_at = if habit == Habit::ClosesAtOnce { 0 } else { 1 + world.rng.below(5) };
+    for tick in 0..8 {
+        if is_shared && tick <= closes_at {
+            peers[own].request.extend(b"PING\n");
+        }
+        world.settle(&mut peers);
+        assert!(
+            tick > 0 || peers[own].client.borrow().held_up_by(false).is_some(),
+            "{case}: it does not wait"
+        );
+        world.tick(tick);
+        world.settle(&mut peers);
+        if tick == closes_at && habit != Habit::Stays {
+            peers[own].close_sending_side();
+        }
+    }
+    peers.drain(..own);
+    world.holds_workers = false;
+    world.ask("CLIENT UNPAUSE\n");
+    world.settle(&mut peers);
+    let is_cancelled = habit == Habit::TimesOut || (request.starts_with("BL") && habit != Habit::Stays);
+    let (is_taken, replies) = (world.ask("LLEN q\n") == ":0", String::from_utf8_lossy(&peers[0].received));
+    assert_eq!(world.ask("EXISTS behind\n") == ":0", is_cancelled, "{case}");
+    // A worker that reads the disk has begun its attempt.
+    assert!(
+        is_taken != is_cancelled || (is_taken && obstacle == Obstacle::Disk && !request.starts_with("BL")),
+        "{case}"
+    );
+    if habit != Habit::WantsNoReply {
+        assert_eq!(
+            (replies.contains("job"), replies.contains(CANCELLED)),
+            (is_taken, is_cancelled),
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn a_close_cancels_only_for_a_client_that_has_waited_for_its_reply() {
+    use Habit::*;
+    use Obstacle::*;
+    for seed in seeds(1) {
+        let mut rng = Rng::new(seed);
+        for (obstacle, request) in [Pause, Memory, Owner, Disk, Eviction]
+            .into_iter()
+            .flat_map(|of| REQUESTS.map(|request| (of, request)))
+        {
+            // A transaction with a server command reads on the connection thread.
+            if obstacle == Disk && request.contains("CLIENT") {
+                continue;
+            }
+            for habit in [Stays, ClosesAtOnce, TimesOut, WantsNoReply] {
+                without_time(|| run(rng.below(1 << 32), obstacle, request, habit));
+            }
+        }
+    }
+}
