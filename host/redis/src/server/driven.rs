@@ -81,6 +81,7 @@ impl Driven {
     pub fn tick(&self) {
         let mut server = self.0.server.borrow_mut();
         server.refresh_clock();
+        server.state.resize_pool();
         server.state.watch_requests();
         server.tick_remote();
         server.expire_some();

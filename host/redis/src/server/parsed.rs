@@ -6,6 +6,8 @@ use crate::commands::{Entry, Table};
 use crate::executor::Borrowed;
 use crate::resp::request::{Limits, Parser, ProtocolError};
 
+const KEPT_PLACES_MAX: usize = 4096;
+
 /// A complete request.
 #[derive(Clone)]
 pub(super) struct Parsed {
@@ -107,6 +109,7 @@ impl Requests {
         let args = self.list.get(count).map_or(self.places.len(), |first| first.args.start);
         self.list.drain(..count);
         self.places.drain(..args);
+        self.places.shrink_to(KEPT_PLACES_MAX);
         self.end -= bytes;
         for request in &mut self.list {
             request.start -= bytes;

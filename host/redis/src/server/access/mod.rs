@@ -47,7 +47,7 @@ fn objection(client: &Client, entry: &Entry, args: &[&[u8]]) -> Option<Objection
 }
 
 /// Returns whether the command counts as a write for `CLIENT PAUSE`. Publishing does.
-fn may_write<A: AsRef<[u8]>>(state: &State, command: &Command, args: &[A]) -> bool {
+pub(super) fn may_write<A: AsRef<[u8]>>(state: &State, command: &Command, args: &[A]) -> bool {
     match command.name {
         "eval" | "evalsha" | "fcall" => {
             let said = args.get(1).and_then(|script| state.scripts.said_by(command.name, script.as_ref()));

@@ -111,11 +111,17 @@ impl Connection<'_> {
         // The end of a long pipeline arrives only after what precedes it is read.
         let most = {
             let (state, client) = (&self.shared.server.borrow().state, self.client.borrow());
-            if client.user.is_some() { (state.reply_room() / 4).min(WATCHED_BYTES_MAX) } else { 0 }
+            let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
+            let left = state
+                .config
+                .clients_limit()
+                .checked_sub(1)
+                .map_or(usize::MAX, |limit| limit.saturating_sub(state.clients_bytes));
+            let room = state.reply_room().min(left).min(state.config.query_bytes_max.saturating_sub(queued));
+            if client.user.is_some() { (room / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
-        let is_full = self.input.len() == self.input.capacity();
-        let may_read =
-            !self.is_at_end && (!is_full || self.input.len() < most.max(self.shared.pool.unreserved_bytes()));
+        let may_read = !self.is_at_end && self.unread() < most.max(self.shared.pool.unreserved_bytes());
+        self.client.borrow_mut().request.is_backlogged = !may_read;
         self.client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
         let is_open = tokio::select! {
             biased;

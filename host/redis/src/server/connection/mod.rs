@@ -163,7 +163,7 @@ async fn serve_halves(
             continue;
         }
         // In-flight units may have finished during the flush.
-        if std::mem::take(&mut connection.was_in_flight) {
+        if connection.was_in_flight {
             continue;
         }
         if client.borrow().is_done() {
@@ -439,6 +439,9 @@ impl<'s> Connection<'s> {
         client.request.transfer = Transfer::Idle;
         if client.held_up_by(false).is_none() {
             client.note_reply();
+            if self.next == self.queue.list.len() {
+                client.request.end_wait();
+            }
         }
         synced.is_ok_and(|durable| durable.seq >= seq)
     }

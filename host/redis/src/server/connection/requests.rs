@@ -84,7 +84,10 @@ impl Connection<'_> {
         if done > 0 && (self.batch.is_empty() || !server.state.is_gateway()) {
             let mut client = self.client.borrow_mut();
             client.note_reply();
-            client.request.end_wait();
+            client.wait_for(None);
+            if stop == Stop::Idle && self.batch.is_empty() {
+                client.request.end_wait();
+            }
         }
         match (&server.state.scheduler, stop) {
             (Some(scheduler), _) if !self.batch.is_empty() => {
@@ -94,13 +97,14 @@ impl Connection<'_> {
             (Some(scheduler), Stop::Load) => {
                 self.loads += 1;
                 scheduler.load(self.client, fetch);
+                self.client.borrow_mut().wait_for(self.queue.list[self.next].entry);
                 // After the load, they can share a commit again.
                 self.queue.list.iter_mut().for_each(|request| request.is_unbatched = false);
             }
             (_, Stop::Postponed) => {
                 let mut client = self.client.borrow_mut();
                 client.enter(Phase::Postponed);
-                client.request.expects = self.queue.list[self.next].entry.map_or(Expects::Reply, Expects::of);
+                client.wait_for(self.queue.list[self.next].entry);
                 if client.request.expects == Expects::Element {
                     client.assume_long_wait();
                 }
@@ -123,12 +127,13 @@ impl Connection<'_> {
     /// Returns false if the next request is cancelled.
     #[inline]
     fn may_start(&mut self, server: &mut Server) -> bool {
-        let is_running = server.is_busy_for(self.client);
+        let (is_running, was_in_flight) = (server.is_busy_for(self.client), self.was_in_flight);
         let (mut client, is_empty) = (self.client.borrow_mut(), self.unread() == 0);
         if std::mem::take(&mut self.has_read_in_flight) || is_empty {
             client.deadline_ms = None;
         }
-        if is_empty && client.blocked.is_none() {
+        // A request that was incomplete at the last reply has not waited behind it.
+        if (is_empty || (was_in_flight && self.next == self.queue.list.len())) && client.blocked.is_none() {
             client.request.end_wait();
         } else if !is_empty && server.state.watch.is_after_pause() {
             client.assume_long_wait();
@@ -143,7 +148,7 @@ impl Connection<'_> {
                 .get(self.next)
                 .and_then(|next| next.entry)
                 .filter(|_| client.blocked.is_none());
-            client.request.expects = next.map_or(Expects::Reply, Expects::of);
+            client.wait_for(next);
             client.check_cancelled();
         }
         if !(can_cancel && client.is_cancelled()) {
@@ -226,10 +231,13 @@ impl Connection<'_> {
                 return Break(Stop::Yield);
             }
         }
-        if self.next == self.queue.list.len() && self.unread() > 0 && self.settle(server)
-&& let Err(error) = self.fill_queue(server)
-// The replies of earlier requests come first.
-&& self.queue.list.is_empty() && self.batch.is_empty()
+        // The replies of earlier requests precede a protocol error.
+        if self.next == self.queue.list.len()
+            && self.unread() > 0
+            && self.settle(server)
+            && let Err(error) = self.fill_queue(server)
+            && self.queue.list.is_empty()
+            && self.batch.is_empty()
         {
             protocol_error(self.client, &error.0);
         }

@@ -157,6 +157,9 @@ impl Task {
             (keys, deleted, committed)
         };
         let (mut keys, deleted, committed) = self.scheduler.worker(false).await?.run(work).await?;
+        if !is_gateway {
+            keys.txn().leave_snapshot(self.server().keys.txn_ref());
+        }
         let turn = if is_gateway { None } else { self.turn_to_write().await };
         self.until_resumed(false).await;
         let server = &mut *self.server();

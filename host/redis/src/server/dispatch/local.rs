@@ -75,6 +75,9 @@ impl Task {
                 server.write_response(client, &unit, Response::Answer(Err(fail)));
                 return Some(());
             }
+            if unit.bytes > INLINE_COMMIT_BYTES || unit.needs_server {
+                unit.deferral = Deferral::Slow;
+            }
         }
         let owned = |(space, key): (u8, &[u8])| (space, key.to_vec());
         let keys = unit.space_keys(&self.server().keys).take(KEYS_MAX).map(owned).collect();

@@ -136,7 +136,6 @@ impl Server {
     /// Writes the reply of a concluded unit, and the replies that were ready behind it.
     #[doc(hidden)]
     pub fn write_response(&mut self, client: &ClientRef, pending: &Pending, response: Response) {
-        let is_progress = response.failure().is_none_or(Fail::is_of_command);
         match response {
             Response::Answer(answer) => {
                 let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));
@@ -152,10 +151,7 @@ impl Server {
             }
         }
         let mut client = client.borrow_mut();
-        // After a failure of the store, the client is still waiting for the rest of its pipeline.
-        if is_progress {
-            client.note_reply();
-        }
+        client.note_reply();
         if client.close.is_none() {
             client.out.extend_from_slice(&pending.later_replies);
         }

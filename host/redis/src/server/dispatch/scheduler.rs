@@ -19,7 +19,7 @@ use crate::server::client::{ClientRef, Close};
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
 use crate::server::remote::{Event, Topology};
-use crate::server::request::{Expects, Phase};
+use crate::server::request::Phase;
 use crate::server::state::State;
 use crate::server::waiting::Expected;
 
@@ -254,9 +254,7 @@ impl Flight {
         own.enter(Phase::InFlight);
         own.request.memory.unit_bytes = units.iter().map(|unit| unit.bytes).sum();
         own.request.memory.has_written |= units.iter().any(Pending::writes);
-        if let Some(unit) = units.last() {
-            own.request.expects = Expects::of(unit.entry);
-        }
+        own.wait_for(units.first().map(|unit| unit.entry));
         let keys = match (&own.blocked, units.last().filter(|unit| unit.may_block())) {
             (Some(blocked), _) => &blocked.keys.iter().map(|key| (blocked.db, key.clone())).collect(),
             (None, Some(unit)) => &unit.keys,
@@ -284,7 +282,7 @@ impl Drop for Flight {
     fn drop(&mut self) {
         let Ok(mut client) = self.client.try_borrow_mut() else { return };
         client.enter(Phase::Ready);
-        client.request.expects = Expects::Reply;
+
         if !self.has_ended {
             client.end(Close::Now);
         }

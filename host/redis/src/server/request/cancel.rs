@@ -56,7 +56,7 @@ impl Expects {
     }
 }
 
-/// The wait of a request. Its reply ends it.
+/// The wait of a request. Those that have waited behind it inherit a long one.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
     #[default]
@@ -81,7 +81,7 @@ impl RequestState {
     /// Starts over for the next request.
     #[inline]
     pub(in crate::server) fn end_wait(&mut self) {
-        (self.wait, self.expects) = Default::default();
+        (self.wait, self.expects, self.is_backlogged) = Default::default();
     }
 
     #[inline]
@@ -121,6 +121,13 @@ impl Client {
         })
     }
 
+    /// Names the command of the oldest unanswered request.
+    #[doc(hidden)]
+    #[inline]
+    pub fn wait_for(&mut self, entry: Option<&Entry>) {
+        self.request.expects = entry.map_or(Expects::Reply, Expects::of);
+    }
+
     /// The rule.
     #[inline]
     fn close_cancels(&self) -> bool {
@@ -144,12 +151,14 @@ impl Client {
         self.is_cancelled()
     }
 
-    /// Ends the wait. A client that has given up meanwhile loses the requests behind this one.
+    /// Records a reply. A client that has given up meanwhile loses the requests behind this one.
     #[inline]
     pub(in crate::server) fn note_reply(&mut self) {
         if self.request.has_waited() {
             self.check_cancelled();
-            self.request.wait = Wait::None;
+            if self.request.wait == Wait::Noticed || self.request.is_backlogged {
+                self.request.wait = Wait::None;
+            }
         }
     }
 
@@ -160,13 +169,22 @@ impl Client {
     }
 
     /// Called on each tick at which the request is held up.
-    pub(super) fn note_held_up(&mut self) {
+    pub(super) fn note_held_up(&mut self, lacks_connections: bool) {
+        // Clients with very short timeouts must not use up `maxclients`.
+        if lacks_connections && matches!(self.request.wait, Wait::Long { .. }) {
+            self.request.input = self.request.input.min(Input::Closed);
+        }
         if !self.waits_for_others() {
             let request = &mut self.request;
             if !matches!(request.wait, Wait::Long { .. }) && request.has_left() {
                 request.input = Input::Finished;
             }
-            request.wait = if request.has_waited() { Wait::Long { arrived: 0 } } else { Wait::Noticed };
+            let is_waiting = match request.expects {
+                Expects::Reply => self.reply_mode == ReplyMode::On,
+                expects => expects == Expects::Element,
+            };
+            request.wait =
+                if request.has_waited() && is_waiting { Wait::Long { arrived: 0 } } else { Wait::Noticed };
         }
         // A connection that reads sees the close by itself, so idle waiters cost no system call.
         if self.request.transfer != Transfer::Reading {

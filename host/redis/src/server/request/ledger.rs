@@ -192,7 +192,7 @@ impl State {
 
     /// Frees the buffers that the client has not used for a while, or that others need, and counts the rest.
     pub(in crate::server) fn trim_client(&mut self, client: &mut Client) {
-        if client.active.elapsed() >= IDLE {
+        if client.active.elapsed() >= IDLE || !self.has_memory_for_client() {
             client.free_buffers(0);
         } else if self.pool.is_short() {
             client.free_buffers(self.allowance());
@@ -202,7 +202,6 @@ impl State {
 
     /// Finds the stuck clients, and takes them out of the way.
     pub(super) fn watch_memory(&mut self) {
-        self.resize_pool();
         let (mut stuck, mut aside_bytes) = (Vec::new(), 0);
         for shared in self.clients.values() {
             let client = &mut *shared.borrow_mut();

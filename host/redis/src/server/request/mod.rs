@@ -98,6 +98,8 @@ pub struct RequestState {
     pub(super) expects: Expects,
     wait: cancel::Wait,
     input: cancel::Input,
+    /// The client is sending faster than it is served, as in a bulk load.
+    pub(super) is_backlogged: bool,
     pub cancellation: Cancellation,
     /// Bytes have arrived, or were sent, since the last tick.
     has_moved: bool,

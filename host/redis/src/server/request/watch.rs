@@ -81,7 +81,7 @@ impl State {
             if was_paused {
                 client.assume_long_wait();
             }
-            client.note_held_up();
+            client.note_held_up(self.clients.len() >= self.config.clients_max);
         }
         self.watch_memory();
         if was_paused { self.recheck_after_pause(now_ms) } else { self.notify_remote(Event::Watched(now_ms)) }

@@ -75,6 +75,7 @@ impl Server {
         }
         match self.evict_to_limit(self.state.config.eviction.patience()) {
             Evicted::Enough | Evicted::OutOfTime => {}
+            Evicted::Loading if !is_exec && !super::access::may_write(&self.state, command, args) => {}
             Evicted::Loading => return Ok(Some(Deferral::Eviction { grows })),
             Evicted::NoCandidate if grows => {
                 return Err(take_multi(client, command).map_or(NO_ROOM, |_| NO_ROOM_FOR_ALL));

@@ -62,7 +62,7 @@ fn thousands_of_clients_get_their_replies_within_the_limit() {
 }
 
 #[test]
-fn connections_are_refused_once_the_smallest_allowances_are_in_use() {
+fn connections_are_refused_until_empty_buffers_are_freed() {
     without_time(|| {
         let world = &mut World::new(1);
         let is_admitted = |world: &World| world.shared.server.borrow_mut().state.admit_connection().is_ok();
@@ -72,5 +72,7 @@ fn connections_are_refused_once_the_smallest_allowances_are_in_use() {
         peers.iter_mut().for_each(|peer| peer.request = "PING\n".into());
         world.settle(&mut peers);
         assert!(!is_admitted(world) && peers.iter().all(|peer| peer.received == b"+PONG\r\n"));
+        world.tick(0);
+        assert!(is_admitted(world));
     });
 }

@@ -134,3 +134,58 @@ fn a_close_cancels_only_for_a_client_that_has_waited_for_its_reply() {
         }
     }
 }
+
+/// Sends `pipeline` behind a script that owns `q`, and lets it wait for three ticks.
+fn behind_a_script(world: &mut World, pipeline: String) -> [Peer; 2] {
+    let mut peers = [obstruct(world, Obstacle::Owner, || ()), world.connect(Vec::new(), Vec::new())];
+    world.settle(&mut peers);
+    peers[1].request = pipeline.into();
+    for tick in 0..3 {
+        world.settle(&mut peers);
+        world.tick(tick);
+    }
+    peers
+}
+
+#[test]
+fn a_close_right_after_a_late_reply_cancels_the_rest_of_the_pipeline() {
+    without_time(|| {
+        let world = &mut World::new(1);
+        let mut peers = behind_a_script(world, "LPOP q\nCLIENT PAUSE 3600000 WRITE\nSET behind 1\n".into());
+        world.holds_workers = false;
+        world.settle(&mut peers);
+        peers[1].close_sending_side();
+        assert_eq!(
+            [world.ask("PING\n"), world.ask("CLIENT UNPAUSE\n"), world.ask("EXISTS q behind\n")],
+            ["+PONG", "+OK", ":0"]
+        );
+    });
+}
+
+#[test]
+fn writes_with_skipped_replies_run_after_a_late_close() {
+    without_time(|| {
+        let world = &mut World::new(1);
+        let mut peers = behind_a_script(world, "CLIENT REPLY SKIP\nRPUSH q line\n".repeat(10));
+        peers[1].close_sending_side();
+        world.settle(&mut peers);
+        world.holds_workers = false;
+        world.settle(&mut peers);
+        assert_eq!(world.ask("LLEN q\n"), ":11");
+    });
+}
+
+#[test]
+fn a_waiting_bulk_load_stays_within_the_limits_of_its_buffer() {
+    for setting in ["client-query-buffer-limit", "maxmemory-clients"] {
+        without_time(|| {
+            let world = &mut World::new(1);
+            world.ask("CONFIG SET maxmemory-clients 0\n");
+            assert_eq!(world.ask(format!("CONFIG SET {setting} 1mb\n")), "+OK");
+            let mut peers = behind_a_script(world, array(&["RPUSH", "q", &"v".repeat(1000)]).repeat(2000));
+            world.holds_workers = false;
+            world.settle(&mut peers);
+            assert!(peers[1].received.ends_with(b":2001\r\n"), "{setting}");
+        });
+    }
+}
