@@ -50,6 +50,13 @@ impl Families {
         self.live.contains(&cf)
     }
 
+    /// Whether all families up to `last` are live.
+    #[doc(hidden)]
+    #[inline]
+    pub fn are_live_through(&self, last: CfId) -> bool {
+        self.was_made(last) && self.live.len() == self.next.0 as usize
+    }
+
     /// Whether this family was ever created. WAL recovery rejects any other id.
     #[inline]
     pub fn was_made(&self, cf: CfId) -> bool {

@@ -167,10 +167,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ) -> Result<(Seq, WriteBatch)> {
         self.check(CfId::DEFAULT)?;
         let mut checked = CfId::DEFAULT;
-        for op in batch.iter() {
-            if op.key.cf != checked {
-                self.check(op.key.cf)?;
-                checked = op.key.cf;
+        if batch.family_max() > CfId::WRITE
+            && !self.inner.engine.families().are_live_through(batch.family_max())
+        {
+            for op in batch.iter() {
+                if std::mem::replace(&mut checked, op.key.cf) != op.key.cf {
+                    self.check(checked)?;
+                }
             }
         }
         if batch.is_conditional() {

@@ -133,6 +133,8 @@ pub struct State {
     pub clients_bytes: usize,
     pub(super) pool: Arc<Pool>,
     pub(crate) watch: Watch,
+    /// What the commands of the open pipeline run in.
+    pub(super) joined: Option<Box<super::dispatch::Execution>>,
     pub(crate) prepared_reads: super::prepare::ReadCounts,
     /// Sampled memory usage.
     pub memory: Memory,
@@ -217,6 +219,7 @@ impl State {
             clients_bytes: 0,
             pool: Arc::default(),
             watch: Watch::default(),
+            joined: None,
             prepared_reads: Default::default(),
             memory: Memory::default(),
             memory_ticks: 0,

@@ -212,17 +212,23 @@ impl Server {
     ) -> Result<(), Apart> {
         // The master's stream cannot be deferred.
         let is_tentative = self.state.scheduler.is_some() && !client.borrow().is_master;
-        let mut execution = self.state.execution(&self.keys, client, false);
-        self.keys.set_budget(self.state.budget(client, is_tentative));
+        let is_first = pipeline.ran.iter().all(|(entry, _)| !entry.is_plain);
+        let fresh = |server: &Self| server.state.execution(&server.keys, client, false);
+        let mut execution = self.state.joined.take().unwrap_or_else(|| Box::new(fresh(self)));
+        if is_first {
+            *execution = fresh(self);
+            self.keys.set_budget(self.state.budget(client, is_tentative));
+        }
         self.keys.starts_at(now, false);
         let mut run = |server: &mut Self| server.execute(client, request, &mut execution, is_tentative);
         let reply = if is_tentative { self.without_blocking(&mut run) } else { run(self) };
-        self.state.counters.hits += execution.session.hits;
-        self.state.counters.misses += execution.session.misses;
+        self.state.counters.hits += std::mem::take(&mut execution.session.hits);
+        self.state.counters.misses += std::mem::take(&mut execution.session.misses);
+        let slow_from = self.state.joined.insert(execution).journal.slow_from;
         let spent = self.clock.step();
         pipeline.ran.push((request.entry, spent));
         let Ok(reply) = &reply else { return Err(Apart::Failed) };
-        if execution.journal.slow_from.is_some_and(|from| spent >= from) {
+        if slow_from.is_some_and(|from| spent >= from) {
             self.state.note_slow(client, request.entry.command, request.args, spent);
         }
         let client = &mut *client.borrow_mut();

@@ -146,7 +146,7 @@ impl Collection<'_> {
         if let Some(packed) = &self.elements.packed {
             return packed.encode(&self.head);
         }
-        let mut value = Vec::with_capacity(if self.kind == Kind::Stream { 96 } else { 40 });
+        let mut value = Vec::with_capacity(if self.kind == Kind::Stream { 96 } else { 48 });
         self.stored_head().encode(&mut value);
         if self.kind == Kind::Stream {
             self.stream.encode(&mut value);

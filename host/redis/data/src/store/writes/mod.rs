@@ -11,6 +11,7 @@ mod walk;
 
 /// Maximum number of writes in the sorted vector before switching to the tree.
 const FEW: usize = 32;
+const SPARE_KEY_BYTES_MAX: usize = 256;
 
 /// Overhead of a write, in addition to its key and value.
 const WRITE_BYTES: usize = 160;
@@ -26,6 +27,8 @@ fn memory_of(key: &[u8], put: Option<&Put>) -> usize {
 #[derive(Debug, Default)]
 pub struct Writes {
     few: Vec<Write>,
+    /// The key buffers of earlier transactions.
+    spare: Vec<Vec<u8>>,
     /// Holds all writes once the vector has overflowed.
     many: SharedTree,
     /// The sum of [`memory_of`] over all writes.
@@ -66,7 +69,12 @@ impl Writes {
         }
         match self.search(key) {
             Ok(at) => return Some(std::mem::replace(&mut self.few[at].1, put)),
-            Err(at) if self.few.len() < FEW => self.few.insert(at, (key.to_vec(), put)),
+            Err(at) if self.few.len() < FEW => {
+                let mut own =
+                    self.spare.pop().filter(|spare| spare.capacity() >= key.len()).unwrap_or_default();
+                key.clone_into(&mut own);
+                self.few.insert(at, (own, put));
+            }
             Err(_) => {
                 self.many.edit().extend(self.few.drain(..));
                 self.many.edit().insert(key.to_vec(), put);
@@ -112,7 +120,11 @@ impl Writes {
 
     /// Discards all writes but keeps the vector's allocation.
     pub fn clear(&mut self) {
-        self.few.clear();
+        while let Some((key, _)) = self.few.pop() {
+            if key.capacity() <= SPARE_KEY_BYTES_MAX {
+                self.spare.push(key);
+            }
+        }
         self.memory = 0;
         if !self.many.is_empty() {
             self.many = SharedTree::default();
