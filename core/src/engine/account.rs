@@ -129,7 +129,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             account.wanted_bytes.store(0, Ordering::Relaxed);
         }
         account.not_spare_bytes.store(!spare_bytes, Ordering::Relaxed);
-        self.wal.retention.note_free_bytes(free_bytes);
+        self.wal.retention.note_free_bytes(free_bytes, account.has_reviews.load(Ordering::Relaxed));
         self.retired.limit_holds(free_bytes, reserve_bytes);
     }
 

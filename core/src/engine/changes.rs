@@ -51,14 +51,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Seq::MAX`] and 0 end that.
     #[doc(hidden)]
     pub fn retain_changes(&self, seq: Seq, bytes: u64) {
-        self.retain_log(bytes);
-        self.retired.follow_from(seq);
+        self.keep_for_backup(seq, bytes);
         self.wal
             .retention
             .release_before(self.wal.log().map_or(0, |log| log.segment_of(Seq(seq.0.saturating_add(1)))));
-        if self.retired.has_removable() {
-            self.signals.work_ready();
-        }
     }
 
     /// Returns the consecutive operations after `since`, up to the published seq `until`. Stops after `bytes`, even within a

@@ -55,6 +55,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         {
             return flushed;
         }
+        self.review_unclaimed_backup(true)?;
+        if self.retired.followed() >= self.last_seq() {
+            self.wal.retention.keep_for_backup(0);
+        }
         self.remove_retired()?;
         // Seal the head segments so that the next open can verify their lengths.
         self.vlog.seal_heads();

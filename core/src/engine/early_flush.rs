@@ -128,7 +128,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.poll_free_space();
         self.schedule
             .note_written(self.counters.written_bytes(), self.options.memtable_bytes as u64 / BUSY_CHECKS);
-        if let Err(error) = self.trim_log_if_quiet() {
+        if let Err(error) = self.review_unclaimed_backup(false).and_then(|()| self.trim_log_if_quiet()) {
             self.health.poison_if_fatal(&error);
         }
         let (last, view) = (self.publisher.published().0, self.view());

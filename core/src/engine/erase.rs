@@ -25,6 +25,9 @@ use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
 
+/// After this time, a backup that still needs older files gets a gap.
+const BACKUP_WAIT_NS: u64 = 30_000_000_000;
+
 #[derive(Debug, Clone, Copy)]
 enum Stage {
     Flush,
@@ -48,6 +51,8 @@ pub struct Erasure {
     /// miss its table.
     hold: Option<Hold>,
     first_log_segment: u32,
+    /// The last write that an older file may hold, and until when a backup may take to store it.
+    backup_due: (Seq, u64),
     /// Tables from this id on were written without older readers.
     first_table: Option<TableId>,
     /// The value-log segments from before, in order.
@@ -79,6 +84,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn begin_erasure(&self) -> Result<Erasure> {
         self.health.check_writable()?;
         let log = self.wal.log().ok_or(Error::Closed)?;
+        self.release_unclaimed_backup()?;
         let hold = self.snapshots.hold(&self.publisher);
         let segments = self.seal_segments();
         let _appending = self.appending.lock();
@@ -90,6 +96,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             hold: Some(hold),
             first_log_segment,
             first_table: None,
+            backup_due: (Seq::ZERO, 0),
             segments,
         })
     }
@@ -184,6 +191,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     let file = format!("segment {segment} of value-log bucket {bucket}");
                     return Err(Error::corrupt(file, 0, "a segment that can be collected"));
                 }
+                erasure.backup_due =
+                    (self.published(), self.clock.monotonic_ns().saturating_add(BACKUP_WAIT_NS));
                 Stage::Files(self.directory.next_table_id())
             }
             Stage::Files(first_table) => {
@@ -217,9 +226,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn delete_for_erasure(&self, erasure: &Erasure, first_table: TableId) -> Result<()> {
+        let ((needed, due_ns), followed) = (erasure.backup_due, self.retired.followed());
+        if self.clock.monotonic_ns() < due_ns {
+            if followed < needed {
+                return Err(Error::Busy("the backup has yet to store older writes"));
+            }
+        } else if followed != Seq::MAX && self.retired.has_table_below(first_table) {
+            // A checkpoint has pins too, and always ends.
+            let _alone = self.checkpointing.lock();
+            self.retired.revoke_pins();
+        }
+        if followed < needed {
+            self.retired.release_followed_segments();
+        }
         // Only now, so that followers have had time to read on.
         self.wal.retention.release_before(erasure.first_log_segment);
-        self.retired.release_followed_segments();
         self.finish_work(self.remove_retired())?;
         let is_old = |id: &SegmentId| erasure.segments.binary_search(id).is_ok();
         if self.retired.has_table_below(first_table) || self.retired.segments().iter().any(is_old) {

@@ -39,6 +39,8 @@ use crate::write::publish::Publisher;
 mod account;
 mod appends;
 mod background;
+#[doc(hidden)]
+pub mod backup_notes;
 mod changes;
 mod check;
 mod checkpoint;
@@ -167,6 +169,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     log_trim: log_trim::LogTrim,
     /// Taken before all other locks. Keeps two checkpoints out of one directory.
     checkpointing: crate::sync::Mutex<()>,
+    unclaimed: crate::sync::Mutex<Option<backup_notes::Unclaimed>>,
     counters: stats::Counters,
     pins: stats::PinList<V, I>,
     scan_buffers: ScanBuffers,

@@ -236,7 +236,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             &mut replay,
             &mut report,
         )?;
+        let (mut backed_up, retired) = (None, Retired::new());
         if !options.read_only {
+            backed_up = super::backup_notes::recover(
+                &fs,
+                dir,
+                opened.clean.as_ref().map_or(replay.last, |clean| replay.last.max(clean.last_seq)),
+            )?;
             manifest.begin_writes()?;
             make_table_dir(&fs, dir)?;
             let cut_any = report.cut.is_some() || opened.torn_at.is_some();
@@ -244,7 +250,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 rename_void_tables(&fs, dir, &state, replay.last)?;
             } else {
                 report.swept_files = sweep_tables(&fs, dir, &state, next_table)? + manifest.sweep()? as u64;
-                report.swept_files += sweep_value_log(&state, &vlog)? + sweep_unfinished_log(&fs, dir)?;
+                let kept = backed_up.map(|_| (&retired, replay.last));
+                report.swept_files += sweep_value_log(&state, &vlog, kept)? + sweep_unfinished_log(&fs, dir)?;
                 if let Some(batch_log) = &batch_log {
                     batch_log.release_below(state.wal_floor)?;
                 }
@@ -304,7 +311,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             snapshots: Snapshots::new(environment.clock),
             watermarks: Watermarks::new(last, state.flushed_seq),
             watchdog: watchdog::Counters::default(),
-            retired: Retired::new(),
+            retired,
             in_flight: InFlight::default(),
             schedule: Schedule::new(),
             health,
@@ -314,6 +321,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             account: super::account::Account::default(),
             log_trim: Default::default(),
             checkpointing: Default::default(),
+            unclaimed: Default::default(),
             counters: stats::Counters::default(),
             pins: stats::PinList::default(),
             scan_buffers: ScanBuffers::default(),
@@ -322,6 +330,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             options,
         };
         if !engine.options.read_only {
+            backed_up.inspect(|stored| engine.await_backup(*stored));
             engine.check_tree();
             engine.measure_free_bytes();
             if lacks_receipt {
@@ -414,11 +423,20 @@ fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64>
 }
 
 /// Deletes collected segments left by a crash: those up to the recorded head that the manifest does not list.
-fn sweep_value_log<V: Vfs>(state: &ManifestState, vlog: &ValueLog<V>) -> Result<u64> {
+/// If a backup may need them up to a seq, they are retired instead.
+fn sweep_value_log<V: Vfs, I: MemIndex>(
+    state: &ManifestState,
+    vlog: &ValueLog<V>,
+    kept: Option<(&Retired<V, I>, Seq)>,
+) -> Result<u64> {
     let mut swept = 0;
     for s in vlog.segments() {
         let below_head = state.vlog_heads.get(&s.bucket).is_some_and(|head| s.segment <= *head);
         if below_head && !state.vlog_segments.contains_key(&(s.bucket, s.segment)) {
+            if let Some((retired, last)) = kept {
+                retired.add_segments([(s.id(), s.size)].into_iter(), last);
+                continue;
+            }
             vlog.remove_segment(s.bucket, s.segment)?;
             swept += 1;
         }

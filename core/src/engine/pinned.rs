@@ -36,6 +36,14 @@ pub struct PinnedFile {
     content: Content,
 }
 
+impl PinnedFile {
+    /// Tells a table from another one that has had its number. The numbers of sealed segments are never used again.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> u32 {
+        nokv_formats::crc::crc32c(alloc::format!("{:?}", self.content).as_bytes())
+    }
+}
+
 #[derive(Debug, Clone)]
 enum Content {
     Table(Arc<TableMeta>),

@@ -7,7 +7,7 @@ use nokv_db::{Error, Result};
 
 use crate::Progress;
 use crate::files::{is_damage, list, missing, read_ahead};
-use crate::format::{Archive, BaseName, ChangesName, SHARDS};
+use crate::format::{Archive, BaseName, ChangesName};
 use crate::plan::{self, Part, Plan};
 
 /// What an archive holds. Times are Unix milliseconds.
@@ -45,7 +45,28 @@ pub(crate) fn plan_of(bases: &[BaseName], changes: &[(ChangesName, u64)]) -> Pla
     let changes = changes.iter().map(|&(ChangesName { history, number, from_ms, to_ms, .. }, _)| {
         plan::Changes { history, number, from: from_ms, to: to_ms, is_first: number == 0, is_damaged: false }
     });
-    Plan { bases: bases.collect(), changes: changes.collect() }
+    let mut changes = Vec::from_iter(changes);
+    for at in 1..changes.len() {
+        // A late upload of a displaced writer can have the right number.
+        changes[at].is_damaged =
+            changes[at].follows(&changes[at - 1]) && changes[at].from != changes[at - 1].to;
+    }
+    let bases = Vec::from_iter(bases);
+    changes
+        .chunk_by_mut(|a, b| a.history == b.history)
+        .for_each(|files| end_at_false_downtime(files, &bases));
+    Plan { bases, changes }
+}
+
+/// A start with the clock ahead looks like a long downtime. It shows once a later history begins in that time.
+fn end_at_false_downtime(files: &mut [plan::Changes], bases: &[plan::Base]) {
+    const LONG_MS: u64 = 120_000;
+    let end = files.iter().filter(|file| file.to.saturating_sub(file.from) > LONG_MS).find_map(|file| {
+        bases.iter().find(|base| base.history > file.history && (file.from..file.to).contains(&base.at))
+    });
+    if let Some(end) = end.map(|base| base.at) {
+        files.iter_mut().for_each(|file| (file.from, file.to) = (file.from.min(end), file.to.min(end)));
+    }
 }
 
 impl Catalog {
@@ -73,7 +94,12 @@ impl<D: Vfs> Archive<D> {
 
     /// Finds missing files, but reads only the descriptions of the bases.
     pub fn catalog(&self) -> Result<Catalog> {
-        self.without_races(|| self.list_once())
+        self.without_races(|| self.list_once(true))
+    }
+
+    /// As [`Archive::catalog`], from listings alone. A restore finds a damaged base when it tries it.
+    pub fn listing(&self) -> Result<Catalog> {
+        self.without_races(|| self.list_once(false))
     }
 
     /// As [`Archive::catalog`], and reads every file that a restore can need.
@@ -96,20 +122,16 @@ impl<D: Vfs> Archive<D> {
         Ok(catalog)
     }
 
-    fn list_once(&self) -> Result<Catalog> {
+    fn list_once(&self, reads_bases: bool) -> Result<Catalog> {
         // ORDER: a file is listed before those that it needs, which were written earlier.
-        let mut changes = Vec::new();
-        read_ahead(
-            0..SHARDS,
-            |shard| list(&self.fs, &self.shard_dir(shard)),
-            |_, entries| {
-                changes.extend(
-                    entries?.iter().filter_map(|entry| Some((ChangesName::parse(&entry.name)?, entry.size))),
-                );
-                Ok::<_, Error>(())
-            },
-        )?;
-        changes.sort_unstable();
+        let all = self.changes_in(self.shards()?)?;
+        let changes =
+            Vec::from_iter(all.chunk_by(|(a, _), (b, _)| a.history == b.history).flat_map(|history| {
+                // The last uploads may have arrived in any order.
+                let end = history.iter().rposition(|(name, _)| name.from_ms < name.to_ms);
+                history[..end.map_or(0, |last| last + 1)].iter().copied()
+            }));
+        drop(all);
         let bases = self.base_names()?;
         let sizes = BTreeMap::from_iter(
             list(&self.fs, &self.pieces_dir())?.into_iter().map(|entry| (entry.name, entry.size)),
@@ -142,7 +164,7 @@ impl<D: Vfs> Archive<D> {
             changes,
         };
         read_ahead(
-            catalog.bases.clone().into_iter().enumerate(),
+            catalog.bases.clone().into_iter().enumerate().filter(|_| reads_bases),
             |(_, name)| self.read_base(name),
             |(index, _), read| {
                 let listed = read.and_then(|(base, _)| {

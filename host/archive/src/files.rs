@@ -106,3 +106,11 @@ pub fn read_ahead<K: Copy + Send, T: Send, E>(
         }
     })
 }
+
+/// Runs `work` for all items at once, and returns the first error. Tests run them backwards instead, so that they repeat.
+pub(crate) fn at_once<K: Sync>(items: &[K], work: impl Fn(&K) -> Result<()> + Sync) -> Result<()> {
+    if cfg!(test) || items.len() == 1 {
+        return items.iter().rev().try_for_each(work);
+    }
+    read_ahead(items.iter(), work, |_, done| done)
+}

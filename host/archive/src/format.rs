@@ -9,6 +9,12 @@
 //! ```
 //! Numbers in names are decimal, and times are Unix milliseconds. `crc` is the CRC-32C of all bytes before it. `HASH` is
 //! XXH3-128, seeded with the database id. Shards keep each listing small.
+//!
+//! Of the change files that are uploaded together, only the first advances the time. So one with `FROM` equal to `TO` counts
+//! only if a later one does.
+
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
 
 use nokv_core::formats::crc::crc32c;
 use nokv_core::vfs::{Vfs, join};
@@ -16,7 +22,7 @@ use nokv_db::{Error, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::files::{is_encrypted, list, read_file};
+use crate::files::{is_encrypted, list, missing, read_ahead, read_file};
 
 const FORMAT: u64 = 1;
 /// The end of the name of a base.
@@ -44,7 +50,7 @@ pub(crate) struct BaseName {
     pub(crate) unix_ms: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ChangesName {
     pub(crate) history: u64,
     pub(crate) number: u64,
@@ -75,6 +81,9 @@ pub(crate) struct Changes {
     /// The last state of the files before it, and those that it completes.
     pub(crate) marks: Vec<Mark>,
     pub(crate) families: Vec<Families>,
+    /// The random ids of the writers of the previous file and of this one. Release 0.5.0 has one writer for each history.
+    #[serde(default)]
+    pub(crate) writers: (u64, u64),
 }
 
 /// The state of the database from a time on.
@@ -143,6 +152,14 @@ pub(crate) fn piece_name(database: u64, bytes: &[u8]) -> String {
     format!("{:032x}", xxhash_rust::xxh3::xxh3_128_with_seed(bytes, database))
 }
 
+/// The pieces to read back, because downloads are billed.
+pub(crate) fn sample_of<'p>(pieces: impl Iterator<Item = &'p String>, seed: u64) -> Vec<String> {
+    const ONE_IN: usize = 64;
+    let mut all = Vec::from_iter(pieces);
+    all.sort_by_key(|name| xxhash_rust::xxh3::xxh3_64_with_seed(name.as_bytes(), seed));
+    all.into_iter().step_by(ONE_IN).cloned().collect()
+}
+
 pub(crate) fn is_piece_name(name: &str) -> bool {
     name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -156,6 +173,7 @@ pub(crate) fn encode(name: String, header: &impl Serialize, body: &[u8]) -> Vec<
     let packed = lz4_flex::compress_into(body, &mut bytes[head.len()..]).expect("it has the maximum size");
     bytes.truncate(head.len() + packed);
     bytes.extend(crc32c(&bytes).to_le_bytes());
+    bytes.shrink_to_fit();
     bytes
 }
 
@@ -171,6 +189,60 @@ impl<D: Vfs> Archive<D> {
 
     pub(crate) fn shard_dir(&self, shard: u64) -> String {
         join(&self.dir, &format!("changes/{shard:02}"))
+    }
+
+    /// The shards that have files.
+    pub(crate) fn shards(&self) -> Result<Vec<u64>> {
+        let entries = list(&self.fs, &join(&self.dir, "changes"))?;
+        Ok(entries
+            .iter()
+            .filter_map(|entry| entry.name.parse().ok())
+            .filter(|shard| *shard < SHARDS)
+            .collect())
+    }
+
+    /// The change files in `shards` with their sizes, in order.
+    pub(crate) fn changes_in(
+        &self,
+        shards: impl IntoIterator<Item = u64>,
+    ) -> Result<Vec<(ChangesName, u64)>> {
+        let mut changes = Vec::new();
+        read_ahead(
+            shards.into_iter(),
+            |shard| list(&self.fs, &self.shard_dir(shard)),
+            |_, entries| {
+                changes.extend(
+                    entries?.iter().filter_map(|entry| Some((ChangesName::parse(&entry.name)?, entry.size))),
+                );
+                Ok::<_, Error>(())
+            },
+        )?;
+        changes.sort_unstable();
+        Ok(changes)
+    }
+
+    /// The change files of `history` in the shards of `numbers`, in order.
+    pub(crate) fn changes_around(
+        &self,
+        history: u64,
+        numbers: RangeInclusive<u64>,
+    ) -> Result<Vec<(ChangesName, u64)>> {
+        let runs = (numbers.start() / SHARD_RUN..=numbers.end() / SHARD_RUN).take(SHARDS as usize);
+        let mut changes = self.changes_in(runs.map(|run| run % SHARDS))?;
+        changes.retain(|(name, _)| name.history == history);
+        Ok(changes)
+    }
+
+    pub(crate) fn piece_names(&self) -> Result<HashSet<String>> {
+        Ok(list(&self.fs, &self.pieces_dir())?.into_iter().map(|entry| entry.name).collect())
+    }
+
+    /// Reads the description of a base, and fails unless a listing has all its pieces.
+    pub(crate) fn read_whole_base(&self, name: BaseName) -> Result<(Base, Vec<u8>)> {
+        let ((base, manifest), stored) = (self.read_base(name)?, self.piece_names()?);
+        let lost =
+            base.pieces().find(|name| !stored.contains(*name)).map(|name| join(&self.pieces_dir(), name));
+        lost.map_or(Ok((base, manifest)), |path| Err(missing("find", path)))
     }
 
     /// Oldest first.

@@ -9,9 +9,9 @@
 //! prune     removes what is older than the retention period
 //! writer    follows an open database
 //! ```
-//! A *base* is a copy of the database's files. A *history* is a chain of change files from one process, with the bases
-//! that it took. Each start begins a new history, and so does any commit that the log lacks. No restore uses changes and a
-//! base of different histories, so it does not matter what happened to the database between two of them.
+//! A *base* is a copy of the database's files. A *history* is a chain of change files from one log, with its bases. No
+//! restore uses changes and a base of different histories, so it does not matter what happened to the database between two
+//! of them. Decision 43 says when a history continues.
 #![forbid(unsafe_code)]
 
 mod catalog;
@@ -31,7 +31,7 @@ pub use self::{
     catalog::Catalog,
     format::{Archive, BASE_SUFFIX, ENCRYPTED},
     restore::{Restored, STAGING_DIR},
-    writer::{Policy, Timeline, Writer},
+    writer::{Destination, Policy, Timeline, UNMOUNTED, Writer},
 };
 
 /// Receives the bytes that are done, and their total.

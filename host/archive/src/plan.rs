@@ -73,7 +73,7 @@ pub struct Plan {
 }
 
 impl Changes {
-    fn follows(&self, previous: &Self) -> bool {
+    pub(crate) fn follows(&self, previous: &Self) -> bool {
         self.history == previous.history && self.number.checked_sub(1) == Some(previous.number)
     }
 }
@@ -206,7 +206,31 @@ impl Plan {
     /// The oldest base that the moments from `cutoff` on need, if it is known. The caller verifies it before it prunes the
     /// bases before it, and the changes before its first.
     pub fn first_kept(&self, cutoff: u64) -> Option<usize> {
-        let old = self.bases.iter().take_while(|base| base.at <= cutoff).count();
-        self.bases[..old].iter().rposition(|base| !base.is_incremental && !base.is_damaged)
+        // A base from a clock that was ahead does not stop pruning.
+        let newest = self.bases.last()?.at;
+        let old = self
+            .bases
+            .iter()
+            .take_while(|base| base.at <= cutoff || (cutoff < newest && newest < base.at))
+            .count();
+        self.bases[..old]
+            .iter()
+            .rposition(|base| base.at <= cutoff && !base.is_incremental && !base.is_damaged)
     }
+}
+
+/// The time from which a retention period counts back, given the times of the bases in the order of writing. A jump of
+/// more than two days may be a wrong clock, so it counts only after bases have gone on from there for a day.
+pub fn trusted_now_ms(bases_ms: impl Iterator<Item = u64>, now_ms: u64) -> u64 {
+    const DAY_MS: u64 = 86_400_000;
+    let times = Vec::from_iter(bases_ms.chain([now_ms]));
+    let (mut trusted, mut end) = (now_ms, now_ms);
+    for pair in times.windows(2).rev().filter(|pair| pair[1].saturating_sub(pair[0]) > 2 * DAY_MS) {
+        // Weekly or monthly backups are all jumps, and must be pruned too.
+        if end.abs_diff(pair[1]) >= DAY_MS || (trusted < now_ms && pair[1] - pair[0] < 100 * DAY_MS) {
+            break;
+        }
+        (trusted, end) = (trusted.saturating_sub(pair[1] - pair[0]), pair[0]);
+    }
+    trusted
 }

@@ -3,7 +3,7 @@
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
-//! | a. read all pieces of the oldest base that stays; if one is damaged, choose an older base | unchanged |
+//! | a. list the pieces of the oldest base that stays, and read a sample; if one is lost, choose an older base | unchanged |
 //! | b. remove the bases before it; sync the directory | files that no base needs, which the next prune removes |
 //! | c. remove the changes before it, and the pieces that no base has | fewer of those |
 
@@ -13,9 +13,12 @@ use nokv_core::vfs::{Vfs, join};
 use nokv_db::{Error, Result};
 
 use crate::catalog::plan_of;
-use crate::files::{is_damage, list, remove, sync_dir};
-use crate::format::{Archive, BaseName, ChangesName, SHARDS, is_piece_name};
-use crate::plan::{Part, Plan, Pruned};
+use crate::files::{at_once, is_damage, list, remove, sync_dir};
+use crate::format::{Archive, BaseName, ChangesName, is_piece_name, sample_of};
+use crate::plan::{Part, Plan, Pruned, trusted_now_ms};
+
+/// The files that one step removes.
+const REMOVALS: usize = 8;
 
 pub(crate) struct Prune {
     cutoff_ms: u64,
@@ -36,7 +39,8 @@ enum Stage {
     Choose,
     Verify { database: u64, unread: Vec<String> },
     Bases,
-    Changes { shard: u64 },
+    Sync,
+    Changes { shards: Vec<u64> },
     Pieces { next_base: usize, needed: HashSet<String> },
     Done,
 }
@@ -51,11 +55,18 @@ impl Prune {
         let bases = archive.base_names()?;
         let (mut plan, stage) =
             (plan_of(&bases, &[]), if bases.is_empty() { Stage::Done } else { Stage::Choose });
-        // A base from a clock that was ahead is as old as the next one.
-        for index in (1..bases.len()).rev().filter(|index| bases[index - 1].unix_ms > now_ms) {
-            plan.bases[index - 1].at = plan.bases[index].at;
+        // A base from a clock that was ahead, or had stepped back, counts as old as the next one.
+        let mut high_ms = 0;
+        let misdated = Vec::from_iter((0..bases.len()).filter(|index| {
+            let is_in_order = (high_ms..=now_ms).contains(&bases[*index].unix_ms);
+            high_ms = if is_in_order { bases[*index].unix_ms } else { high_ms };
+            !is_in_order
+        }));
+        for index in misdated.into_iter().rev() {
+            plan.bases[index].at = plan.bases.get(index + 1).map_or(now_ms, |next| next.at);
         }
-        let cutoff_ms = now_ms.saturating_sub(retention_ms);
+        let cutoff_ms =
+            trusted_now_ms(plan.bases.iter().map(|base| base.at), now_ms).saturating_sub(retention_ms);
         Ok(Self {
             cutoff_ms,
             bases,
@@ -71,21 +82,14 @@ impl Prune {
 
     /// Returns whether more steps follow. After an error, start a new prune.
     pub(crate) fn step(&mut self, archive: &Archive<impl Vfs>) -> Result<bool> {
-        if let Some(path) = self.doomed.pop() {
-            return remove(&archive.fs, &path).map(|()| true);
+        if !self.doomed.is_empty() {
+            let paths = self.doomed.split_off(self.doomed.len().saturating_sub(REMOVALS));
+            return at_once(&paths, |path| remove(&archive.fs, path)).map(|()| true);
         }
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Choose => {
                 self.kept = self.plan.first_kept(self.cutoff_ms).unwrap_or(0);
-                let verify = |(base, _): (crate::format::Base, _)| Stage::Verify {
-                    database: base.database,
-                    unread: base.pieces().cloned().collect(),
-                };
-                if self.kept == 0 {
-                    Stage::Bases
-                } else {
-                    self.unless_damaged(archive.read_base(self.bases[self.kept]).map(verify))?
-                }
+                if self.kept == 0 { Stage::Bases } else { self.unless_damaged(self.sample(archive))? }
             }
             Stage::Verify { database, mut unread } => match unread.pop() {
                 Some(name) => self.unless_damaged(
@@ -97,22 +101,26 @@ impl Prune {
                 let kept = self.bases[self.kept];
                 self.pruned.bases = self.kept as u64;
                 self.doom(archive, &archive.dir, |name| Some(BaseName::parse(name)? < kept))?;
-                Stage::Changes { shard: 0 }
+                Stage::Sync
             }
-            Stage::Changes { shard } => {
-                if shard == 0 && !self.is_dry_run {
+            Stage::Sync => {
+                if !self.is_dry_run {
                     // ORDER: no base outlasts the files that it needs.
                     sync_dir(&archive.fs, &archive.dir)?;
                 }
-                let BaseName { history, first_changes, .. } = self.bases[self.kept];
-                let is_old = |name: ChangesName| (name.history, name.number) < (history, first_changes);
-                self.doom(archive, &archive.shard_dir(shard), |name| ChangesName::parse(name).map(is_old))?;
-                if shard + 1 < SHARDS {
-                    Stage::Changes { shard: shard + 1 }
-                } else {
-                    Stage::Pieces { next_base: self.kept, needed: HashSet::new() }
-                }
+                Stage::Changes { shards: archive.shards()? }
             }
+            Stage::Changes { mut shards } => match shards.pop() {
+                Some(shard) => {
+                    let BaseName { history, first_changes, .. } = self.bases[self.kept];
+                    let is_old = |name: ChangesName| (name.history, name.number) < (history, first_changes);
+                    self.doom(archive, &archive.shard_dir(shard), |name| {
+                        ChangesName::parse(name).map(is_old)
+                    })?;
+                    Stage::Changes { shards }
+                }
+                None => Stage::Pieces { next_base: self.kept, needed: HashSet::new() },
+            },
             Stage::Pieces { next_base, mut needed } if next_base < self.bases.len() => {
                 // A damaged base fails the prune: a good copy of it would need its pieces.
                 needed.extend(
@@ -134,6 +142,22 @@ impl Prune {
             Stage::Done => return Ok(false),
         };
         Ok(true)
+    }
+
+    /// Only a piece that the base before lacks could make that one the better choice.
+    fn sample(&self, archive: &Archive<impl Vfs>) -> Result<Stage> {
+        let (base, _) = archive.read_whole_base(self.bases[self.kept])?;
+        let older: HashSet<String> = match archive.read_base(self.bases[self.kept - 1]) {
+            Err(error) if is_damage(&error) => HashSet::new(),
+            older => older?.0.pieces().cloned().collect(),
+        };
+        Ok(Stage::Verify {
+            database: base.database,
+            unread: sample_of(
+                base.pieces().filter(|name| !older.contains(*name)),
+                self.bases[self.kept].unix_ms,
+            ),
+        })
     }
 
     fn unless_damaged(&mut self, next: Result<Stage>) -> Result<Stage> {

@@ -174,9 +174,9 @@ impl<D: Vfs> Archive<D> {
             ..options.clone()
         };
         catalog.plan.clone().try_routes(at, |route| {
-            prepare_target(fs, dir)?;
             let (name, part) = (catalog.bases[route.base], Part::Base(route.base));
-            let (base, manifest) = self.read_base(name).map_err(of_part(part))?;
+            let (base, manifest) = self.read_whole_base(name).map_err(of_part(part))?;
+            prepare_target(fs, dir)?;
             let total = catalog.changes[route.changes.clone()]
                 .iter()
                 .fold(base.bytes(), |sum, (_, bytes)| sum.saturating_add(*bytes));
@@ -247,8 +247,16 @@ impl<D: Vfs> Archive<D> {
         let mark = header.marks.iter().rfind(|mark| mark.ms <= at).ok_or_else(incomplete)?;
         // Writes to a family that is dropped by then have no effect.
         advance_families(db, header.families.get(mark.families).ok_or_else(incomplete)?)?;
+        let mut writer = None;
         read_ahead(route.changes, read, |index, file| -> Attempt<()> {
             let ((name, bytes), (header, ops)) = (catalog.changes[index], file?);
+            if writer.replace(header.writers.1).is_some_and(|previous| previous != header.writers.0) {
+                return Err(of_part(Part::Changes(index))(Error::corrupt(
+                    name.file(),
+                    0,
+                    "it continues a file of another server",
+                )));
+            }
             advance(bytes);
             Ok(apply(db, name, (header.since, &ops), mark.seq)?)
         })?;

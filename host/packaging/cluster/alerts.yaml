@@ -138,6 +138,22 @@ groups:
           summary: "The backup of {{ $labels.instance }} lacks the writes of the last {{ $value | humanizeDuration }}"
           description: A standalone server names the cause in /health. For a cluster, see the output of backup --follow.
 
+      - alert: NokvBackupBaseFailing
+        expr: nokv_backup_base_failing == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot finish a base backup"
+          description: /health names the cause. Restores get slower, and after the loss of a file they fail.
+
+      - alert: NokvBackupPruneFailing
+        expr: nokv_backup_prune_failing == 1
+        for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot remove old backups"
+          description: /health names the cause. The destination grows meanwhile.
+
       - alert: NokvWritesThrottled
         expr: nokv_write_throttle_active == 1
         for: 10m

@@ -54,8 +54,7 @@ fn stored_moment(dir: &Path) -> u64 {
         serde_json::from_str::<Json>(&run(dir, "backups bk --json").ok()?).ok()?["periods"][0]["to_unix_ms"]
             .as_u64()
     };
-    let first = until(|| end().filter(|end| *end > now));
-    until(|| end().filter(|end| *end > first))
+    until(|| end().filter(|end| *end > now))
 }
 
 #[test]

@@ -216,7 +216,7 @@ fn dashboard_and_alerts_name_what_is_served(node: &Running, gateway: &Running) {
     // No condition holds here.
     served.insert("nokv_conditions");
     // No backup runs here.
-    served.insert("nokv_backup_age_seconds");
+    served.extend(["nokv_backup_age_seconds", "nokv_backup_base_failing", "nokv_backup_prune_failing"]);
     // Only a process with TLS serves this one.
     served.insert("nokv_certificate_expires_in_seconds");
     for file in ["alerts.yaml", "dashboard.json"] {

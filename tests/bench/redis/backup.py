@@ -11,6 +11,7 @@ import os
 import random
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import threading
@@ -29,8 +30,33 @@ PIPELINE = 50
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def start_s3(servers: Servers) -> None:
-    """Starts SeaweedFS, and points the environment at it."""
+class Link:
+    """Forwards connections to a local port, counts their bytes, and delays each request."""
+
+    def __init__(self, target: int, delay: float) -> None:
+        self.target, self.delay, self.bytes = target, delay, 0
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self) -> None:
+        while True:
+            ends = self.listener.accept()[0], socket.create_connection(("127.0.0.1", self.target))
+            for pair in ends, ends[::-1]:
+                threading.Thread(target=self.forward, args=pair, daemon=True).start()
+
+    def forward(self, source: socket.socket, sink: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(1 << 20):
+                if re.match(rb"[A-Z]+ /bucket", data):
+                    time.sleep(self.delay)
+                self.bytes += len(data)
+                sink.sendall(data)
+            sink.shutdown(socket.SHUT_WR)
+
+
+def start_s3(servers: Servers, delay: float) -> Link:
+    """Starts SeaweedFS, and points the environment at a link to it."""
     folder = servers.folder / "s3"
     folder.mkdir()
     user = {"name": "test", "actions": ["Admin"], "credentials": [{"accessKey": "test", "secretKey": "test"}]}
@@ -49,8 +75,10 @@ def start_s3(servers: Servers) -> None:
     HTTP.open(urllib.request.Request(first, b"x", method="PUT")).close()
     for name in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
         del os.environ[name]
-    endpoint = f"http://127.0.0.1:{ports['s3.port']}"
+    link = Link(ports["s3.port"], delay)
+    endpoint = f"http://127.0.0.1:{link.listener.getsockname()[1]}"
     os.environ.update(AWS_ENDPOINT_URL=endpoint, AWS_ACCESS_KEY_ID="test", AWS_SECRET_ACCESS_KEY="test")
+    return link
 
 
 class Reference:
@@ -125,7 +153,9 @@ def follow(server: RedisServer, metrics: int, reference: Reference, rate: int, s
     total, own, sent = server.cpu_seconds(), backup_cpu(server), metric("uploaded_bytes_total")
     print(f"first base: {time.monotonic() - start:.0f} s, {own:.1f} s of CPU, {sent / 2**20:.0f} MiB")
     lags.clear()
+    start = time.monotonic()
     reference.overwrite(client, rate, seconds)
+    print(f"written: {rate * seconds * reference.size / (time.monotonic() - start) / 1e6:.1f} MB/s")
     total, own, writes = server.cpu_seconds() - total, backup_cpu(server) - own, rate * seconds
     stop.set()
     watcher.join()
@@ -136,15 +166,33 @@ def follow(server: RedisServer, metrics: int, reference: Reference, rate: int, s
     wait_for(lambda: metric("age_seconds") < 0.2, "the last changes")
 
 
+def restart(server: RedisServer, link: Link, reference: Reference, listing: list[str]) -> None:
+    """Kills the server, and waits until a write after its restart is listed."""
+    server.kill()
+    start, before = time.monotonic(), link.bytes
+    server.start()
+    server.wait_ready()
+    reference.write(Client(server.port), [0])
+    ready, written_ms = time.monotonic(), time.time() * 1000
+
+    def is_listed() -> bool:
+        return bool(json.loads(subprocess.check_output(listing))["periods"][-1]["to_unix_ms"] > written_ms)
+
+    wait_for(is_listed, "the first write")
+    print(f"restart: ready after {ready - start:.1f} s; a write is listed {time.monotonic() - ready:.1f} s later")
+    print(f"transferred by then, with the listings: {(link.bytes - before) / 2**20:.1f} MiB", flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("nokv")
     for flag, default in ("--mib", 2048), ("--value-bytes", 1000), ("--rate", 5000), ("--seconds", 60):
         parser.add_argument(flag, type=int, default=default)
+    parser.add_argument("--request-ms", type=int, default=0)
     args = parser.parse_args()
     reference = Reference((args.mib << 20) // args.value_bytes, args.value_bytes)
     with Servers(args.nokv) as servers:
-        start_s3(servers)
+        link = start_s3(servers, args.request_ms / 1000)
         key, metrics = servers.folder / "key", free_port()
         subprocess.run(["age-keygen", "-o", key], check=True, capture_output=True)
         server = servers.embedded("--memory", "256MiB", "--log", "info", "--metrics-addr", metrics)
@@ -156,6 +204,8 @@ def main() -> None:
         server.start()
         server.wait_ready()
         follow(server, metrics, reference, args.rate, args.seconds)
+        listing = [str(servers.nokv), "backups", ADDRESS, "--encryption-key", str(key), "--json"]
+        restart(server, link, reference, listing)
         time.sleep(0.2)
         before = int(time.time() * 1000) - 1
         Client(server.port).must("FLUSHALL")

@@ -15,6 +15,7 @@ use super::survey::{plan_repair, repair_mark, table_path, tables_of};
 use super::values::Values;
 use super::{LogBounds, RepairPlan, Work};
 use crate::engine::TABLE_DIR;
+use crate::engine::backup_notes::{self, NOTES_FILE, STORED_FILES_FILE};
 use crate::engine::checkpoint::copy_file;
 use crate::engine::open::{open_dir, take_lock};
 use crate::error::{Error, IoContext, Result};
@@ -43,6 +44,8 @@ pub fn apply_repair<V: Vfs>(fs: &V, dir: &str, plan: &RepairPlan) -> Result<()> 
     if now.work.merges && fs.free_space(dir).unwrap_or(u64::MAX) < merged_bytes(&now.work.state) {
         return Err(Error::io("merge the tables of", dir, IoError::new(IoErrorKind::NoSpace)));
     }
+    // ORDER: no backup continues on data that a repair has changed.
+    [NOTES_FILE, STORED_FILES_FILE].into_iter().try_for_each(|name| backup_notes::remove(fs, dir, name))?;
     Repair { fs, dir, values: Values::new(fs, dir), next_table: 0 }.run(now.work)
 }
 

@@ -4,12 +4,18 @@ use crate::sync::Mutex;
 use crate::vfs::Vfs;
 use crate::wal::BatchLog;
 
+/// Garbage takes most of the free space of a tight disk, and yields it to a backup that is behind.
+const BACKUP_PER_FREE_BYTE: u64 = 4;
+
 #[derive(Default)]
 pub(crate) struct Retention(Mutex<Wishes>);
 
 #[derive(Default, Clone, Copy)]
 struct Wishes {
     stated_bytes: Option<u64>,
+    backup_bytes: u64,
+    /// A review of the space releases the log before a write is refused.
+    is_reviewed: bool,
     /// Set once somebody follows the log.
     default_bytes: Option<u64>,
     /// No more is retained than is free, so that followers cannot fill the disk.
@@ -30,8 +36,13 @@ impl Retention {
         wishes.stated_bytes.is_some()
     }
 
-    pub(crate) fn note_free_bytes(&self, bytes: u64) {
-        self.0.lock().free_bytes = bytes;
+    pub(crate) fn keep_for_backup(&self, bytes: u64) {
+        self.0.lock().backup_bytes = bytes;
+    }
+
+    pub(crate) fn note_free_bytes(&self, bytes: u64, is_reviewed: bool) {
+        let mut wishes = self.0.lock();
+        (wishes.free_bytes, wishes.is_reviewed) = (bytes, is_reviewed);
     }
 
     pub(crate) fn release_before(&self, first_segment: u32) {
@@ -41,7 +52,14 @@ impl Retention {
 
     pub(crate) fn bytes(&self) -> u64 {
         let wishes = self.0.lock();
-        wishes.stated_bytes.or(wishes.default_bytes).unwrap_or(0).min(wishes.free_bytes)
+        let backup_bytes_max =
+            wishes.free_bytes.saturating_mul(if wishes.is_reviewed { BACKUP_PER_FREE_BYTE } else { 1 });
+        wishes
+            .stated_bytes
+            .or(wishes.default_bytes)
+            .unwrap_or(0)
+            .min(wishes.free_bytes)
+            .max(wishes.backup_bytes.min(backup_bytes_max))
     }
 
     /// The first segment that is retained, if any.

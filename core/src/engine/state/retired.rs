@@ -117,6 +117,11 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         self.lists.lock().followed = seq;
     }
 
+    /// [`Seq::MAX`] without a backup.
+    pub(crate) fn followed(&self) -> Seq {
+        self.lists.lock().followed
+    }
+
     pub(crate) fn release_followed_segments(&self) {
         self.lists.lock().segments.iter_mut().for_each(|segment| segment.logged_up_to = Seq::ZERO);
     }
@@ -132,9 +137,13 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
     }
 
     pub(crate) fn revoke_holds(&self) {
+        self.revoke_pins();
+        self.release_followed_segments();
+    }
+
+    pub(crate) fn revoke_pins(&self) {
         let revoked = core::mem::take(&mut self.lists.lock().pins);
         revoked.into_iter().for_each(|slot| drop(TablePin(slot)));
-        self.release_followed_segments();
     }
 
     /// The size of the obsolete files that readers and followers keep.

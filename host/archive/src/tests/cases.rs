@@ -7,21 +7,20 @@ use nokv_db::{Error, Vfs};
 use nokv_testkit::{Rng, open_db};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Rule};
 
-use super::{Server, content, files, options, restore_to};
+use super::{DAY_MS, HOUR_MS, Server, content, files, options, restore_to};
 use crate::Policy;
 
-const HOUR_MS: u64 = 3_600_000;
-const HOURLY: Policy = Policy { base_interval_ms: HOUR_MS, retention_ms: None };
+pub(super) const HOURLY: Policy = Policy { base_interval_ms: HOUR_MS, retention_ms: None };
 
 /// Overwrites 10 small and 10 large values, 50 KB in all.
-fn write(server: &Server) {
+pub(super) fn write(server: &Server) {
     let mut rng = Rng::new(server.db.published_seq().0);
     (0..20).for_each(|key| server.db.set(&[key], &rng.bytes(if key < 10 { 1000 } else { 4000 })).unwrap());
 }
 
 /// It has a base and later changes.
-fn server(policy: Policy) -> Server {
-    let mut server = Server::start(MemFs::new(), MemFs::new(), 100 * HOUR_MS, policy).unwrap();
+pub(super) fn server(policy: Policy) -> Server {
+    let mut server = Server::start(MemFs::new(), MemFs::new(), 1000 * DAY_MS, policy).unwrap();
     for _ in 0..3 {
         write(&server);
         server.run_after(1000);
@@ -29,7 +28,7 @@ fn server(policy: Policy) -> Server {
     server
 }
 
-fn restarted(server: &Server) -> Server {
+pub(super) fn restarted(server: &Server) -> Server {
     let mut server =
         Server::start(server.disk.kill_clone(), server.store.inner().kill_clone(), server.now(), HOURLY)
             .unwrap();
@@ -41,7 +40,7 @@ fn damage(fs: &MemFs, path: &str) {
     fs.open(path, OpenMode::ReadWrite).unwrap().write_at(b"damage", 0).unwrap();
 }
 
-fn paths(server: &Server, kind: &str) -> Vec<String> {
+pub(super) fn paths(server: &Server, kind: &str) -> Vec<String> {
     let mut paths = files(server.store.inner(), "backup");
     paths.retain(|path| path.contains(kind));
     paths.sort();
@@ -57,7 +56,7 @@ fn an_idle_hour_and_a_restart_upload_no_data_again() {
     assert!(server.writer.written_bytes() - before < 20_000);
     assert!(server.writer.restorable_ms() >= Some(server.now()));
     let server = restarted(&server);
-    assert_eq!((paths(&server, "pieces"), paths(&server, ".base").len()), (pieces, 4));
+    assert_eq!((paths(&server, "pieces"), paths(&server, ".base").len()), (pieces, 3));
     assert!(server.writer.written_bytes() < 2000);
 }
 
@@ -77,7 +76,7 @@ fn an_outage_leaves_a_gap_only_if_the_disk_needs_the_space() {
         server.store.clear();
         (0..2).for_each(|_| server.run_after(1500));
         assert_eq!(server.archive().catalog().unwrap().plan.periods().len(), periods);
-        assert_eq!(server.restore(server.now()).unwrap(), Some(content(&server.db)), "{disk_mib} MiB");
+        assert_eq!(server.restore_latest(), Some(content(&server.db)), "{disk_mib} MiB");
     }
 }
 
@@ -144,18 +143,19 @@ fn after_a_step_back_of_the_clock_the_latest_moment_has_the_latest_writes() {
     server.clock.set_unix_ms(server.now() - HOUR_MS);
     for _ in 0..2 {
         write(&server);
-        server.run_after(1000);
+        server.run_after(1500);
     }
     assert_eq!(server.archive().catalog().unwrap().latest, Some(server.now()));
-    assert!(server.restore(server.now()).unwrap() == Some(content(&server.db)));
+    assert!(server.restore_latest() == Some(content(&server.db)));
 }
 
 #[test]
 fn a_new_base_replaces_the_damaged_pieces_that_it_needs() {
     let server = server(HOURLY);
     paths(&server, "pieces").iter().for_each(|path| damage(server.store.inner(), path));
-    let server = restarted(&server);
-    assert!(server.restore(server.now()).unwrap() == Some(content(&server.db)));
+    let mut server = restarted(&server);
+    server.run_after(HOUR_MS);
+    assert!(server.restore_latest() == Some(content(&server.db)));
 }
 
 #[test]
@@ -163,7 +163,8 @@ fn a_corrupt_table_fails_the_base() {
     let mut server = server(HOURLY);
     server.db.flush().unwrap();
     files(&server.disk, "db/tables").iter().for_each(|path| damage(&server.disk, path));
-    assert!(server.writer.take_base(&mut |_, _| {}).unwrap_err().is_corrupt());
+    server.clock.advance_ms(HOUR_MS);
+    assert!((0..99).find_map(|_| server.writer.step().err()).unwrap().is_corrupt());
     assert!(server.writer.base_failure().is_some() && paths(&server, ".base").len() == 1);
 }
 
@@ -186,9 +187,15 @@ fn a_corrupt_value_fails_the_base_but_a_torn_append_does_not() {
 
 #[test]
 fn a_lost_base_is_replaced_in_the_running_history_and_reported_in_an_earlier_one() {
-    let mut server = restarted(&restarted(&server(HOURLY)));
+    let mut server = server(HOURLY);
+    for _ in 0..2 {
+        server.disk.unlink("db/BACKUP-NOTES").unwrap();
+        server = restarted(&server);
+        write(&server);
+        server.run_after(1000);
+    }
     paths(&server, ".base")[1..].iter().for_each(|path| server.store.unlink(path).unwrap());
-    server.run_after(60_000);
+    server.run_after(HOUR_MS);
     let catalog = server.archive().catalog().unwrap();
     assert_eq!(catalog.damage.len(), 1);
     assert!(server.restore(catalog.latest.unwrap()).unwrap() == Some(content(&server.db)));
@@ -210,5 +217,35 @@ fn a_failed_upload_loses_no_moment_before_a_large_transaction() {
     assert!(server.writer.step().is_err());
     server.run_after(1000);
     assert!(server.restore(at).unwrap() == Some(before));
-    assert!(server.restore(server.now()).unwrap() == Some(content(&server.db)));
+    assert!(server.restore_latest() == Some(content(&server.db)));
+}
+
+#[test]
+fn a_clock_that_is_a_year_off_for_five_seconds_removes_no_moment_and_adds_none() {
+    for sign in [1, -1] {
+        let mut server = server(Policy { base_interval_ms: DAY_MS, retention_ms: Some(5 * DAY_MS) });
+        let first = server.now();
+        (0..4).for_each(|_| server.run_after(DAY_MS));
+        for sign in [sign, -sign] {
+            server.clock.set_unix_ms(server.now().wrapping_add_signed(sign * 365 * DAY_MS as i64));
+            (0..5).for_each(|_| server.run_after(1000));
+        }
+        let plan = server.archive().catalog().unwrap().plan;
+        assert!(plan.route(first).is_some());
+        assert!(plan.bases.iter().all(|base| (first - 3000..server.now()).contains(&base.at)));
+        (0..3).for_each(|_| server.run_after(DAY_MS));
+        assert_eq!(server.restore(first), Ok(None));
+    }
+}
+
+#[test]
+fn a_restore_after_two_hours_of_writes_reads_about_a_thousand_files_at_most() {
+    let mut server = server(Policy { base_interval_ms: DAY_MS, ..HOURLY });
+    for second in 0..7200_u32 {
+        server.db.set(b"key", &second.to_le_bytes()).unwrap();
+        server.run_after(1000);
+    }
+    let plan = server.archive().catalog().unwrap().plan;
+    let longest = (0..720).map(|ago| plan.route(server.now() - ago * 10_000).unwrap().changes.len()).max();
+    assert!(longest < Some(1200), "{longest:?}");
 }

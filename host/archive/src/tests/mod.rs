@@ -12,19 +12,32 @@ use crate::{Archive, Policy, Timeline, Writer};
 
 mod cases;
 mod model;
+mod restarts;
 
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// A key, the hash of its value, and its expiry time or 0.
+type Row = (Vec<u8>, u64, u64);
 /// The last seq, and the rows by name and id of their family.
-type Content = (u64, BTreeMap<(String, u32), Vec<(Vec<u8>, u64)>>);
+type Content = (u64, BTreeMap<(String, u32), Vec<Row>>);
 
 fn content(db: &Db<AnyFs>) -> Content {
     let rows = |cf| db.iter(IterOptions { cf, ..IterOptions::default() }).unwrap().map(Result::unwrap);
-    let hashed = |cf| rows(cf).map(|(key, value)| (key, xxhash_rust::xxh3::xxh3_64(&value))).collect();
+    let hashed = |cf| {
+        rows(cf)
+            .map(|(key, value)| {
+                (key.clone(), xxhash_rust::xxh3::xxh3_64(&value), db.expiry_of(cf, &key).unwrap().unwrap())
+            })
+            .collect()
+    };
     (db.published_seq().0, db.cfs().into_iter().map(|(name, cf)| ((name, cf.0), hashed(cf))).collect())
 }
 
 fn options() -> Options {
     Options {
         background_threads: false,
+        clock: Some(Arc::new(ManualClock::new(1))),
         mem_table_bytes: 64 << 10,
         wal_segment_bytes: 256 << 10,
         value_log_segment_bytes: 64 << 10,
@@ -68,16 +81,15 @@ struct Server {
 
 impl Server {
     fn start(disk: MemFs, store: MemFs, now_ms: u64, policy: Policy) -> Result<Self> {
-        let (clock, store, timeline) =
-            (Arc::new(ManualClock::new(now_ms)), FaultFs::new(store), Timeline::default());
+        let (clock, store) = (Arc::new(ManualClock::new(now_ms)), FaultFs::new(store));
         let db = open_db(disk.clone(), Options { clock: Some(clock.clone()), ..options() })?;
-        let writer =
-            Writer::open(&Archive::new(store.clone(), "backup"), db.clone(), timeline.clone(), policy)?;
+        let (archive, timeline) = (Archive::new(store.clone(), "backup"), Timeline::resume(&db)?);
+        let writer = Writer::follow(&archive, db.clone(), timeline.clone(), policy, 0, 96 << 10)?;
         Ok(Self { writer, db, disk, store, clock, timeline })
     }
 
     fn now(&self) -> u64 {
-        self.db.engine().now_ms()
+        self.db.engine().wall_ms()
     }
 
     fn archive(&self) -> Archive<MemFs> {
@@ -86,6 +98,10 @@ impl Server {
 
     fn restore(&self, at: u64) -> Result<Option<Content>> {
         restore_to(&MemFs::new(), self.store.inner(), at)
+    }
+
+    fn restore_latest(&self) -> Option<Content> {
+        self.restore(self.archive().catalog().unwrap().latest?).unwrap()
     }
 
     /// Lets time pass, and does all work that is due then.

@@ -1,26 +1,74 @@
-//! Random writes, crashes, outages, prunes and damage. `NOKV_BACKUP_SEEDS` sets the number of histories.
+//! Thirty days of a server: writes, expiry, GC, erasures, crashes, rollbacks, clock steps, outages, prunes and lost or damaged
+//! files. `NOKV_BACKUP_SEEDS` sets the number of runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use nokv_core::engine::ErasureStep;
 use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile};
-use nokv_db::{Compression, Result, TableWriter, Vfs, WriteBatch, WriteOptions};
+use nokv_db::{Compression, Expiry, Result, TableWriter, Vfs, WriteBatch, WriteOptions};
 use nokv_testkit::Rng;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Op, Rule};
 
-use super::{Content, Server, content, files, restore_to};
+use super::{Content, DAY_MS, HOUR_MS, Server, content, files, restore_to};
 use crate::{Archive, Policy};
+
+/// What the database held during a time. Spans overlap if the clock steps back, or if a crash may have undone one.
+#[derive(Clone)]
+struct Span {
+    from: u64,
+    to: u64,
+    /// Keys up to this expiry time may be gone.
+    expired: u64,
+    content: Content,
+}
+
+#[derive(Debug, Default)]
+struct Costs {
+    /// Those of the backup.
+    requests: AtomicU64,
+    bases: AtomicU64,
+    /// The checks and prunes that were due: at each start, hour, clock step, or half of the retention period.
+    rounds: AtomicU64,
+    ticks: AtomicU64,
+    written: AtomicU64,
+    uploaded: AtomicU64,
+    downloaded: AtomicU64,
+}
+
+fn add(counter: &AtomicU64, count: u64) {
+    counter.fetch_add(count, Ordering::Relaxed);
+}
 
 struct Model {
     rng: Rng,
     policy: Policy,
     server: Server,
-    /// What the database held from each time on.
-    states: BTreeMap<u64, Content>,
-    /// Times that the writer has called restorable.
-    promised: BTreeSet<u64>,
+    spans: Vec<Span>,
+    /// The time that has passed. Lasting steps of the clock count, either way.
+    age_ms: u64,
+    /// Times that the writer has called restorable, with `age_ms` then.
+    promised: BTreeMap<u64, u64>,
+    /// A snapshot of the disk, and the index of its span.
+    copy: Option<(MemFs, usize)>,
+    has_lost_files: bool,
+    /// No write bypasses the log.
+    logs_all: bool,
+    costs: Arc<Costs>,
     seen: BTreeSet<&'static str>,
+}
+
+fn unexpired((seq, families): &Content, at: u64) -> Content {
+    let mut families = families.clone();
+    families.values_mut().for_each(|rows| rows.retain(|(_, _, expiry)| !(1..=at).contains(expiry)));
+    (*seq, families)
+}
+
+impl Span {
+    fn has(&self, content: &Content) -> bool {
+        unexpired(&self.content, self.expired) == unexpired(content, self.expired)
+    }
 }
 
 impl Model {
@@ -28,7 +76,11 @@ impl Model {
         let (rng, Server { db, disk, .. }) = (&mut self.rng, &self.server);
         let (cf, name) = (db.cfs()[rng.index(db.cfs().len())].1, format!("family{}", rng.below(2)));
         match rng.below(60) {
-            0 => db.transaction(|tx| (0..70).try_for_each(|key| tx.set(cf, &[key], &rng.bytes(1000)))),
+            0 | 1 | 22 if self.logs_all => Ok(()),
+            0 => {
+                add(&self.costs.written, 70_000);
+                db.transaction(|tx| (0..70).try_for_each(|key| tx.set(cf, &[key], &rng.bytes(1000))))
+            }
             1 => {
                 let path = format!("load{}", rng.below(u64::MAX));
                 let mut table = TableWriter::create_on(disk, &path, Compression::None)?;
@@ -39,13 +91,23 @@ impl Model {
             2..6 => db.create_cf(&name).map(drop),
             6..9 => db.delete_range(cf, &[], &[rng.below(99) as u8]),
             9..12 => db.compact().and_then(|()| db.run_background_work()),
-            12..22 => Ok(()),
+            12..14 => match db.run_value_log_gc(0.1) {
+                Err(nokv_db::Error::NothingToCollect) => Ok(()),
+                done => done.map(drop),
+            },
+            14..18 => {
+                let expiry = Expiry::At(db.engine().now_ms() + rng.choose(&[2000, HOUR_MS, 3 * DAY_MS]));
+                add(&self.costs.written, 3000);
+                db.transaction(|tx| tx.set_with_ttl(cf, &[rng.below(30) as u8], &rng.bytes(3000), expiry))
+            }
+            18..22 => Ok(()),
             roll => {
                 let mut batch = WriteBatch::new();
                 for _ in 0..=rng.below(8) {
                     let (key, len) = ([rng.below(20) as u8], rng.choose(&[0, 9, 500, 9000]));
                     if len == 0 { batch.delete(cf, &key)? } else { batch.put(cf, &key, &rng.bytes(len))? }
                 }
+                add(&self.costs.written, batch.bytes() as u64);
                 db.write(batch, &WriteOptions { disable_wal: roll == 22, ..WriteOptions::default() })
                     .map(drop)
             }
@@ -53,32 +115,78 @@ impl Model {
     }
 
     fn note_state(&mut self) {
-        self.states.insert(self.server.now(), content(&self.server.db));
-        self.server.timeline.sample(&self.server.db);
+        let Server { db, timeline, .. } = &self.server;
+        let (from, expired) = (self.server.now(), db.engine().now_ms());
+        // Each sample takes a millisecond of its own.
+        self.spans.push(Span { from, to: from + 50, expired, content: content(db) });
+        timeline.sample(db);
+    }
+
+    /// The spans from `first` on may last until `to`.
+    fn extend(&mut self, first: usize, to: u64) {
+        self.spans[first..]
+            .iter_mut()
+            .for_each(|span| (span.to, span.expired) = (span.to.max(to), span.expired.max(to)));
+    }
+
+    fn pass(&mut self, ms: u64) {
+        let round_ms = self.policy.retention_ms.map_or(HOUR_MS, |ms| HOUR_MS.min(ms / 2));
+        add(&self.costs.rounds, u64::from(self.age_ms % round_ms + ms >= round_ms));
+        self.server.clock.advance_ms(ms);
+        self.age_ms += ms;
+        self.extend(self.spans.len() - 1, self.server.now() - 1);
+    }
+
+    fn step_backup(&mut self) -> Result<bool> {
+        let stepped = self.server.writer.step();
+        self.seen.extend(self.server.writer.loss().map(|_| "loss"));
+        // Only an erasure can take the files of a base.
+        stepped.or_else(|error| if matches!(error, nokv_db::Error::Busy(_)) { Ok(true) } else { Err(error) })
     }
 
     /// Some writes, and some steps of the backup.
     fn tick(&mut self) -> Result<()> {
-        self.server.clock.advance_ms(100 + self.rng.below(900));
+        let ms = 100 + self.rng.below(900);
+        self.pass(ms);
+        add(&self.costs.ticks, 1);
         (0..2).try_for_each(|_| self.write()).unwrap();
         self.note_state();
-        let steps = (0..self.rng.choose(&[0, 3, 30, 200])).map(|_| self.server.writer.step());
+        let steps = (0..self.rng.choose(&[0, 3, 30, 200])).map(|_| self.step_backup());
         steps.take_while(|found_work| *found_work != Ok(false)).try_for_each(|step| step.map(drop))
     }
 
-    fn restart(&mut self, disk: MemFs, store: MemFs) {
-        self.server = Server::start(disk, store, self.server.now() + 500, self.policy).unwrap();
+    fn begin_process(&mut self) {
+        let costs = self.costs.clone();
+        add(&costs.rounds, 1);
+        self.server.store.observe(move |op, path| {
+            let is_request = op == Op::Rename
+                || (matches!(op, Op::Open | Op::List | Op::Unlink) && !path.ends_with(".tmp"));
+            add(&costs.requests, u64::from(is_request));
+            add(&costs.bases, u64::from(op == Op::Rename && path.contains(".base")));
+        });
         self.note_state();
     }
 
+    fn end_process(&self) {
+        add(&self.costs.uploaded, self.server.store.bytes_written());
+        add(&self.costs.downloaded, self.server.store.bytes_read());
+    }
+
+    fn restart(&mut self, disk: MemFs, store: MemFs) {
+        self.pass(500);
+        self.end_process();
+        self.server = Server::start(disk, store, self.server.now(), self.policy).unwrap();
+        self.begin_process();
+    }
+
     /// Both file systems lose power, or only the process dies, at a call of either.
-    fn crash(&mut self) {
+    fn crash(&mut self, has_power: bool) {
         let (both, images) =
             ([self.server.disk.clone(), self.server.store.inner().clone()], Arc::new(OnceLock::new()));
         let (hooked, left) = (both[self.rng.index(2)].clone(), AtomicU64::new(self.rng.below(60)));
         let (seed, taken) = (self.rng.below(1000), images.clone());
         let image = move |fs: &MemFs| {
-            if seed < 250 {
+            if has_power {
                 fs.kill_clone()
             } else {
                 fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random)
@@ -94,7 +202,119 @@ impl Model {
         }
         hooked.clear_call_hook();
         let [disk, store] = images.get().unwrap().clone();
+        // The last state may not be noted, and those of two seconds before it not synced.
+        let unsynced = self
+            .spans
+            .iter()
+            .rev()
+            .skip(1)
+            .take_while(|span| !has_power && span.from.abs_diff(self.server.now()) < 3000);
+        self.extend(self.spans.len().saturating_sub(2 + unsynced.count()), self.server.now() + 499);
         self.restart(disk, store);
+    }
+
+    /// Returns a moment that has the present state.
+    fn catch_up(&mut self) -> u64 {
+        self.pass(100);
+        self.note_state();
+        self.server.writer.catch_up().unwrap();
+        let at = self.server.archive().catalog().unwrap().latest.unwrap();
+        assert!(self.spans.last().unwrap().has(&self.server.restore(at).unwrap().unwrap()));
+        self.promised.insert(at, self.age_ms);
+        at
+    }
+
+    fn assert_no_gap(&mut self, event: impl FnOnce(&mut Self)) {
+        let history = |model: &mut Self| {
+            model.catch_up();
+            model.server.archive().base_names().unwrap().pop().unwrap().history
+        };
+        let before = history(self);
+        self.logs_all = true;
+        event(self);
+        self.logs_all = false;
+        assert_eq!(history(self), before);
+    }
+
+    fn erase(&mut self) {
+        let db = self.server.db.clone();
+        let mut erasure = db.engine().begin_erasure().unwrap();
+        let mut waits = 0;
+        loop {
+            match db.erase_step(&mut erasure, &|| false).unwrap() {
+                ErasureStep::Done => return self.rest(100),
+                ErasureStep::Again => {}
+                ErasureStep::Wait(why) => {
+                    waits += 1;
+                    assert!(waits < 40, "{why}");
+                    self.write().and_then(|()| db.run_background_work()).unwrap();
+                    self.rest(1000);
+                }
+            }
+        }
+    }
+
+    /// The database is idle, and the backup does all that it can.
+    fn rest(&mut self, ms: u64) {
+        self.pass(ms);
+        self.note_state();
+        add(&self.costs.ticks, 1);
+        while self.step_backup() == Ok(true) {}
+    }
+
+    fn step_clock(&mut self, ms: i64) {
+        self.server.clock.set_unix_ms(self.server.now().wrapping_add_signed(ms));
+        add(&self.costs.rounds, 1);
+        self.note_state();
+        (0..3).for_each(|_| self.tick().unwrap());
+    }
+
+    /// The server goes back to its snapshot, and the state that it leaves is the next one.
+    fn roll_back(&mut self) {
+        let Some((disk, span)) = self.copy.replace((self.server.disk.kill_clone(), self.spans.len() - 1))
+        else {
+            return;
+        };
+        // If nothing was stored since, nobody can know that the copy is old.
+        let (to, old) = (self.server.now() + 499, &mut self.spans[span]);
+        old.to = old.to.max(to.min(old.from + 60_000));
+        self.seen.insert("rollback");
+        self.restart(disk, self.server.store.inner().kill_clone());
+    }
+
+    fn lose_files(&mut self) {
+        self.catch_up();
+        let (store, one_in) = (self.server.store.inner().clone(), self.rng.choose(&[1, 3, 30]));
+        let kind = self.rng.choose(&[".base", ".log", "pieces"]);
+        for path in
+            files(&store, "backup").iter().filter(|path| path.contains(kind) && self.rng.below(one_in) == 0)
+        {
+            store.unlink(path).and_then(|()| store.sync_dir(path.rsplit_once('/').unwrap().0)).unwrap();
+        }
+        (self.has_lost_files, self.promised) = (true, BTreeMap::new());
+        self.pass(HOUR_MS);
+        self.note_state();
+        self.step_backup().unwrap();
+        match self.server.writer.restorable_ms() {
+            Some(at) => assert!(self.server.restore(at).unwrap().is_some()),
+            None => assert!(self.server.writer.loss().is_some()),
+        }
+        self.rest(1000);
+        assert_eq!(self.server.writer.loss(), None);
+        self.catch_up();
+    }
+
+    fn assert_costs(&self) {
+        self.end_process();
+        let Costs { requests, bases, rounds, ticks, written, uploaded, downloaded } = &*self.costs;
+        let [requests, bases, rounds, ticks, written, uploaded, downloaded] =
+            [requests, bases, rounds, ticks, written, uploaded, downloaded]
+                .map(|count| count.load(Ordering::Relaxed));
+        let (piece, costs) = (16 << 10, &self.costs);
+
+        assert!(uploaded <= 4 * written + 500 * ticks + piece * bases, "{costs:?}");
+        assert!(downloaded <= 2 * piece * (bases + rounds), "{costs:?}");
+        assert!(requests <= 2 * (ticks + uploaded / piece) + 40 * (bases + rounds), "{costs:?}");
     }
 
     fn outage(&mut self) {
@@ -111,10 +331,6 @@ impl Model {
         self.server.store.clear();
     }
 
-    fn state_at(&self, at: u64) -> Option<&Content> {
-        self.states.range(..=at).next_back().map(|(_, content)| content)
-    }
-
     /// Exactly the moments that a verification lists can be restored, each to the state of its time.
     fn assert_restores(&mut self, store: &MemFs) -> bool {
         let catalog = Archive::new(store.clone(), "backup").verify(&mut |_, _| {}).unwrap();
@@ -129,10 +345,10 @@ impl Model {
                 || plan.bases.iter().any(|base| base.at == at && !base.is_damaged);
             let restored = restore_to(&MemFs::new(), store, at);
             assert!(restored.is_ok() || !catalog.damage.is_empty(), "{restored:?}");
-            assert!(
-                restored.ok().flatten().as_ref() == self.state_at(at).filter(|_| is_listed),
-                "at {at}, listed: {is_listed}"
-            );
+            let restored = restored.ok().flatten();
+            assert_eq!(restored.is_some(), is_listed, "at {at}");
+            let mut spans = self.spans.iter().filter(|span| (span.from..=span.to).contains(&at));
+            assert!(restored.is_none_or(|content| spans.any(|span| span.has(&content))), "at {at}");
         }
         catalog.damage.is_empty()
     }
@@ -156,33 +372,66 @@ impl Model {
     /// No crash and no prune takes a moment of the retention period.
     fn assert_promises(&mut self) {
         let catalog = self.server.archive().catalog().unwrap();
-        assert_eq!(catalog.damage, []);
-        let cutoff = self.policy.retention_ms.map_or(0, |ms| self.server.now() - ms);
-        for at in self.promised.iter().filter(|at| catalog.plan.route(**at).is_none()) {
-            assert!(*at < cutoff, "{at} is lost");
+        assert!(self.has_lost_files || catalog.damage.is_empty(), "{:?}", catalog.damage);
+        for (at, age_ms) in self.promised.iter().filter(|(at, _)| catalog.plan.route(**at).is_none()) {
+            assert!(self.policy.retention_ms.is_some_and(|ms| self.age_ms - age_ms >= ms), "{at} is lost");
             self.seen.insert("prune");
         }
     }
 
     fn step(&mut self) {
-        match self.rng.below(60) {
-            0..2 => self.crash(),
+        let roll = self.rng.below(100);
+
+        match roll {
+            0..2 => self.crash(roll == 0),
             2..4 => self.outage(),
             4..6 => self.damage_a_copy(),
             6..9 => self.assert_promises(),
-            9..14 => {
-                self.server.writer.catch_up().unwrap();
-                let at = self.server.writer.restorable_ms().unwrap();
-                assert!(self.server.restore(at).unwrap() == Some(content(&self.server.db)));
-                self.promised.insert(at);
-            }
+            9..14 => _ = self.catch_up(),
             // The server continues on a restored copy.
             14 => {
                 let (disk, store) = (MemFs::new(), self.server.store.inner().kill_clone());
-                if self.promised.last().is_some_and(|at| restore_to(&disk, &store, *at).unwrap().is_some()) {
+                if self
+                    .promised
+                    .keys()
+                    .last()
+                    .is_some_and(|at| restore_to(&disk, &store, *at).unwrap().is_some())
+                {
                     self.seen.insert("restored copy");
                     self.restart(disk, store);
                 }
+            }
+            15..18 => self.assert_no_gap(|model| (0..3).for_each(|_| model.crash(true))),
+            18 => self.assert_no_gap(Self::erase),
+            19 => {
+                self.server.store.add_rule(Rule::any(IoErrorKind::Other).sticky());
+                self.erase();
+                self.server.store.clear();
+                (0..2).for_each(|_| self.rest(5000));
+            }
+            20..23 => self.roll_back(),
+            23 => self.lose_files(),
+            24 => {
+                let ms = self.rng.choose(&[-1, 1]) * self.rng.choose(&[HOUR_MS, 365 * DAY_MS]) as i64;
+                self.step_clock(ms);
+                self.step_clock(-ms);
+                self.rest(1000);
+            }
+            25 => {
+                let ms = self.rng.choose(&[-600_000_i64, -5000, 5000, 7_200_000]);
+                self.age_ms += ms.unsigned_abs();
+                self.promised.split_off(&self.server.now().wrapping_add_signed(ms));
+                // A small step ahead looks like a pause.
+                self.extend(self.spans.len() - 1, self.server.now() + if ms == 5000 { 4999 } else { 0 });
+                self.step_clock(ms);
+            }
+            26..29 => self.crash(false),
+            29..33 => {
+                assert!(self.assert_restores(&self.server.store.inner().clone()) || self.has_lost_files)
+            }
+            33..58 => {
+                let ms = 100 + self.rng.below(DAY_MS);
+                self.rest(ms);
             }
             _ => self.tick().unwrap(),
         }
@@ -190,23 +439,37 @@ impl Model {
 }
 
 #[test]
-fn each_listed_moment_restores_to_the_state_of_its_time() {
+fn in_thirty_days_each_listed_moment_restores_to_its_state_and_costs_follow_the_writes() {
     let mut seen = BTreeSet::new();
-    for seed in 0..std::env::var("NOKV_BACKUP_SEEDS").map_or(8, |count| count.parse().unwrap()) {
+    for seed in 0..std::env::var("NOKV_BACKUP_SEEDS").map_or(4, |count| count.parse().unwrap()) {
         println!("seed {seed}");
         let mut rng = Rng::new(seed);
         let policy = Policy {
-            base_interval_ms: rng.choose(&[3000, 60_000]),
-            retention_ms: rng.choose(&[None, Some(5000), Some(20_000)]),
+            base_interval_ms: rng.choose(&[5000, HOUR_MS, DAY_MS, DAY_MS]),
+            retention_ms: rng.choose(&[None, Some(20_000), Some(DAY_MS), Some(7 * DAY_MS)]),
         };
-        let server = Server::start(MemFs::new(), MemFs::new(), 1_000_000, policy).unwrap();
-        let mut model =
-            Model { rng, policy, server, states: BTreeMap::new(), promised: BTreeSet::new(), seen };
-        model.note_state();
-        (0..100).for_each(|_| model.step());
+        let server = Server::start(MemFs::new(), MemFs::new(), 1000 * DAY_MS, policy).unwrap();
+        let mut model = Model {
+            rng,
+            policy,
+            server,
+            spans: Vec::new(),
+            age_ms: 0,
+            promised: BTreeMap::new(),
+            copy: None,
+            has_lost_files: false,
+            logs_all: false,
+            costs: Arc::default(),
+            seen,
+        };
+        model.begin_process();
+        while model.age_ms < 30 * DAY_MS {
+            model.step();
+        }
+        model.catch_up();
         model.assert_promises();
-        assert!(model.assert_restores(&model.server.store.inner().clone()));
+        model.assert_costs();
         seen = model.seen;
     }
-    assert_eq!(Vec::from_iter(seen), ["damage", "outage", "prune", "restored copy"]);
+    assert_eq!(Vec::from_iter(seen), ["damage", "loss", "outage", "prune", "restored copy", "rollback"]);
 }

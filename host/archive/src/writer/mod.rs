@@ -3,39 +3,50 @@
 //! Each step stores the changes that are due, and advances one job: a base or a prune. The database never waits for any of
 //! it, and gives up the files that it keeps for the backup when its disk needs the space.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
+use nokv_core::engine::backup_notes::{RETAINED_BYTES, STORED_FILES_FILE};
 use nokv_core::vfs::IoErrorKind;
-use nokv_db::{Db, Error, Result, Seq, Vfs};
+use nokv_db::{Db, Error, Result, Vfs};
 
-use self::history::{History, RETAINED_BYTES};
+use self::history::{History, random};
+use self::records::DESTINATION_FILE;
+pub use self::records::Destination;
+use self::steps::ClockSteps;
 use self::target::Target;
 pub use self::timeline::Timeline;
+use self::timeline::{LOADING, States, present};
 use self::upload::{KnownFiles, Upload};
 use crate::Progress;
-use crate::files::list;
+use crate::files::{is_damage, list, missing};
 use crate::format::{Archive, BaseName};
 use crate::plan::Pruned;
 use crate::prune::Prune;
 
 mod history;
+mod records;
+mod steps;
 mod target;
 mod timeline;
 mod upload;
 
+/// The operation of the I/O error for a directory that has had this database's backup, and is empty now.
+pub const UNMOUNTED: &str = "find this database's backup in";
 /// The size of a piece, and of the operations in a change file.
 const FILE_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
 /// A base is also due after changes of half its size, and at least this much. That bounds the time of a restore.
 const CHANGED_BYTES_MIN: u64 = 64 * FILE_BYTES as u64;
-const BASE_RETRY_MS: u64 = 10_000;
-/// Nothing new can be restored until the first base of a history is stored, so that one reads back only this much.
-const URGENT_CHECK_BYTES: u64 = 64 * FILE_BYTES as u64;
-/// A base reads back the pieces that were not seen for this long.
-const TRUST_MS: u64 = 86_400_000;
-/// How often the newest base is looked for.
-const PROBE_INTERVAL_MS: u64 = 60_000;
-const PRUNE_INTERVAL_MS: u64 = 3_600_000;
+/// It is also due after this many change files, plus some for each of its pieces. That bounds the requests of a restore.
+const CHANGE_FILES_MIN: u64 = 1000;
+const CHANGE_FILES_PER_PIECE: u64 = 16;
+const UPLOADS_MAX: usize = 8;
+/// While the changes are behind, a job gets one of this many steps.
+const JOB_SHARE: u64 = 8;
+/// The pause after a failed base doubles from the first to the second.
+const BASE_RETRY_MS: (u64, u64) = (2000, 600_000);
+/// How often a base records its progress.
+const RECORD_INTERVAL_MS: u64 = 2000;
+const HOUR_MS: u64 = 3_600_000;
 
 /// When bases are taken and removed.
 #[derive(Debug, Clone, Copy)]
@@ -54,11 +65,11 @@ impl Policy {
 }
 
 enum Job<V: Vfs> {
-    Base(Upload<V>),
+    Base(Box<Upload<V>>),
     Prune(Prune),
 }
 
-/// The one writer of an archive.
+/// The one writer of an archive. Its timers compare times both ways, because the clock can step.
 pub struct Writer<D: Vfs, V: Vfs> {
     target: Target<D, V>,
     timeline: Timeline,
@@ -67,43 +78,88 @@ pub struct Writer<D: Vfs, V: Vfs> {
     last_history: u64,
     history: Option<History>,
     job: Option<Job<V>>,
-    known: KnownFiles,
-    known_since_ms: u64,
-    probed_ms: u64,
-    /// Why the last base was given up.
-    base_failure: Option<Error>,
+    steps: u64,
+    clock: ClockSteps,
+    /// `None` while the stored pieces are suspect.
+    known: Option<KnownFiles>,
+    recorded_ms: u64,
+    checked_ms: u64,
+    /// What the last check has missed, until a base replaces it.
+    loss: Option<Error>,
+    /// Why the last base was given up, when, and the pause until the next one.
+    base_failure: Option<(Error, u64, u64)>,
     base_bytes: u64,
-    no_base_before_ms: u64,
-    /// `u64::MAX` until the first base has taken up the pieces of an interrupted one.
-    prune_due_ms: u64,
+    /// The changes that the base under way includes.
+    covered_bytes: u64,
+    /// `None` until a base has had the chance to take up the pieces of an interrupted one.
+    pruned_ms: Option<u64>,
     pruned: Result<Pruned>,
     restorable_ms: Option<u64>,
 }
 
 impl<D: Vfs, V: Vfs> Writer<D, V> {
-    /// Locks the archive.
+    /// Locks the archive, for [`Writer::take_base`].
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the address holds something else; the I/O error `WouldBlock` if it has a writer.
-    pub fn open(archive: &Archive<D>, db: Db<V>, timeline: Timeline, policy: Policy) -> Result<Self> {
-        let target = Target::open(archive, db)?;
-        let newest = target.archive.base_names()?.pop();
+    pub fn open(archive: &Archive<D>, db: Db<V>, policy: Policy) -> Result<Self> {
+        let destination = Destination { address: archive.dir.clone(), keys: 0 };
+        Self::on(Target::open(archive, db, destination)?, Timeline::default(), policy)
+    }
+
+    /// As [`Writer::open`], for a continuous backup. `keys` is [`Destination::keys`], and its buffers take about `memory_bytes`.
+    pub fn follow(
+        archive: &Archive<D>,
+        db: Db<V>,
+        timeline: Timeline,
+        policy: Policy,
+        keys: u32,
+        memory_bytes: usize,
+    ) -> Result<Self> {
+        let (fs, dir) = (db.engine().fs(), db.engine().dir());
+        let last = Destination::last_of(fs, dir).filter(|last| last.address == archive.dir);
+        if last.is_some()
+            && archive.fs.capabilities().directory_sync
+            && list(&archive.fs, &archive.dir)?.iter().all(|entry| entry.name != "pieces")
+        {
+            return Err(missing(UNMOUNTED, archive.dir.clone()));
+        }
+        // Other keys may not read the pieces that a base would share.
+        let known = Some(records::load(fs, dir, STORED_FILES_FILE).unwrap_or_default())
+            .filter(|_| last.is_none_or(|last| last.keys == keys));
+        let mut target = Target::open(archive, db, Destination { address: archive.dir.clone(), keys })?;
+        target.uploads = (memory_bytes / (2 * FILE_BYTES)).clamp(1, UPLOADS_MAX);
+        Ok(Self { known, ..Self::on(target, timeline, policy)? })
+    }
+
+    fn on(target: Target<D, V>, timeline: Timeline, policy: Policy) -> Result<Self> {
+        let bases = target.archive.base_names()?;
+        let history = History::resume(&target, &timeline, &bases)?;
+        let clock = ClockSteps::new(&target.db, timeline.0.lock().downtime_ms);
         Ok(Self {
+            last_history: bases
+                .iter()
+                .map(|base| base.history)
+                .chain(history.as_ref().map(|own| own.id))
+                .max()
+                .unwrap_or(0),
+            clock,
+            restorable_ms: bases.last().map(|base| base.unix_ms),
             target,
             timeline,
             policy,
-            last_history: newest.map_or(0, |base| base.history),
-            history: None,
+            history,
             job: None,
-            known: KnownFiles::new(),
-            known_since_ms: 0,
-            probed_ms: 0,
+            steps: 0,
+            known: None,
+            recorded_ms: 0,
+            checked_ms: 0,
+            loss: None,
             base_failure: None,
             base_bytes: 0,
-            no_base_before_ms: 0,
-            prune_due_ms: u64::MAX,
+            covered_bytes: 0,
+            pruned_ms: None,
             pruned: Ok(Pruned::default()),
-            restorable_ms: newest.map(|base| base.unix_ms),
         })
     }
 
@@ -123,22 +179,40 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     }
 
     /// Why bases fail, even if changes are stored.
-    pub const fn base_failure(&self) -> Option<&Error> {
-        self.base_failure.as_ref()
+    pub fn base_failure(&self) -> Option<&Error> {
+        self.base_failure.as_ref().map(|(error, ..)| error)
+    }
+
+    /// A file that the latest moment lacks.
+    pub const fn loss(&self) -> Option<&Error> {
+        self.loss.as_ref()
+    }
+
+    /// Why no new moment is being recorded.
+    pub fn suspension(&self) -> Option<&'static str> {
+        self.timeline.0.lock().end
     }
 
     /// The bytes that are done and the total, while a base is uploaded.
     pub fn base_progress(&self) -> Option<(u64, u64)> {
         let Some(Job::Base(upload)) = &self.job else { return None };
-        Some((upload.done_bytes, self.base_bytes))
+        Some((upload.done_bytes(), self.base_bytes))
     }
 
     /// Does a bounded amount of work, and returns whether it found any. It can be called again after an error.
     pub fn step(&mut self) -> Result<bool> {
         self.timeline.sample(&self.target.db);
-        let (stored, now) = (self.store_changes(None), self.target.db.engine().now_ms());
+        self.clock.watch(&self.target.db);
+        let stored = self.store_changes(None);
+        self.steps += 1;
+        if stored == Ok(true)
+            && self.history.as_ref().is_some_and(|of| of.is_behind && of.base.is_some())
+            && !self.steps.is_multiple_of(JOB_SHARE)
+        {
+            return stored;
+        }
         // A full destination needs the prune, so a failure of the changes does not stop the job.
-        let advanced = self.advance_job(now);
+        let advanced = self.advance_job(self.target.db.engine().wall_ms());
         Ok(stored? | advanced?)
     }
 
@@ -154,7 +228,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let mut until = self.timeline.0.lock().sample(&self.target.db);
         loop {
             while self.store_changes(Some(until))? {}
-            if self.history.as_ref().is_some_and(|history| history.base.is_some() && !history.has_ended()) {
+            if self.base().is_some() {
                 return Ok(());
             }
             if self.base_progress().is_none() {
@@ -165,143 +239,204 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         }
     }
 
-    /// Takes one base and prunes, without storing changes. Returns the time of the base.
+    /// Takes one base, reads back all pieces that it shares, and prunes. Returns the time of the base.
     pub fn take_base(&mut self, progress: Progress<'_>) -> Result<u64> {
-        self.begin_base()?;
-        let unix_ms = self.timeline.0.lock().seen_ms;
-        if let Some(Job::Base(upload)) = &mut self.job {
-            upload.check_bytes = u64::MAX;
+        let (history, db) = (self.next_history(), self.target.db.clone());
+        present(&db)?.ok_or(Error::Busy(LOADING))?;
+        let (pinned, unix_ms) = (pin(&db)?, db.engine().wall_ms());
+        let name = BaseName { history, first_changes: 0, unix_ms };
+        let mut upload =
+            Upload::new(name, db.engine().database_id(), pinned, self.target.archive.piece_names()?, None);
+        while upload.step(&mut self.target)? {
+            progress(upload.done_bytes(), upload.base.bytes());
         }
-        while let Some((done, total)) = self.base_progress() {
-            progress(done, total);
-            self.step_job()?;
-        }
-        self.begin_prune(self.target.db.engine().now_ms());
+        upload.finish(&mut self.target)?;
+        self.begin_prune();
         while self.job.is_some() {
             self.step_job()?;
         }
         Ok(unix_ms)
     }
 
-    /// Stores a file if one is due, or if the files end before `until`.
+    /// The newest base, if its history goes on.
+    fn base(&self) -> Option<BaseName> {
+        self.history.as_ref().filter(|history| history.end(&self.timeline).is_none())?.base
+    }
+
+    fn next_history(&mut self) -> u64 {
+        self.last_history = ((self.last_history >> 32) + 1) << 32 | random() >> 32;
+        self.last_history
+    }
+
+    /// Stores files if they are due, or if those so far end before `until`.
     fn store_changes(&mut self, until: Option<u64>) -> Result<bool> {
         let Some(history) = &mut self.history else { return Ok(false) };
-        history.is_cut_off |= self.timeline.0.lock().is_broken;
-        let is_due = !history.has_ended()
+        let is_due = history.end(&self.timeline).is_none()
             && until.map_or_else(|| history.is_due(&self.timeline), |ms| history.stored_ms < ms);
         if is_due {
             history.store(&mut self.target, &self.timeline)?;
         }
         if let Some(base) = history.base {
-            self.restorable_ms = Some(base.unix_ms.max(history.complete_ms(&self.timeline)));
+            self.restorable_ms = Some(base.unix_ms.max(history.complete_ms(&self.timeline.0.lock())));
         }
         Ok(is_due)
     }
 
-    fn advance_job(&mut self, now: u64) -> Result<bool> {
-        let needs_base =
-            self.history.as_ref().is_none_or(|history| history.has_ended() || history.base.is_none());
-        let is_base_due = self.history.as_ref().is_some_and(|history| {
-            history.base.is_some_and(|base| now >= self.policy.base_due_ms(base.unix_ms))
+    fn is_base_due(&self, now: u64) -> bool {
+        self.history.as_ref().zip(self.base()).is_none_or(|(history, base)| {
+            let files_max = CHANGE_FILES_MIN + CHANGE_FILES_PER_PIECE * (self.base_bytes / FILE_BYTES as u64);
+            now >= self.policy.base_due_ms(base.unix_ms)
+                || self.known.is_none()
+                || self.base_failure.is_some()
                 || history.bytes_since_base >= CHANGED_BYTES_MIN.max(self.base_bytes / 2)
-        });
-        // The clock may have stepped back.
-        let may_begin = !(1..=BASE_RETRY_MS).contains(&self.no_base_before_ms.saturating_sub(now));
+                || history.files - base.first_changes >= files_max
+        })
+    }
+
+    fn advance_job(&mut self, now: u64) -> Result<bool> {
+        if let Some(base) = self.base()
+            && now.abs_diff(self.checked_ms) >= HOUR_MS
+        {
+            return self.check(base).inspect(|()| self.checked_ms = now).map(|()| true);
+        }
+        // ORDER: before a prune can take a misdated base for an old one.
+        if let Some(base) = self.base().filter(|_| self.job.is_none())
+            && self.clock.retract(&self.target.archive, base.history)?
+        {
+            return Ok(true);
+        }
+        // A history that is ending stores its last changes first.
+        let has_ended = self.history.as_ref().is_none_or(|history| history.end(&self.timeline).is_some());
+        let may_begin = self.base_failure.as_ref().is_none_or(|(_, at, pause)| now.abs_diff(*at) >= *pause)
+            && (self.suspension().is_none() || has_ended)
+            && self.is_base_due(now)
+            && present(&self.target.db)?.is_some();
+        let is_urgent = may_begin && self.base().is_none();
+        let interval_ms = HOUR_MS.min(self.policy.retention_ms.unwrap_or(u64::MAX) / 2);
+        let is_prune_due =
+            self.pruned_ms.map_or(!self.is_base_due(now), |ms| now.abs_diff(ms) >= interval_ms);
         match self.job {
-            Some(Job::Prune(_)) if needs_base && may_begin && self.base_failure.is_none() => {
-                (self.job, self.prune_due_ms) = (None, now)
+            Some(Job::Prune(_)) if is_urgent && self.base_failure.is_none() => {
+                (self.job, self.pruned_ms) = (None, Some(0))
             }
-            None if now >= self.prune_due_ms && !(needs_base && may_begin) => self.begin_prune(now),
-            None if (needs_base || is_base_due) && may_begin => {
-                self.begin_base().inspect_err(|_| self.no_base_before_ms = now + BASE_RETRY_MS)?;
-            }
-            None if now.abs_diff(self.probed_ms) >= PROBE_INTERVAL_MS => self.probe_base(now)?,
-            None => return Ok(false),
             Some(_) => self.step_job()?,
+            None if is_prune_due && !is_urgent => self.begin_prune(),
+            None if may_begin => self.begin_base().map_err(|error| self.fail_base(error))?,
+            None => return Ok(false),
         }
         Ok(true)
     }
 
-    /// A lifecycle rule or an operator may have deleted it.
-    fn probe_base(&mut self, now: u64) -> Result<()> {
-        self.probed_ms = now;
+    /// A lifecycle rule or an operator may have deleted files.
+    fn check(&mut self, base: BaseName) -> Result<()> {
         let Some(history) = &mut self.history else { return Ok(()) };
-        let stored = self.target.archive.base_names()?;
-        if let Some(base) = history.base.take_if(|base| !stored.contains(base)) {
-            tracing::warn!(file = base.file(), "the newest base backup is gone; taking another");
-            self.restorable_ms = stored.last().map(|base| base.unix_ms);
+        match history.check(&self.target.archive, base) {
+            Err(error) if is_damage(&error) => {
+                tracing::warn!(%error, "the backup has lost a file; taking another base");
+                // A base under way may count on the same file.
+                (history.base, self.job, self.restorable_ms, self.loss) = (None, None, None, Some(error));
+            }
+            bytes if self.job.is_none() => self.base_bytes = bytes?,
+            bytes => drop(bytes?),
         }
         Ok(())
+    }
+
+    fn fail_base(&mut self, error: Error) -> Error {
+        let pause_ms =
+            self.base_failure.take().map_or(BASE_RETRY_MS.0, |(_, _, ms)| BASE_RETRY_MS.1.min(2 * ms));
+        self.base_failure = Some((error.clone(), self.target.db.engine().wall_ms(), pause_ms));
+        error
     }
 
     fn begin_base(&mut self) -> Result<()> {
-        let Target { archive, db, .. } = &self.target;
-        let stored = list(&archive.fs, &archive.pieces_dir())?.into_iter().map(|entry| entry.name).collect();
-        if self.history.take_if(|history| history.has_ended()).is_some() {
-            tracing::warn!(
-                "the backup has a gap until its next base: the log lacks some writes, or the clock has stepped back"
-            );
+        let (db, timeline, stored) =
+            (self.target.db.clone(), self.timeline.clone(), self.target.archive.piece_names()?);
+        if let Some(cause) = self.history.as_ref().and_then(|history| history.end(&timeline)) {
+            tracing::warn!("the backup has a gap until its next base: {cause}");
+            self.history = None;
         }
-        let engine = db.engine();
         if self.history.is_none() {
-            engine.retain_changes(engine.published(), RETAINED_BYTES);
+            db.engine().retain_changes(db.published_seq(), RETAINED_BYTES);
+            *timeline.0.lock() = States::default();
         }
-        // A family that is dropped after the flush would make a state that the database never had.
-        let pinned = loop {
-            let (families, pinned) = (engine.families(), db.flush().and_then(|()| engine.pin_files())?);
-            if Arc::ptr_eq(&families, &engine.families()) {
-                break pinned;
-            }
-        };
-        let mut states = self.timeline.0.lock();
-        if self.history.is_none() {
-            *states = timeline::States::default();
-            self.last_history = ((self.last_history >> 32) + 1) << 32 | RandomState::new().hash_one(0) >> 32;
+        // A load that is under way at either sample, or at one between them, ends the timeline.
+        timeline.0.lock().sample(&db);
+        let pinned = pin(&db)?;
+        let mut states = timeline.0.lock();
+        let unix_ms = states.sample(&db);
+        if let Some(cause) = states.end {
+            return Err(Error::Busy(cause));
         }
-        let unix_ms = states.sample(db);
-        let history = self.history.get_or_insert(History::new(self.last_history, pinned.seq, unix_ms));
-        history.bytes_since_base = 0;
+        let history = self.history.take().unwrap_or_else(|| {
+            states.waiting = states.waiting.pop_back().into_iter().collect();
+            states.waiting.iter_mut().for_each(|state| state.ms = unix_ms);
+            let history =
+                History::new(self.next_history(), self.target.destination.clone(), pinned.seq, unix_ms);
+            self.clock.watch(&db);
+            self.clock.note_history(history.id);
+            history.save(&db, &mut states);
+            history
+        });
+        self.covered_bytes = history.bytes_since_base;
         let name = BaseName { history: history.id, first_changes: history.files, unix_ms };
-        if self.known.is_empty() || unix_ms.abs_diff(self.known_since_ms) >= TRUST_MS {
-            (self.known, self.known_since_ms) = (KnownFiles::new(), unix_ms);
-        }
-        let mut upload = Upload::new(name, engine.database_id(), pinned, stored, &self.known);
-        if history.base.is_none() {
-            upload.check_bytes = URGENT_CHECK_BYTES;
-        }
-        self.base_bytes = upload.base.bytes();
-        self.job = Some(Job::Base(upload));
+        let upload = Upload::new(name, db.engine().database_id(), pinned, stored, self.known.as_ref());
+        (self.base_bytes, self.recorded_ms) = (upload.base.bytes(), unix_ms);
+        (self.history, self.job) = (Some(history), Some(Job::Base(Box::new(upload))));
         Ok(())
     }
 
-    fn begin_prune(&mut self, now: u64) {
-        self.prune_due_ms = now + PRUNE_INTERVAL_MS.min(self.policy.retention_ms.unwrap_or(u64::MAX) / 2);
+    fn begin_prune(&mut self) {
+        self.pruned_ms = Some(self.target.db.engine().wall_ms());
         let Some(retention_ms) = self.policy.retention_ms else { return };
-        match Prune::new(&self.target.archive, now, retention_ms, false) {
+        match Prune::new(&self.target.archive, self.clock.watch(&self.target.db), retention_ms, false) {
             Ok(prune) => self.job = Some(Job::Prune(prune)),
             Err(error) => self.pruned = Err(error),
         }
     }
 
+    /// Returns whether more steps follow.
+    fn step_base(&mut self, upload: &mut Upload<V>) -> Result<bool> {
+        let (has_more, now, name) =
+            (upload.step(&mut self.target)?, self.target.db.engine().wall_ms(), upload.name);
+        // ORDER: a base shows no state that the stored changes lack, so they alone decide who may continue the history.
+        if !has_more && self.store_changes(Some(name.unix_ms))? {
+            return Ok(true);
+        }
+        if !has_more || now.abs_diff(self.recorded_ms) >= RECORD_INTERVAL_MS {
+            records::save(&self.target.db, STORED_FILES_FILE, &upload.known_files());
+            self.known.iter_mut().for_each(|known| *known = upload.known_files());
+            self.recorded_ms = now;
+        }
+        let Some(history) = self
+            .history
+            .as_mut()
+            .filter(|of| !has_more && (of.stored_ms >= name.unix_ms || name.first_changes == 0))
+        else {
+            return Ok(has_more);
+        };
+        upload.finish(&mut self.target)?;
+        tracing::info!(bytes = self.base_bytes, "a base backup is complete");
+        history.base = Some(name);
+        history.bytes_since_base -= self.covered_bytes;
+        history.save(&self.target.db, &mut self.timeline.0.lock());
+        records::save(&self.target.db, DESTINATION_FILE, &self.target.destination);
+        (self.known, self.base_failure, self.loss) = (Some(upload.known_files()), None, None);
+        // Files may have gone during the upload.
+        (self.restorable_ms, self.checked_ms) = (Some(name.unix_ms), 0);
+        self.pruned_ms.get_or_insert(0);
+        Ok(false)
+    }
+
     fn step_job(&mut self) -> Result<()> {
         match self.job.take() {
-            Some(Job::Base(mut upload)) => match upload.step(&mut self.target) {
-                Ok(false) => {
-                    tracing::info!(bytes = self.base_bytes, "a base backup is complete");
-                    let base_ms = Some(upload.name.unix_ms);
-                    self.history.iter_mut().for_each(|history| history.base = Some(upload.name));
-                    (self.known, self.base_failure) = (upload.into_known_files(), None);
-                    if self.prune_due_ms == u64::MAX {
-                        self.prune_due_ms = 0;
-                    }
-                    self.restorable_ms = self.restorable_ms.max(base_ms);
-                }
+            Some(Job::Base(mut upload)) => match self.step_base(&mut upload) {
+                Ok(false) => {}
                 Err(error) if upload.is_lost || error.is_no_space() => {
-                    self.no_base_before_ms = self.target.db.engine().now_ms() + BASE_RETRY_MS;
                     if error.is_no_space() {
-                        self.prune_due_ms = 0;
+                        self.pruned_ms = Some(0);
                     }
-                    return Err(self.base_failure.insert(error).clone());
+                    return Err(self.fail_base(error));
                 }
                 stepped => {
                     self.job = Some(Job::Base(upload));
@@ -312,11 +447,9 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
                 Ok(true) => self.job = Some(Job::Prune(prune)),
                 ended => {
                     // The next base replaces the damaged pieces that it shares.
-                    if let Some(history) =
-                        self.history.as_mut().filter(|_| prune.damage.is_some() && self.pruned.is_ok())
-                    {
-                        (self.known, history.bytes_since_base) = (KnownFiles::new(), u64::MAX / 2);
-                    }
+                    self.known.take_if(|_| {
+                        prune.damage.as_ref().is_some_and(|error| !is_missing(error)) && self.pruned.is_ok()
+                    });
                     self.pruned = ended.and(prune.damage.map_or(Ok(prune.pruned), Err));
                 }
             },
@@ -326,8 +459,16 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     }
 }
 
-impl<D: Vfs, V: Vfs> Drop for Writer<D, V> {
-    fn drop(&mut self) {
-        self.target.db.engine().retain_changes(Seq::MAX, 0);
+fn is_missing(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if source.kind == IoErrorKind::NotFound)
+}
+
+fn pin<V: Vfs>(db: &Db<V>) -> Result<nokv_core::engine::PinnedFiles<V>> {
+    // A family that is dropped after the flush would make a state that the database never had.
+    loop {
+        let (families, pinned) = (db.engine().families(), db.flush().and_then(|()| db.engine().pin_files())?);
+        if Arc::ptr_eq(&families, &db.engine().families()) {
+            return Ok(pinned);
+        }
     }
 }

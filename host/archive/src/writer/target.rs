@@ -3,20 +3,24 @@
 use nokv_core::vfs::{Anchor, IoError, IoErrorKind, join};
 use nokv_db::{Db, Error, Result, Vfs};
 
-use crate::files::{create_dir, is_damage, is_encrypted, list, lock, read_file, write_file};
+use super::Destination;
+use crate::files::{at_once, create_dir, is_damage, is_encrypted, list, lock, read_file, write_file};
 use crate::format::{Archive, is_piece_name};
 
 /// A database, and the archive that it has locked.
 pub(super) struct Target<D: Vfs, V: Vfs> {
     pub(super) archive: Archive<D>,
     pub(super) db: Db<V>,
+    pub(super) destination: Destination,
+    /// The number of files that are uploaded at once.
+    pub(super) uploads: usize,
     pub(super) written_bytes: u64,
     _lock: D::Lock,
     anchor: Anchor,
 }
 
 impl<D: Vfs, V: Vfs> Target<D, V> {
-    pub(super) fn open(archive: &Archive<D>, db: Db<V>) -> Result<Self> {
+    pub(super) fn open(archive: &Archive<D>, db: Db<V>, destination: Destination) -> Result<Self> {
         // ORDER: on an object store, taking the lock stops the rightful writer.
         archive.check_owner(db.engine().database_id())?;
         if !archive.has_base()? {
@@ -29,16 +33,19 @@ impl<D: Vfs, V: Vfs> Target<D, V> {
         let (fs, anchor) = archive.fs.anchor(dir).map_err(|e| Error::io("open", dir, e))?;
         let (_lock, archive) = (lock(&fs, dir)?, Archive::new(fs, dir));
         archive.check_owner(db.engine().database_id())?;
-        Ok(Self { archive, db, written_bytes: 0, _lock, anchor })
+        Ok(Self { archive, db, destination, uploads: 1, written_bytes: 0, _lock, anchor })
     }
 
-    pub(super) fn write(&mut self, dir: &str, name: &str, bytes: &[u8]) -> Result<()> {
+    /// Takes directories, names and contents.
+    pub(super) fn write(&mut self, files: &[(String, String, &[u8])]) -> Result<()> {
+        let bytes = files.iter().map(|(_, _, bytes)| bytes.len() as u64).sum();
         let Archive { fs, dir: root } = &self.archive;
         self.anchor.check().map_err(|_| Error::io("open", root, IoError::new(IoErrorKind::NotFound)))?;
-        if !self.db.engine().has_room_for_copy(fs.free_space(root).unwrap_or(u64::MAX), bytes.len() as u64) {
-            return Err(Error::io("write", join(dir, name), IoError::new(IoErrorKind::NoSpace)));
+        if !self.db.engine().has_room_for_copy(fs.free_space(root).unwrap_or(u64::MAX), bytes) {
+            return Err(Error::io("write to", root, IoError::new(IoErrorKind::NoSpace)));
         }
-        write_file(fs, dir, name, bytes).map(|()| self.written_bytes += bytes.len() as u64)
+        at_once(files, |(dir, name, bytes)| write_file(fs, dir, name, bytes))
+            .map(|()| self.written_bytes += bytes)
     }
 }
 

@@ -1,19 +1,35 @@
 //! Records which state the database had at which time, because the log has no times. It never waits for the destination,
 //! so the moments of an outage can be restored too.
+//!
+//! The states that are not stored yet also go to the engine's [notes](backup_notes), behind the history's position. Any
+//! prefix of that file is true, so appends are synced only now and then.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use nokv_core::engine::Families;
+use nokv_core::engine::backup_notes::{self, NOTES_FILE};
+use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
 use nokv_core::sync::Mutex;
-use nokv_db::{Db, Vfs};
+use nokv_core::vfs::{IoResult, OpenMode, VfsFile, join};
+use nokv_db::{CfId, Db, Error, Result, Vfs};
+use serde::{Deserialize, Serialize};
+
+use super::history::{LOG_LACKS_WRITES, read_log};
+use super::records::to_json;
+use crate::files::write_file;
+use crate::format::Families;
 
 /// With this many states waiting, one is recorded each second.
 const DENSE_STATES_MAX: usize = 600;
 /// More end the history.
 const STATES_MAX: usize = 100_000;
-/// A larger step back of the clock ends the history.
-const CLOCK_STEP_MS_MAX: u64 = 1000;
+/// A noted state is synced after this time.
+const UNSYNCED_MS_MAX: u64 = 2000;
+/// A larger step of the clock ends the history.
+const STEP_BACK_MS_MAX: u64 = 1000;
+pub(super) const STEP_AHEAD_MS_MAX: u64 = 60_000;
+/// A longer stop cannot be told from a wrong clock.
+const DOWNTIME_MS_MAX: u64 = 7 * 86_400_000;
 
 #[derive(Clone)]
 pub(super) struct State {
@@ -22,47 +38,199 @@ pub(super) struct State {
     pub(super) families: Arc<Families>,
 }
 
-#[derive(Default)]
-pub(super) struct States {
-    /// Those that are not stored yet. Their times increase strictly.
-    pub(super) waiting: VecDeque<State>,
-    pub(super) last: Option<State>,
-    /// The time of the last sample.
-    pub(super) seen_ms: u64,
-    pub(super) is_broken: bool,
+/// A state in the notes. It names its families only if they have changed.
+#[derive(Serialize, Deserialize)]
+struct Note<F>(u64, Option<F>);
+
+/// How far a history has come.
+pub(super) struct Position {
+    /// The last operation that is known to be stored, and the last one that may be.
+    pub(super) seqs: (u64, u64),
+    pub(super) history: Vec<u8>,
 }
 
-/// A handle that any thread can use.
+#[derive(Default)]
+pub(super) struct States {
+    /// Those that are not in a file yet. Their times increase strictly.
+    pub(super) waiting: VecDeque<State>,
+    last: Option<State>,
+    /// The time of the last sample.
+    pub(super) seen_ms: u64,
+    /// The wall clock minus the monotonic clock at that time.
+    offset_ms: Option<i64>,
+    /// How long the database seems to have been closed.
+    pub(super) downtime_ms: u64,
+    /// Why the history ends at `seen_ms`.
+    pub(super) end: Option<&'static str>,
+    pub(super) position: Option<Position>,
+    /// The length of the notes, while they are complete.
+    noted_bytes: Option<u64>,
+    /// The time of the first state that is not synced.
+    unsynced_ms: Option<u64>,
+}
+
+/// A handle that any thread can use. The default one continues no history.
 #[derive(Clone, Default)]
 pub struct Timeline(pub(super) Arc<Mutex<States>>);
 
+pub(super) fn clock_offset_ms<V: Vfs>(db: &Db<V>) -> i64 {
+    db.engine().wall_ms() as i64 - (db.engine().monotonic_ns() / 1_000_000) as i64
+}
+
+/// The database's last write and its families; `None` while it holds a part of a Redis dump.
+pub(super) fn present<V: Vfs>(db: &Db<V>) -> Result<Option<(u64, Families)>> {
+    let (families, snapshot) = loop {
+        let (families, snapshot) = (db.engine().families(), db.snapshot()?);
+        if Arc::ptr_eq(&families, &db.engine().families()) {
+            break (families, snapshot);
+        }
+    };
+    if let Some(cf) = db.cf(FAMILY_SYSTEM)
+        && db.expiry_of_in(snapshot.read_mode(), cf, SYSTEM_LOAD)?.is_some()
+    {
+        return Ok(None);
+    }
+    let mut all = Vec::from_iter((0..).take_while(|id| families.was_made(CfId(*id))).map(|_| None));
+    families.iter().for_each(|(name, id)| all[id.0 as usize] = Some(name.to_owned()));
+    Ok(Some((snapshot.seq().0, all)))
+}
+
+pub(super) const LOADING: &str = "a dump or a full sync is loading";
+
 impl Timeline {
+    /// Goes on where the last process has stopped. Call it right after the open.
+    pub fn resume<V: Vfs>(db: &Db<V>) -> Result<Self> {
+        let mut states = States::decode(&db.engine().claim_backup()?).unwrap_or_default();
+        if let Some(position) = &states.position {
+            let noted = states.waiting.back().map_or(position.seqs.1, |state| state.seq);
+            states.downtime_ms = db.engine().wall_ms().saturating_sub(states.seen_ms);
+            if states.downtime_ms > DOWNTIME_MS_MAX {
+                states.end = Some("the server was stopped for more than a week");
+            } else if noted < db.published_seq().0
+                && !read_log(db, noted, db.published_seq().0).is_ok_and(|ops| !ops.is_empty())
+            {
+                states.end = Some(LOG_LACKS_WRITES);
+            }
+        }
+        states.save(db);
+        states.sample(db);
+        Ok(Self(Arc::new(Mutex::new(states))))
+    }
+
     /// A restore is as exact as these calls are frequent.
     pub fn sample<V: Vfs>(&self, db: &Db<V>) {
-        let (states, now) = (&mut *self.0.lock(), db.engine().now_ms());
-        states.is_broken |= states.waiting.len() >= STATES_MAX || now + CLOCK_STEP_MS_MAX < states.seen_ms;
+        let states = &mut *self.0.lock();
         let pause_ms = if states.waiting.len() < DENSE_STATES_MAX { 1 } else { 1000 };
-        if !states.is_broken && now >= states.seen_ms + pause_ms {
+        if !(states.seen_ms.saturating_sub(STEP_BACK_MS_MAX)..states.seen_ms + pause_ms)
+            .contains(&db.engine().wall_ms())
+        {
             states.sample(db);
         }
     }
 }
 
+impl State {
+    fn encode(&self, previous: Option<&Self>, out: &mut Vec<u8>) {
+        let is_new = previous.is_none_or(|previous| previous.families != self.families);
+        backup_notes::append(out, self.seq, &to_json(&Note(self.ms, is_new.then_some(&*self.families))));
+    }
+}
+
 impl States {
-    /// Returns the time of the sample.
-    pub(super) fn sample<V: Vfs>(&mut self, db: &Db<V>) -> u64 {
-        let engine = db.engine();
-        let (families, seq) = loop {
-            let (families, seq) = (engine.families(), engine.published().0);
-            if Arc::ptr_eq(&families, &engine.families()) {
-                break (families, seq);
-            }
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut notes = backup_notes::parse(bytes).take_while(|(_, payload)| !payload.is_empty());
+        let ((stored, seen_ms), (sent, history)) = (notes.next()?, notes.next()?);
+        let position = Some(Position { seqs: (stored, sent), history: history.to_vec() });
+        let mut all = Self { position, seen_ms: serde_json::from_slice(seen_ms).ok()?, ..Self::default() };
+        for (seq, note) in notes {
+            let Note(ms, families) = serde_json::from_slice::<Note<Families>>(note).ok()?;
+            let families = families.map(Arc::new).or_else(|| Some(all.waiting.back()?.families.clone()))?;
+            all.waiting.push_back(State { ms, seq, families });
+            all.seen_ms = all.seen_ms.max(ms);
+        }
+        Some(all)
+    }
+
+    /// Replaces the notes durably.
+    pub(super) fn save<V: Vfs>(&mut self, db: &Db<V>) {
+        let Some(position) = self.position.as_ref().filter(|_| self.end.is_none()) else {
+            return self.drop_notes(db, None);
         };
-        // ORDER: the time is read last, so that a restore never has a write from after its moment.
-        self.seen_ms = engine.now_ms().max(self.seen_ms + 1);
-        if self.last.as_ref().is_none_or(|last| last.seq != seq || !Arc::ptr_eq(&last.families, &families)) {
-            self.waiting.push_back(self.last.insert(State { ms: self.seen_ms, seq, families }).clone());
+        let (mut bytes, mut previous) = (Vec::new(), None);
+        backup_notes::append(&mut bytes, position.seqs.0, &to_json(&self.seen_ms));
+        backup_notes::append(&mut bytes, position.seqs.1, &position.history);
+        self.waiting.iter().for_each(|state| state.encode(previous.replace(state), &mut bytes));
+        match write_file(db.engine().fs(), db.engine().dir(), NOTES_FILE, &bytes) {
+            Ok(()) => (self.noted_bytes, self.unsynced_ms) = (Some(bytes.len() as u64), None),
+            Err(error) => self.drop_notes(db, Some(error)),
+        }
+    }
+
+    /// A full or failing disk must not stop the backup. Without notes, the next start begins a new history.
+    fn drop_notes<V: Vfs>(&mut self, db: &Db<V>, cause: Option<Error>) {
+        let removed = backup_notes::remove(db.engine().fs(), db.engine().dir(), NOTES_FILE);
+        if self.noted_bytes.take().is_some()
+            && let Some(error) = cause.or(removed.err())
+        {
+            tracing::warn!(%error, "the backup cannot record its position, so a restart would leave a gap");
+        }
+    }
+
+    /// Records the present state, or ends the history. Returns the time of the last sample.
+    pub(super) fn sample<V: Vfs>(&mut self, db: &Db<V>) -> u64 {
+        if self.end.is_none()
+            && let Err(cause) = self.try_sample(db)
+        {
+            self.end = Some(cause);
+            if self.position.is_some() && !db.is_closed() {
+                self.drop_notes(db, None);
+            }
         }
         self.seen_ms
+    }
+
+    fn try_sample<V: Vfs>(&mut self, db: &Db<V>) -> std::result::Result<(), &'static str> {
+        let (engine, mut new) = (db.engine(), None);
+        let has_family = |id, name: &Option<String>| engine.families().is_live(CfId(id)) == name.is_some();
+        let is_same = |last: &State| {
+            last.seq == engine.published().0
+                && !engine.families().was_made(CfId(last.families.len() as u32))
+                && (0..).zip(&*last.families).all(|(id, name)| has_family(id, name))
+        };
+        if !self.last.as_ref().is_some_and(is_same) {
+            new = Some(present(db).map_err(|_| "the database cannot be read")?.ok_or(LOADING)?);
+        }
+        // ORDER: the time is read last, so that a restore never has a write from after its moment.
+        let (now, offset_ms) = (engine.wall_ms(), clock_offset_ms(db));
+        let step_ms = self.offset_ms.replace(offset_ms).map_or(0, |before| before.abs_diff(offset_ms));
+        if now + STEP_BACK_MS_MAX < self.seen_ms || step_ms > STEP_AHEAD_MS_MAX {
+            return Err("the clock has stepped");
+        } else if self.waiting.len() >= STATES_MAX {
+            return Err("the destination was absent for too long");
+        }
+        self.seen_ms = now.max(self.seen_ms + 1);
+        if let Some((seq, families)) = new {
+            let same = self.last.take().map(|last| last.families).filter(|last| **last == families);
+            let state = State { ms: self.seen_ms, seq, families: same.unwrap_or_else(|| Arc::new(families)) };
+            let mut bytes = Vec::new();
+            state.encode(self.waiting.back(), &mut bytes);
+            self.change_notes(db, |file, end| file.write_at(&bytes, end).map(|()| end + bytes.len() as u64));
+            self.unsynced_ms.get_or_insert(state.ms);
+            self.waiting.push_back(self.last.insert(state).clone());
+        }
+        if self.unsynced_ms.take_if(|ms| self.seen_ms >= *ms + UNSYNCED_MS_MAX).is_some() {
+            self.change_notes(db, |file, end| file.sync().map(|()| end));
+        }
+        Ok(())
+    }
+
+    /// `change` takes and returns their length.
+    fn change_notes<V: Vfs>(&mut self, db: &Db<V>, change: impl FnOnce(V::File, u64) -> IoResult<u64>) {
+        let Some(end) = self.noted_bytes else { return };
+        let path = join(db.engine().dir(), NOTES_FILE);
+        match db.engine().fs().open(&path, OpenMode::ReadWrite).and_then(|file| change(file, end)) {
+            Ok(end) => self.noted_bytes = Some(end),
+            Err(error) => self.drop_notes(db, Some(Error::io("write", path, error))),
+        }
     }
 }

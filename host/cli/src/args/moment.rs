@@ -123,12 +123,31 @@ pub(crate) fn period(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| "write a time of at least 1s with its unit, such as 12h or 7d".to_owned())
 }
 
+/// A period with its unit spelled out, because `6m` is easily taken for months.
+fn in_words(ms: u64) -> String {
+    let (seconds, units) = (ms / 1000, [(86_400, "day"), (3600, "hour"), (60, "minute")]);
+    let fits = |(size, _): &(u64, &str)| seconds.is_multiple_of(*size) || seconds >= 10 * size;
+    let (size, unit) = units.into_iter().find(fits).unwrap_or((1, "second"));
+    crate::output::plural(seconds / size, unit)
+}
+
+/// Says how a retention period was understood.
+pub(crate) fn retention_note(ms: u64) -> String {
+    format!("backups are kept for {}", in_words(ms))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// 2026-03-01T14:05:00Z.
     const MS: u64 = 1_772_373_900_000;
+
+    #[test]
+    fn a_retention_is_echoed_with_its_unit_in_words() {
+        let echoed = ["6m", "6M", "36h", "1s"].map(|text| in_words(millis_of(period(text).unwrap())));
+        assert_eq!(echoed, ["6 minutes", "182 days", "36 hours", "1 second"]);
+    }
 
     #[test]
     fn the_usual_ways_to_write_a_time_are_understood() {

@@ -153,6 +153,7 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("loading_loaded_bytes:{}", loading.bytes.load(Ordering::Relaxed)));
         line(out, format_args!("nokv_loading_loaded_keys:{}", loading.keys.load(Ordering::Relaxed)));
     }
+    out.push_str(&call.state.backup_info());
     figures::files(call, out);
     Ok(())
 }

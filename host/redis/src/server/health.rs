@@ -13,11 +13,31 @@ pub(crate) struct Health {
     reporter: Reporter,
     /// The deleted collections that the running cleanup has taken over.
     pub swept_collections: usize,
+    /// How overdue the oldest key was at a gateway's last scan.
+    pub expiry_lag_ms: u64,
+    pub(super) backup: Option<std::sync::Arc<std::sync::Mutex<String>>>,
     /// As of the start: a dump that is saved later is no sign that an operator relies on `save`.
     save_warning: std::cell::OnceCell<Option<String>>,
 }
 
+const NO_BACKUP: &str = "nokv-backup is set, but only the program nokv runs it: nothing is backed up";
+
 impl State {
+    fn ignores_backup(&self) -> bool {
+        self.health.backup.is_none() && self.config.noted.contains_key("nokv-backup")
+    }
+
+    /// The lines of `INFO persistence` about the continuous backup.
+    pub(crate) fn backup_info(&self) -> String {
+        match self.health.backup.as_ref().and_then(|lines| lines.lock().ok()) {
+            Some(lines) => lines.clone(),
+            None if self.ignores_backup() => {
+                format!("nokv_backup_status:err\r\nnokv_backup_error:{NO_BACKUP}\r\n")
+            }
+            None => String::new(),
+        }
+    }
+
     fn replication_condition(&self) -> Option<Condition> {
         // All gateways of a cluster share their role, so no other one would serve.
         let refuses = (self.loading.is_some() || self.is_stale()) && self.is_standalone();
@@ -45,6 +65,8 @@ impl State {
         let all = [
             self.contact_condition(),
             self.replication_condition(),
+            self.ignores_backup()
+                .then(|| warning("backup", NO_BACKUP, "use nokv redis, or take checkpoints")),
             save.map(|cause| warning("save", cause, "set up a backup")),
             self.saver
                 .failure

@@ -62,6 +62,7 @@ pub struct Bound {
     /// File descriptors that the rest of the process needs.
     descriptors_kept: usize,
     host: Option<String>,
+    backup: Option<Arc<std::sync::Mutex<String>>>,
 }
 
 /// An error that stops the server or prevents its start.
@@ -120,6 +121,12 @@ impl Bound {
         self.host = host;
     }
 
+    /// Says that the caller runs `nokv-backup`, and keeps these lines of `INFO persistence` current.
+    #[doc(hidden)]
+    pub fn report_backup(&mut self, lines: Arc<std::sync::Mutex<String>>) {
+        self.backup = Some(lines);
+    }
+
     /// Resolves host names once, so that the addresses checked are the addresses bound.
     fn checked(config: &Config) -> io::Result<Checked> {
         let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
@@ -167,6 +174,7 @@ impl Bound {
             loan: None,
             descriptors_kept: 0,
             host: None,
+            backup: None,
         })
     }
 
@@ -265,6 +273,7 @@ impl Bound {
         state.ledger.request_bytes_min = self.request_bytes;
         state.ledger.loan = self.loan;
         state.loading = to_load.is_some().then(Arc::default);
+        state.health.backup = self.backup;
         state.config.log_ignored_settings();
         super::oom::follow_role(&state.config);
         room::configure(&mut keys, &state.config, connector.is_some())?;

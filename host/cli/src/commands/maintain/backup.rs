@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use nokv_archive::plan::Pruned;
-use nokv_archive::{Archive, Catalog, ENCRYPTED, Policy, STAGING_DIR, Timeline, Writer};
+use nokv_archive::{Archive, Catalog, ENCRYPTED, Policy, STAGING_DIR, UNMOUNTED, Writer};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{Error, Options, StdFs};
 use serde_json::{Value as Json, json};
 
 use super::args::{Backup, Backups, Restore};
 use crate::args::Cli;
-use crate::args::moment::{Moment, date, exact_date, millis_of, now_unix_ms};
+use crate::args::moment::{Moment, date, exact_date, millis_of, now_unix_ms, retention_note};
 use crate::output;
 use crate::output::meter::Meter;
 use crate::output::progress::Unit;
@@ -41,6 +41,11 @@ impl Place {
             Error::Io { source, file, .. } if source.kind == IoErrorKind::WouldBlock => {
                 (format!("another process holds {file}"), "each server needs an address of its own")
             }
+            Error::Io { op: UNMOUNTED, .. } => (
+                "this database has had a backup here, but it is gone".to_owned(),
+                "mount it; to start a new one, create the subdirectory pieces there",
+            ),
+            Error::Busy(what) => ((*what).to_owned(), "try again later"),
             error if nokv_archive::files::is_damage(error) => (
                 error.to_string(),
                 "replace the file with a good copy; nokv backups --verify lists what can be restored without it",
@@ -135,8 +140,8 @@ impl<B: Backend> Session<'_, B> {
         );
         let db = store.database().ok_or_else(crate::session::unnamed)?;
         let policy = Policy { base_interval_ms: u64::MAX, retention_ms: args.retention.map(millis_of) };
-        let mut writer = Writer::open(&place.archive, db, Timeline::default(), policy)
-            .map_err(|error| place.fail(&error))?;
+        policy.retention_ms.iter().try_for_each(|ms| self.note(&retention_note(*ms)))?;
+        let mut writer = Writer::open(&place.archive, db, policy).map_err(|error| place.fail(&error))?;
         let at =
             metered("uploaded", |progress| writer.take_base(progress)).map_err(|error| place.fail(&error))?;
         let (sent, pruned) = (writer.written_bytes(), writer.pruned().clone());
@@ -170,6 +175,7 @@ impl<B: Backend> Session<'_, B> {
         json["verified"] = is_whole.into();
         let mut text = lines.join("\n");
         if let Some(retention) = args.retention {
+            self.note(&retention_note(millis_of(retention)))?;
             add_pruned(
                 (&mut text, &mut json),
                 archive.prunable(now_unix_ms(), millis_of(retention)).map_err(fail)?,
@@ -206,7 +212,7 @@ impl<B: Backend> Session<'_, B> {
         if args.at.is_none() && !place.archive.exists().map_err(fail)? {
             return self.restore_checkpoint(&place.location, &args.from, dir);
         }
-        let catalog = place.archive.catalog().map_err(fail)?;
+        let catalog = place.archive.listing().map_err(fail)?;
         let latest = catalog.latest.ok_or_else(|| place.no_backup())?;
         let at = match args.at.unwrap_or(Moment::Latest) {
             Moment::Latest => latest,
@@ -225,7 +231,17 @@ impl<B: Backend> Session<'_, B> {
         let restored = metered("restored", |progress| {
             place.archive.restore(&catalog, at, (&StdFs::private(), dir), options, progress)
         });
-        let restored = restored.map_err(fail)?.ok_or_else(|| place.not_covered(&catalog, at))?;
+        let restored = match restored {
+            Ok(Some(restored)) => restored,
+            Err(error) if !nokv_archive::files::is_damage(&error) => return Err(fail(error)),
+            failed => {
+                let catalog = place.archive.catalog().map_err(fail)?;
+                return Err(failed
+                    .err()
+                    .filter(|_| catalog.plan.route(at).is_some())
+                    .map_or_else(|| place.not_covered(&catalog, at), fail));
+            }
+        };
         // Only empty directories are left there, and they do no harm.
         let _ = std::fs::remove_dir_all(Path::new(dir).join(STAGING_DIR));
         let (base, count) = (date(restored.base_unix_ms), output::plural(restored.changes, "later change"));

@@ -359,7 +359,18 @@ impl<B: Backend> Session<'_, B> {
         }
         backup.iter().try_for_each(|backup| backup.check(dir))?;
         let store = self.open_records(dir, Access::Serve)?;
-        let backup = backup.zip(store.database()).map(|(backup, db)| backup.start(db)).transpose()?;
+        let backup = backup
+            .zip(store.database())
+            .map(|(backup, db)| backup.start(db, shares.backup_bytes()))
+            .transpose()?;
+        match &backup {
+            Some(backup) => bound.report_backup(backup.status.info.clone()),
+            None => store
+                .database()
+                .iter()
+                .try_for_each(|db| db.engine().release_unclaimed_backup())
+                .map_err(backup::local_failure)?,
+        }
         let metrics = self.serve_with(&args.service, |addr, options| {
             let Some(source) = store.database().map(nokv_metrics::internal::Handle::beside_log) else {
                 return store.serve(addr, options);

@@ -196,10 +196,10 @@ impl Parts {
         self.with(Part::RedisClients, 16 * MIB, default, is_set.then(|| config.clients_limit() as u64))
     }
 
-    /// Adds the buffers of a continuous backup: one file as it is read, compressed and sent.
+    /// Adds the buffers of a continuous backup: a few files as they are read, compressed and sent.
     #[cfg(feature = "redis")]
     pub(crate) fn backup(self) -> Self {
-        self.with(Part::Backup, 24 * MIB, 24 * MIB, None)
+        self.with(Part::Backup, 24 * MIB, 64 * MIB, None)
     }
 
     fn min(&self) -> u64 {
@@ -269,6 +269,11 @@ impl Parts {
 impl Shares {
     fn of(&self, part: Part) -> usize {
         usize::try_from(self.bytes.get(&part).copied().unwrap_or(0)).unwrap_or(usize::MAX)
+    }
+
+    #[cfg(feature = "redis")]
+    pub(crate) fn backup_bytes(&self) -> usize {
+        self.of(Part::Backup)
     }
 
     /// Sizes the memtables, the caches and the WAL's segments.

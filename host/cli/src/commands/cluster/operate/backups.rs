@@ -17,7 +17,7 @@ use signal_hook::flag::{register, register_conditional_shutdown};
 use super::data::{counted, failure, failure_at};
 use super::follower_reports::Reports;
 use super::{Admin, POLL_INTERVAL};
-use crate::args::moment::{Moment, date, millis_of, now_unix_ms};
+use crate::args::moment::{Moment, date, millis_of, now_unix_ms, retention_note};
 use crate::commands::cluster::client::past::Past;
 use crate::commands::cluster::subcommands::data::BackupArgs;
 use crate::commands::maintain::args::KeyArgs;
@@ -163,6 +163,7 @@ pub(super) fn pause(time: Duration, stop: &AtomicBool) {
 impl<B: Backend> Session<'_, B> {
     pub(super) fn backup(&mut self, admin: &Admin, args: &BackupArgs) -> Result<()> {
         let (client, place) = (&admin.client, Place::open(&args.dir, &args.key)?);
+        args.retention.map_or(Ok(()), |period| self.note(&retention_note(millis_of(period))))?;
         if args.follow {
             return self.follow(admin, &place, args);
         }
@@ -291,9 +292,10 @@ impl<B: Backend> Session<'_, B> {
         let periods: Vec<Json> = periods.iter().map(json_of_period).collect();
         let (mut text, mut json) =
             (lines.join("\n"), json!({"backups": list, "periods": periods, "verified": verified}));
-        if let Some(retention) = retention {
+        if let Some(ms) = retention.map(millis_of) {
+            self.note(&retention_note(ms))?;
             let pruned = counted("verified", |progress| {
-                backups.prune(now_unix_ms().saturating_sub(millis_of(retention)), true, progress)
+                backups.prune(place.trusted_cutoff_ms(now_unix_ms(), ms)?, true, progress)
             });
             add_pruned((&mut text, &mut json), pruned.map_err(fail)?, true);
         }

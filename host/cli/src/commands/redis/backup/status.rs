@@ -1,4 +1,4 @@
-//! Reports on the continuous backup in the log, in `/health` and in the metrics.
+//! Reports on the continuous backup in the log, in `INFO`, in `/health` and in the metrics.
 
 use std::sync::Arc;
 
@@ -32,16 +32,24 @@ struct Facts {
     base_progress: Option<(u64, u64)>,
     /// The last error, until something is stored again.
     failure: Option<String>,
+    base_failure: Option<String>,
     prune_failure: Option<String>,
+    loss: Option<String>,
+    suspension: Option<&'static str>,
     logged_ms: u64,
     reporter: Reporter,
 }
 
-pub(crate) struct Status(Mutex<Facts>);
+pub(crate) struct Status {
+    facts: Mutex<Facts>,
+    /// The lines for `INFO persistence`.
+    pub(crate) info: Arc<std::sync::Mutex<String>>,
+}
 
 impl Facts {
     fn age_ms(&self) -> u64 {
-        now_unix_ms().saturating_sub(self.restorable_ms.unwrap_or(self.started_ms))
+        // After a step back of the clock, the present is not restorable either.
+        now_unix_ms().abs_diff(self.restorable_ms.unwrap_or(self.started_ms))
     }
 
     fn is_log_due(&mut self) -> bool {
@@ -61,13 +69,18 @@ impl Facts {
     }
 
     fn lag_warning(&self) -> Option<String> {
-        let why = match (&self.failure, self.base_progress) {
+        let why = match (
+            self.loss.as_ref().or(self.failure.as_ref()).or(self.base_failure.as_ref()),
+            self.base_progress,
+        ) {
             (Some(failure), _) => format!("it fails: {failure}"),
             _ if self.age_ms() < LAG_MS_MAX => return None,
             (None, Some((done, all))) => {
                 format!("{} of a base of {} are stored", output::bytes(done), output::bytes(all))
             }
-            (None, None) => "its destination is slow or does not answer".to_owned(),
+            (None, None) => {
+                self.suspension.unwrap_or("its destination is slow or does not answer").to_owned()
+            }
         };
         Some(format!("the backup is {} behind; {why}", whole_seconds(self.age_ms() / 1000)))
     }
@@ -75,11 +88,16 @@ impl Facts {
 
 impl Status {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Facts { started_ms: now_unix_ms(), ..Facts::default() }))
+        let status = Self {
+            facts: Mutex::new(Facts { started_ms: now_unix_ms(), ..Facts::default() }),
+            info: Arc::default(),
+        };
+        status.report();
+        status
     }
 
     pub(super) fn connect(&self, address: &str, writer: &Writer<Location, StdFs>) {
-        let facts = &mut *self.0.lock();
+        let facts = &mut *self.facts.lock();
         facts.earlier_bytes += std::mem::take(&mut facts.written_bytes);
         Actor::new(Port::Redis, Some("(server)"), "").ran(&format!("backup to {address}"), Outcome::Started);
         if writer.restorable_ms().is_none() {
@@ -88,7 +106,7 @@ impl Status {
     }
 
     pub(super) fn fail(&self, failure: &Failure) {
-        let (facts, text) = (&mut *self.0.lock(), failure.to_string());
+        let (facts, text) = (&mut *self.facts.lock(), failure.to_string());
         let error = text.trim_start_matches("nokv: ");
         facts.failure = Some(error.to_owned());
         facts.report();
@@ -96,14 +114,34 @@ impl Status {
 
     /// Call it periodically, because a writer that hangs reports nothing.
     pub(super) fn report(&self) {
-        self.0.lock().report();
+        let facts = self.facts.lock();
+        facts.report();
+        let error = facts.lag_warning().or(facts.prune_failure.clone());
+        let status = match (&error, facts.restorable_ms) {
+            (Some(_), _) => "err",
+            (None, Some(_)) => "ok",
+            (None, None) => "starting",
+        };
+        let mut info =
+            format!("nokv_backup_status:{status}\r\nnokv_backup_age_seconds:{}\r\n", facts.age_ms() / 1000);
+        info.extend(error.map(|error| format!("nokv_backup_error:{}\r\n", error.replace(['\r', '\n'], " "))));
+        self.info.lock().into_iter().for_each(|mut lines| lines.clone_from(&info));
+    }
+
+    /// The writer has done all that was due.
+    pub(super) fn note_idle(&self) {
+        self.facts.lock().failure = None;
     }
 
     pub(super) fn update(&self, place: &Place, writer: &Writer<Location, StdFs>) {
-        let facts = &mut *self.0.lock();
+        let facts = &mut *self.facts.lock();
         let has_stored =
             writer.written_bytes() > std::mem::replace(&mut facts.written_bytes, writer.written_bytes());
-        facts.failure.take_if(|_| has_stored && writer.base_failure().is_none());
+        facts.failure.take_if(|_| has_stored);
+        facts.base_failure = writer.base_failure().map(|error| place.fail(error).what);
+        facts.loss =
+            writer.loss().map(|error| format!("a file is lost, and a new base is not finished: {error}"));
+        facts.suspension = writer.suspension();
         (facts.restorable_ms, facts.base_progress) = (writer.restorable_ms(), writer.base_progress());
         if let Some((done, bytes)) = facts.base_progress.filter(|_| facts.is_log_due()) {
             tracing::info!(target: LOG_TARGET, done, bytes, "uploading a base backup");
@@ -141,10 +179,20 @@ impl<S: Source> Source for WithBackup<S> {
 
     fn add_metrics(&self, text: &mut String) {
         self.source.add_metrics(text);
-        let Some(facts) = self.backup.as_ref().map(|status| status.0.lock()) else { return };
+        let Some(facts) = self.backup.as_ref().map(|status| status.facts.lock()) else { return };
         let help =
             "Age of the last moment that the backup can restore. Before the first, the time since the start.";
         gauge(text, "nokv_backup_age_seconds", help, "", &[(0, facts.age_ms() as f64 / 1000.0)]);
+        for (name, help, is_failing) in [
+            (
+                "nokv_backup_base_failing",
+                "1 while bases fail, or the latest moment lacks a file.",
+                facts.base_failure.is_some() || facts.loss.is_some(),
+            ),
+            ("nokv_backup_prune_failing", "1 if the last prune has failed.", facts.prune_failure.is_some()),
+        ] {
+            gauge(text, name, help, "", &[(0, f64::from(u8::from(is_failing)))]);
+        }
         total(
             text,
             "nokv_backup_uploaded_bytes_total",

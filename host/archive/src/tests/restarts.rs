@@ -1,0 +1,102 @@
+//! When a history continues, and when it must not.
+
+use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
+use nokv_core::vfs::IoErrorKind;
+use nokv_db::{Error, Vfs};
+use nokv_testkit::open_db;
+use nokv_vfs_mem::{MemFs, Rule};
+
+use super::cases::{HOURLY, paths, restarted, server, write};
+use super::{HOUR_MS, Server, content, options};
+
+/// Also checks the latest moment.
+fn histories(server: &Server) -> usize {
+    let mut catalog = server.archive().catalog().unwrap();
+    assert!(server.restore(catalog.latest.unwrap()).unwrap() == Some(content(&server.db)));
+    catalog.plan.bases.dedup_by_key(|base| base.history);
+    catalog.plan.bases.len()
+}
+
+#[test]
+fn a_restart_stores_the_moments_of_an_outage_without_a_base() {
+    let (mut server, mut states) = (server(HOURLY), Vec::new());
+    server.store.add_rule(Rule::any(IoErrorKind::Other).sticky());
+    for _ in 0..10 {
+        server.clock.advance_ms(1000);
+        write(&server);
+        server.db.compact().unwrap();
+        assert!(server.writer.step().is_err());
+        states.push((server.now(), content(&server.db)));
+    }
+    let server = restarted(&server);
+    assert_eq!(paths(&server, ".base").len(), 1);
+    assert!(server.store.bytes_read() < 5000);
+    assert!(states.into_iter().all(|(at, state)| server.restore(at).unwrap() == Some(state)));
+}
+
+#[test]
+fn an_open_without_the_backup_begins_a_history_only_if_it_writes() {
+    for (writes, is_killed) in [(0, false), (0, true), (1, false), (1, true)] {
+        let mut server = server(HOURLY);
+        server.disk = server.disk.kill_clone();
+        let db = open_db(server.disk.clone(), options()).unwrap();
+        (0..writes).for_each(|_| db.set(b"offline", b"").unwrap());
+        if is_killed {
+            server.disk = server.disk.kill_clone();
+        }
+        db.close().unwrap();
+        assert_eq!(server.disk.size("db/BACKUP-NOTES").is_ok(), writes == 0 || is_killed);
+        assert_eq!(histories(&restarted(&server)), 1 + writes);
+    }
+}
+
+#[test]
+fn two_copies_that_take_turns_never_share_a_history() {
+    let mut server = server(HOURLY);
+    let mut other = server.disk.kill_clone();
+    for turn in 2..6 {
+        server.db.set(b"turn", &[turn as u8]).unwrap();
+        server.run_after(1000);
+        std::mem::swap(&mut server.disk, &mut other);
+        server = restarted(&server);
+        assert_eq!(histories(&server), turn);
+    }
+}
+
+#[test]
+fn an_unmounted_destination_is_not_taken_for_a_new_one() {
+    let server = server(HOURLY);
+    let error = Server::start(server.disk.kill_clone(), MemFs::new(), server.now(), HOURLY).err();
+    assert!(matches!(error, Some(Error::Io { op: crate::UNMOUNTED, .. })));
+}
+
+#[test]
+fn no_moment_is_listed_while_a_dump_loads() {
+    let mut server = server(HOURLY);
+    let (before, cf) = (server.now(), server.db.create_cf(FAMILY_SYSTEM).unwrap());
+    server.db.transaction(|tx| tx.set(cf, SYSTEM_LOAD, b"")).unwrap();
+    for _ in 0..2 {
+        write(&server);
+        server = restarted(&server);
+        assert_eq!(server.archive().catalog().unwrap().latest, Some(before));
+    }
+    server.db.transaction(|tx| tx.del(cf, SYSTEM_LOAD)).unwrap();
+    server.run_after(1000);
+    assert_eq!(histories(&server), 2);
+}
+
+#[test]
+fn a_start_with_the_clock_ahead_prunes_nothing_and_lists_no_future_once_it_is_corrected() {
+    let policy = crate::Policy { retention_ms: Some(5 * HOUR_MS), ..HOURLY };
+    let mut old = server(policy);
+    let first = old.now();
+    (0..2).for_each(|_| old.run_after(HOUR_MS + 9));
+    let (disk, store) = (old.disk.kill_clone(), old.store.inner().kill_clone());
+    let mut server = Server::start(disk, store, old.now() + 8 * HOUR_MS, policy).unwrap();
+    server.run_after(1000);
+    server.clock.set_unix_ms(old.now() + 200_000);
+    write(&server);
+    server.run_after(1000);
+    assert!(server.restore(first).unwrap().is_some());
+    assert_eq!(server.restore(server.now() + 10_000), Ok(None));
+}
