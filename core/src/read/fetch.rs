@@ -102,19 +102,27 @@ impl Fetch {
     /// Reads the missed blocks of all `fetches`, with one wait for the disk. Each keeps up to `kept_bytes_max` for its
     /// retries; the operating system probably caches the rest.
     pub fn load(fetches: &mut [Self], kept_bytes_max: usize) {
+        Self::load_while(fetches, kept_bytes_max, &|_| true);
+    }
+
+    /// As [`Fetch::load`], but stops waiting for a fetch once `is_wanted` is false for its index.
+    #[doc(hidden)]
+    pub fn load_while(fetches: &mut [Self], kept_bytes_max: usize, is_wanted: &dyn Fn(usize) -> bool) {
         let missed = || fetches.iter().flat_map(|fetch| &fetch.missed);
         for ((_, offset, len), file) in missed().skip(1) {
             file.with_file(&mut |file| file.start_read(*offset, *len as u64));
         }
-        fetches.iter_mut().for_each(|fetch| fetch.wait(kept_bytes_max));
+        fetches.iter_mut().enumerate().for_each(|(at, fetch)| fetch.wait(kept_bytes_max, || is_wanted(at)));
     }
 
-    fn wait(&mut self, kept_bytes_max: usize) {
+    fn wait(&mut self, kept_bytes_max: usize, is_wanted: impl Fn() -> bool) {
         let mut kept: usize = self.loaded.keys().map(|(_, _, len)| len).sum();
         if kept + core::mem::take(&mut self.missed_bytes) > kept_bytes_max {
             (self.loaded, kept) = (BTreeMap::new(), 0);
         }
-        for (id @ (_, offset, len), file) in core::mem::take(&mut self.missed) {
+        for (id @ (_, offset, len), file) in
+            core::mem::take(&mut self.missed).into_iter().take_while(|_| is_wanted())
+        {
             let mut bytes = vec![0; len];
             if !file.with_file(&mut |file| file.read_exact_at(&mut bytes, offset).is_ok()) {
                 self.has_failed = true;

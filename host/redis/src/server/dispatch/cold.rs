@@ -79,7 +79,7 @@ impl Loader {
             drop(worker);
         } else {
             start(Box::new(move || {
-                Fetch::load(&mut fetches, kept_bytes);
+                Fetch::load_while(&mut fetches, kept_bytes, &|at| !senders[at].is_closed());
                 drop(worker);
                 senders.into_iter().zip(fetches).for_each(|(sender, fetch)| drop(sender.send(fetch)));
             }));
