@@ -285,6 +285,12 @@ pub trait Backend: Send + Sync {
         self.read_ahead(keys.len(), &|backend, at| backend.expiry_of(table, keys[at]).map(drop))
     }
 
+    /// Changes when a flush or compaction may have moved rows out of the blocks that were read ahead.
+    #[doc(hidden)]
+    fn files_version(&self) -> u64 {
+        0
+    }
+
     /// Hints that the reads of `read` will be made for each of `0..count`, so that the backend can overlap their waits.
     /// `read` must have no effect: it may run several times or not at all, and may see rows that are outdated or missing.
     #[doc(hidden)]

@@ -224,16 +224,14 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     fn read_ahead(&self, count: usize, read: &dyn Fn(&dyn Backend, usize) -> Result<()>) -> Result<()> {
         let may_wait = !matches!(self.reads, Reads::NonBlocking(_));
         let Some(quick) = may_wait.then(|| self.nonblocking()).flatten() else { return Ok(()) };
-        let load = || {
-            nokv_core::read::fetch::overlapped(count, &mut |at, budget| {
-                quick.begin();
-                read(if budget.is_some() { &*quick } else { self }, at)
-            })
-        };
-        let view = self.db.engine().view().id;
-        load()?;
-        // A flush or compaction may have moved the rows to blocks that are not loaded.
-        if self.db.engine().view().id == view { Ok(()) } else { load() }
+        nokv_core::read::fetch::overlapped(count, &mut |at, budget| {
+            quick.begin();
+            read(if budget.is_some() { &*quick } else { self }, at)
+        })
+    }
+
+    fn files_version(&self) -> u64 {
+        self.db.engine().view().id
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {

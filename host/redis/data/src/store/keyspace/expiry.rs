@@ -216,6 +216,20 @@ impl Keyspace {
         writes as u64 > limit.writes / 2 || changes.bytes() as u64 > limit.bytes / 2
     }
 
+    /// Overlaps the reads for these rows of the expiry index. Returns the version of the files before that.
+    fn load_due(&self, space: u8, due: &[(u64, Vec<u8>, nokv_core::read::point::Value)]) -> Answer<u64> {
+        let backend = self.txn.backend();
+        let version = backend.files_version();
+        backend.read_expiries_ahead(Table::Keys(space), &mut due.iter().map(|(_, key, _)| &key[..]))?;
+        let collection =
+            |row: &[u8]| redis::split_expiry_value(row).ok().filter(|(kind, _)| !kind.is_single());
+        let collections: Vec<_> =
+            due.iter().filter_map(|(_, key, row)| Some((&key[..], collection(row)?.1))).collect();
+        backend
+            .read_ahead(collections.len(), &|backend, at| read_collection(backend, space, collections[at]))?;
+        Ok(version)
+    }
+
     fn expire_due_of(&mut self, space: u8, limit: usize) -> Answer<usize> {
         let mut due = Vec::new();
         let mut next = (u64::MAX, Vec::new());
@@ -231,20 +245,16 @@ impl Keyspace {
             due.push((time, key.to_vec(), cursor.entry()?.value));
         }
         drop(cursor);
-        let backend = self.txn.backend();
-        backend.read_expiries_ahead(Table::Keys(space), &mut due.iter().map(|(_, key, _)| &key[..]))?;
-        let collection =
-            |row: &[u8]| redis::split_expiry_value(row).ok().filter(|(kind, _)| !kind.is_single());
-        let collections: Vec<_> =
-            due.iter().filter_map(|(_, key, row)| Some((&key[..], collection(row)?.1))).collect();
-        backend
-            .read_ahead(collections.len(), &|backend, at| read_collection(backend, space, collections[at]))?;
+        let mut loaded = self.load_due(space, &due)?;
         // ORDER: advance first. Expiring hash fields adds the hash's next row, which may sort before this position.
         self.due.move_to(space, next);
-        for (time, key, row) in &due {
+        for (at, (time, key, row)) in due.iter().enumerate() {
             if self.is_step_full() {
                 self.due.add(space, *time, key);
                 break;
+            }
+            if at.is_multiple_of(8) && self.txn.backend().files_version() != loaded {
+                loaded = self.load_due(space, &due[at..])?;
             }
             if row[..] == *INDEX_VALUE {
                 self.take_field_row(space, *time, key)?;
