@@ -121,7 +121,7 @@ impl Connection<'_> {
             if client.user.is_some() { (room / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
         let may_read = !self.is_at_end && self.unread() < most.max(self.shared.pool.unreserved_bytes());
-        self.client.borrow_mut().request.is_backlogged = !may_read;
+        self.client.borrow_mut().request.is_backlogged = !may_read && !self.is_at_end;
         self.client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
         let is_open = tokio::select! {
             biased;

@@ -149,6 +149,9 @@ impl Connection<'_> {
                 .and_then(|next| next.entry)
                 .filter(|_| client.blocked.is_none());
             client.wait_for(next);
+            if client.ends_silent_wait(|| next) {
+                client.assume_long_wait();
+            }
             client.check_cancelled();
         }
         if !(can_cancel && client.is_cancelled()) {
@@ -227,7 +230,11 @@ impl Connection<'_> {
                 return Break(Stop::Idle);
             }
             // Units that are only gathered for a cluster take little time.
-            if client.rest.is_some() || done >= REQUESTS_AT_ONCE + self.batch.len() || !self.may_run(server) {
+            if client.rest.is_some()
+                || done >= REQUESTS_AT_ONCE + self.batch.len()
+                || !self.may_run(server)
+                || client.ends_silent_wait(|| self.queue.list.get(self.next)?.entry)
+            {
                 return Break(Stop::Yield);
             }
         }

@@ -65,6 +65,8 @@ pub(super) enum Wait {
     Noticed,
     /// A later tick has found it still held up. `arrived` counts the bytes since the last such tick.
     Long { arrived: usize },
+    /// As long, but for a request without a reply. The client may be waiting for one behind it.
+    Silent,
 }
 
 /// The client's side of the connection.
@@ -90,6 +92,8 @@ impl RequestState {
         if let Wait::Long { arrived } = self.wait {
             let arrived = arrived + bytes;
             self.wait = if arrived > BUFFERED_BYTES_MAX { Wait::None } else { Wait::Long { arrived } };
+        } else if self.wait == Wait::Silent {
+            self.wait = Wait::Noticed;
         }
     }
 
@@ -126,6 +130,14 @@ impl Client {
     #[inline]
     pub fn wait_for(&mut self, entry: Option<&Entry>) {
         self.request.expects = entry.map_or(Expects::Reply, Expects::of);
+    }
+
+    /// Returns whether `next` is the first request with a reply behind a long wait.
+    #[inline]
+    pub(in crate::server) fn ends_silent_wait(&self, next: impl FnOnce() -> Option<&'static Entry>) -> bool {
+        self.request.wait == Wait::Silent
+            && self.reply_mode == ReplyMode::On
+            && next().is_some_and(|entry| Expects::of(entry) != Expects::Nothing)
     }
 
     /// The rule.
@@ -176,15 +188,18 @@ impl Client {
         }
         if !self.waits_for_others() {
             let request = &mut self.request;
-            if !matches!(request.wait, Wait::Long { .. }) && request.has_left() {
+            if !matches!(request.wait, Wait::Long { .. } | Wait::Silent) && request.has_left() {
                 request.input = Input::Finished;
             }
             let is_waiting = match request.expects {
                 Expects::Reply => self.reply_mode == ReplyMode::On,
                 expects => expects == Expects::Element,
             };
-            request.wait =
-                if request.has_waited() && is_waiting { Wait::Long { arrived: 0 } } else { Wait::Noticed };
+            request.wait = match (request.has_waited(), is_waiting) {
+                (false, _) => Wait::Noticed,
+                (true, false) => Wait::Silent,
+                (true, true) => Wait::Long { arrived: 0 },
+            };
         }
         // A connection that reads sees the close by itself, so idle waiters cost no system call.
         if self.request.transfer != Transfer::Reading {

@@ -176,6 +176,21 @@ fn writes_with_skipped_replies_run_after_a_late_close() {
 }
 
 #[test]
+fn a_late_close_cancels_the_awaited_write_behind_one_without_a_reply() {
+    for silent in ["CLIENT REPLY SKIP\nLPOP q\n", "CLIENT REPLY OFF\nLPOP q\nCLIENT REPLY ON\n"] {
+        without_time(|| {
+            let world = &mut World::new(1);
+            let mut peers = behind_a_script(world, format!("{silent}SET behind 1\n"));
+            peers[1].close_sending_side();
+            world.settle(&mut peers);
+            world.holds_workers = false;
+            world.settle(&mut peers);
+            assert_eq!(world.ask("EXISTS q behind\n"), ":0", "{silent}");
+        });
+    }
+}
+
+#[test]
 fn a_waiting_bulk_load_stays_within_the_limits_of_its_buffer() {
     for setting in ["client-query-buffer-limit", "maxmemory-clients"] {
         without_time(|| {
