@@ -141,7 +141,7 @@ impl<N: Net> Snapshots<N> {
 
     async fn run(self: Arc<Self>) {
         while let Some(mut waiters) = self.next_batch() {
-            let (begun_ms, count) = (self.cluster.net().now_ms(), waiters.len() as u32 * TIMESTAMPS);
+            let begun_ms = self.cluster.net().now_ms();
             let (reading, ended) = oneshot::channel();
             let is_alone = waiters.len() == 1 && !planted::is(Bug::SnapshotsAreStale);
             if let Some(waiter) =
@@ -151,22 +151,46 @@ impl<N: Net> Snapshots<N> {
                 select(ended, pin!(self.cluster.net().sleep(PACE_MS))).await;
                 continue;
             }
-            let deadline_ms =
-                waiters.iter().map(|waiter| waiter.deadline_ms).fold(begun_ms + SHARED_MS, u64::min);
-            match self.cluster.until(deadline_ms).timestamps(count + 1).await {
-                Ok(first) => {
-                    self.read(waiters, first..first + u64::from(count), begun_ms, Arc::new(reading));
-                    select(ended, pin!(self.cluster.net().sleep(PACE_MS))).await;
+            let mut left = self.begin_together(waiters, SHARED_MS, reading).await;
+            if left.is_empty() {
+                select(ended, pin!(self.cluster.net().sleep(PACE_MS))).await;
+                continue;
+            }
+            // The cluster may only be slow, so they get all their time, beside the next batch.
+            let own = self.clone();
+            self.cluster.net().spawn(Box::pin(async move {
+                while !left.is_empty() {
+                    left = own.begin_together(left, u64::MAX, oneshot::channel().0).await;
                 }
-                Err(error) => {
-                    let now_ms = self.cluster.net().now_ms().max(deadline_ms);
-                    let may_wait = |waiter: &Waiter| {
-                        waiter.deadline_ms > now_ms && error.next_step() == NextStep::TryAgain
-                    };
-                    let (waiting, late): (Vec<_>, Vec<_>) = waiters.into_iter().partition(may_wait);
-                    late.into_iter().for_each(|waiter| drop(waiter.sender.send(Err(error.clone()))));
-                    self.queue.lock().waiting.extend(waiting);
-                }
+            }));
+        }
+    }
+
+    /// Gives up after `ms`, or at the first deadline. Returns those that can wait for another attempt.
+    async fn begin_together(
+        &self,
+        waiters: Vec<Waiter>,
+        ms: u64,
+        reading: oneshot::Sender<()>,
+    ) -> Vec<Waiter> {
+        let (begun_ms, count) = (self.cluster.net().now_ms(), waiters.len() as u32 * TIMESTAMPS);
+        let deadline_ms =
+            waiters.iter().map(|waiter| waiter.deadline_ms).fold(begun_ms.saturating_add(ms), u64::min);
+        match self.cluster.until(deadline_ms).timestamps(count + 1).await {
+            Ok(first) => {
+                self.read(waiters, first..first + u64::from(count), begun_ms, Arc::new(reading));
+                Vec::new()
+            }
+            Err(error) => {
+                let now_ms = self.cluster.net().now_ms().max(deadline_ms);
+                let may_wait = |waiter: &Waiter| {
+                    waiter.deadline_ms > now_ms
+                        && error.next_step() == NextStep::TryAgain
+                        && !waiter.sender.is_closed()
+                };
+                let (waiting, late): (Vec<_>, Vec<_>) = waiters.into_iter().partition(may_wait);
+                late.into_iter().for_each(|waiter| drop(waiter.sender.send(Err(error.clone()))));
+                waiting
             }
         }
     }
