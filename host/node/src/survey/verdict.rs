@@ -237,8 +237,8 @@ impl Survey {
     /// Returns why store `id` is not ready to serve, or `None` if it is.
     ///
     /// A store that `is_starting` must also have its learners caught up, and must have taken its part in the regions
-    /// that have lacked a voter since it started. Later, neither that nor an election makes it unready: a failure
-    /// elsewhere would otherwise take the healthy nodes out of service too.
+    /// that have lacked a voter since it started. Later, neither that, an election nor a lost data region makes it
+    /// unready: a failure elsewhere would otherwise take the healthy nodes out of service too.
     pub fn why_unready(&self, id: u64, is_starting: bool) -> Option<String> {
         let Some(store) = self.store(id).filter(|store| store.is_up()) else {
             return Some("this node does not answer on its cluster port".to_owned());
@@ -272,7 +272,7 @@ impl Survey {
                 Some(own) if (votes && view.lags(own)) || (is_starting && view.is_behind(own)) => {
                     "has a replica here that is catching up"
                 }
-                _ if votes && !view.is_reachable() => "has no majority",
+                _ if is_starting && votes && !view.is_reachable() => "has no majority",
                 Some(_) if is_starting && view.leader.is_none() => "has no leader",
                 // Until the change ends, the voter that this one replaces may still be needed for a majority.
                 _ if is_starting && votes && self.is_changing_voters(view) => "is changing its voters",

@@ -1,5 +1,7 @@
 //! The conditions of a cluster: those that a survey shows, and those that its nodes report.
 
+use std::collections::BTreeSet;
+
 use nokv_client::Sickness;
 use nokv_net::conditions::{Condition, Severity};
 use nokv_net::expiry;
@@ -129,7 +131,33 @@ impl Report {
         let full = self.full_text().map(|cause| degraded("disks_full", cause, FREE_SPACE));
         let unknown = (!self.0.gaps().is_empty())
             .then(|| degraded("unknown_regions", "some regions were not heard of yet", START_NODES));
-        counted.chain(full).chain(unknown).collect()
+        counted.chain(full).chain(unknown).chain(self.zone_warning()).collect()
+    }
+
+    /// With fewer than three zones, some zone must have a majority.
+    fn zone_warning(&self) -> Option<Condition> {
+        let zones = BTreeSet::from_iter(
+            self.members()
+                .filter(|store| !store.info.no_data)
+                .map(|store| &store.info.zone)
+                .filter(|zone| !zone.is_empty()),
+        );
+        let is_in = |store, zone| self.0.store(store).is_some_and(|store| &store.info.zone == zone);
+        let is_exposed = |view: &&RegionView| {
+            view.voters() >= 3
+                && zones.iter().any(|zone| view.has_majority(|replica| is_in(replica.store, *zone)))
+        };
+        let count = self.0.regions.iter().filter(is_exposed).count() as u64;
+        (count > 0 && zones.len() >= 3).then(|| {
+            let cause = format!("{} with a majority in one zone", plural(count, "region"));
+            Condition::new(
+                "one_zone",
+                Severity::Warning,
+                cause,
+                "wait for the moves, or add nodes in the other zones",
+            )
+            .measured()
+        })
     }
 
     /// All conditions: problems, then warnings, then wrong clocks. None is more severe than [`Severity::Degraded`].

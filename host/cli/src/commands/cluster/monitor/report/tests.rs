@@ -271,3 +271,21 @@ fn update_backup_warnings_keeps_a_warning_until_the_scheduler_answers() {
         assert_eq!(known.len(), count);
     }
 }
+
+#[test]
+fn a_majority_in_one_of_three_zones_is_a_warning() {
+    for (zones, count) in [("aabc", 1), ("abca", 0), ("aabb", 0)] {
+        let mut report = four();
+        report.0.stores.iter_mut().zip(zones.chars()).for_each(|(store, zone)| store.info.zone = zone.into());
+        assert_eq!(report.warnings(), vec!["3 regions with a majority in one zone"; count]);
+    }
+}
+
+#[test]
+fn a_lost_data_region_leaves_its_surviving_node_ready() {
+    let mut report = four();
+    report.0.regions[2] = RegionView { leader: None, ..region(1000, (b"\x01m\n", b""), &[1, 2, 4]) };
+    [2, 4].into_iter().for_each(|id| stop(&mut report, id));
+    assert!(report.why_unavailable().is_some());
+    assert_eq!(report.0.why_unready(1, false), None);
+}
