@@ -36,6 +36,8 @@ const STALL_MS: u64 = 3000;
 /// than it is.
 const RECOVERY_MS: u64 = 30_000;
 const RECOVERY_DOUBLINGS_MAX: u32 = 6;
+/// Read faults are forgotten after this many milliseconds in service.
+const FAULT_MEMORY_MS: u64 = 3_600_000;
 
 struct PeerHealth {
     tick: u64,
@@ -58,6 +60,7 @@ pub(super) struct Health {
     pub is_unreadable: bool,
     /// How often that has happened. A store without leaders hardly reads, so each time doubles its recovery.
     read_faults: u32,
+    remembers_until_ms: u64,
     /// The start time of the sync in progress.
     pub syncing_ms: Option<u64>,
     /// The times, in milliseconds, of the first and the latest write that the engine rejected in the current stall.
@@ -206,9 +209,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         health.is_unreadable &= health.recovering.is_some();
         let reads_hang = health.reads.is_faulty_at(self.ticks) && !planted::is(Bug::HangingReadsGoUnseen);
         if reads_hang || !engine.read_errors().is_empty() {
-            health.read_faults += u32::from(!std::mem::replace(&mut health.is_unreadable, true));
+            let is_new = !std::mem::replace(&mut health.is_unreadable, true);
+            health.read_faults = if now.mono_ms < health.remembers_until_ms {
+                health.read_faults + u32::from(is_new)
+            } else {
+                1
+            };
             let recovery_ms = RECOVERY_MS << (health.read_faults - 1).min(RECOVERY_DOUBLINGS_MAX);
             health.recovering = Some((Sickness::Stalled, now.mono_ms + recovery_ms));
+            health.remembers_until_ms = now.mono_ms + recovery_ms + FAULT_MEMORY_MS;
         }
         let state = match (health.free_bytes, health.recovering) {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
