@@ -1,7 +1,7 @@
 //! When a history continues, and when it must not.
 
 use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
-use nokv_core::vfs::IoErrorKind;
+use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile};
 use nokv_db::{Error, Vfs};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{MemFs, Rule};
@@ -30,7 +30,7 @@ fn a_restart_stores_the_moments_of_an_outage_without_a_base() {
     }
     let server = restarted(&server);
     assert_eq!(paths(&server, ".base").len(), 1);
-    assert!(server.store.bytes_read() < 5000);
+    assert!(server.store.bytes_read() < 5000 + (20 << 10), "descriptions, and the last change file");
     assert!(states.into_iter().all(|(at, state)| server.restore(at).unwrap() == Some(state)));
 }
 
@@ -99,4 +99,12 @@ fn a_start_with_the_clock_ahead_prunes_nothing_and_lists_no_future_once_it_is_co
     server.run_after(1000);
     assert!(server.restore(first).unwrap().is_some());
     assert_eq!(server.restore(server.now() + 10_000), Ok(None));
+}
+
+#[test]
+fn a_restart_does_not_continue_a_damaged_last_file() {
+    let server = server(HOURLY);
+    let last = paths(&server, ".log").pop().unwrap();
+    server.store.open(&last, OpenMode::ReadWrite).unwrap().set_len(9).unwrap();
+    assert_eq!(histories(&restarted(&server)), 2);
 }

@@ -146,12 +146,17 @@ impl History {
             || bases.last().is_some_and(|base| base.history != self.id && base.history >> 32 >= self.id >> 32)
             || bases.iter().any(|base| base.history == self.id && base.unix_ms > noted_ms)
         {
-            return Ok(Some("it has files that this copy of the database did not write"));
+            return Ok(Some("it has files of nokv backup, or of another copy of the database"));
         } else if first > 0
             && !stored()
                 .any(|name| name.number == first || (name.number, name.to_ms) == (first - 1, self.stored_ms))
         {
             return Ok(Some("its last files are missing"));
+        }
+        // The destination may have lost power too.
+        match stored().next_back().map(|last| target.archive.read_changes(last)).transpose() {
+            Err(error) if is_damage(&error) => return Ok(Some("its last file is damaged")),
+            read => drop(read?),
         }
         for file in self.unsent.iter_mut().filter(|own| stored().all(|name| own.name != name)) {
             let ops = read_log(&target.db, file.header.since, file.until)?;

@@ -66,7 +66,7 @@ impl Policy {
 
 enum Job<V: Vfs> {
     Base(Box<Upload<V>>),
-    Prune(Prune),
+    Prune(Box<Prune>),
 }
 
 /// The one writer of an archive. Its timers compare times both ways, because the clock can step.
@@ -390,7 +390,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         self.pruned_ms = Some(self.target.db.engine().wall_ms());
         let Some(retention_ms) = self.policy.retention_ms else { return };
         match Prune::new(&self.target.archive, self.clock.watch(&self.target.db), retention_ms, false) {
-            Ok(prune) => self.job = Some(Job::Prune(prune)),
+            Ok(prune) => self.job = Some(Job::Prune(Box::new(prune))),
             Err(error) => self.pruned = Err(error),
         }
     }
