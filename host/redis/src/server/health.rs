@@ -13,8 +13,6 @@ pub(crate) struct Health {
     reporter: Reporter,
     /// The deleted collections that the running cleanup has taken over.
     pub swept_collections: usize,
-    /// How overdue the oldest key was at a gateway's last scan.
-    pub expiry_lag_ms: u64,
     pub(super) backup: Option<std::sync::Arc<std::sync::Mutex<String>>>,
     /// As of the start: a dump that is saved later is no sign that an operator relies on `save`.
     save_warning: std::cell::OnceCell<Option<String>>,

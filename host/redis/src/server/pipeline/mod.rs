@@ -196,11 +196,11 @@ impl Server {
         let flags = entry.command.flags;
         let is_own_write =
             || self.state.is_replica() && flags.has(Flags::WRITE) && !client.borrow().is_master;
-        !is_own_write()
-            && !is_large(args.iter().copied())
-            && (self.state.common.waiting.is_empty() || !self.may_wake(client, entry, args))
-            && !(flags.has(Flags::GROWS) && self.is_full())
-            && self.objection_to(client, entry, args).is_none()
+        !(is_own_write()
+            || is_large(args.iter().copied())
+            || (!self.state.common.waiting.is_empty() && self.may_wake(client, entry, args))
+            || (flags.has(Flags::GROWS) && self.is_full())
+            || self.objection_to(client, entry, args).is_some())
     }
 
     fn run_joined(
