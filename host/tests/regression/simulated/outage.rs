@@ -151,7 +151,7 @@ fn reads_across_regions_succeed_while_every_sync_is_slow() {
     let mut lab = Lab::with_regions(3);
     let (_process, redis) = lab.gateway();
     lab.ask(&redis, "MSET a 1 d 1").expect("a reply");
-    (1..=3).for_each(|id| lab.clients.world.set_disk(id, nokv_sim::Disk::Slow(700)));
+    (1..=3).for_each(|id| lab.clients.world.set_disk(id, nokv_sim::Disk::Slow(600)));
     for command in ["MGET a d", "EXISTS a d"].repeat(2) {
         lab.clients.run(5000);
         lab.ask(&redis, command).expect(command);

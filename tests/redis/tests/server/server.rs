@@ -419,6 +419,10 @@ fn a_client_that_sent_much_while_it_waits_is_missed_when_it_goes() {
     assert_eq!(paused.ask("client setname paused"), "OK");
     send(&mut paused, "set a b\r\n");
     send(&mut paused, &set);
+    // A client that closes without waiting is served.
+    server.until("client list", |list| {
+        ["0", "1"].iter().all(|age| !list.contains(&format!("name=paused age={age} ")))
+    });
     drop(paused);
     server.until("client list", |list| !list.contains("name=paused"));
     assert_eq!(client.ask("client unpause"), "OK");
