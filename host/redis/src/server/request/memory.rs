@@ -156,7 +156,7 @@ impl State {
         self.pool.set_capacity(self.pool_capacity(), self.clients.len());
     }
 
-    /// See [`Pool::allowance`](super::Pool::allowance).
+    /// What a client may hold of each kind without an account.
     #[doc(hidden)]
     #[inline]
     pub fn allowance(&self) -> usize {
