@@ -27,7 +27,7 @@ fn refusals(lab: &Lab) -> u64 {
 #[test]
 fn writes_above_the_limit_are_delayed_and_take_effect_once() {
     const BOTH: &str = "EVAL \"redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])\" 2 a d";
-    for faults in [Faults::NONE, Faults::SOME] {
+    for (faults, may_refuse) in [(Faults::NONE, false), (Faults::SOME, true)] {
         let mut lab = limited(3);
         let (_, redis) = lab.gateway();
         let clients = connect(&mut lab, 3);
@@ -36,7 +36,13 @@ fn writes_above_the_limit_are_delayed_and_take_effect_once() {
         for _ in 0..30 {
             let answers = numbered(&mut lab, &clients, &[&["INCR a"], &[BOTH], &["INCR a"]]);
             let answers = answers.into_iter().flat_map(|(answers, _)| answers);
-            counts.extend(answers.map(|answer| answer.expect("a count").number()));
+            for (mut answer, command) in answers.zip(["INCR a", BOTH, "INCR a"]) {
+                // The window and one lost message use up the deadline of three seconds.
+                if may_refuse && answer == Err(super::gateway::Failed::Refused) {
+                    answer = lab.ask(&redis, command);
+                }
+                counts.push(answer.expect("a count").number());
+            }
         }
         counts.sort_unstable();
         assert_eq!(counts, Vec::from_iter(1..=90));
