@@ -25,14 +25,14 @@ pub const COMMANDS: &[Command] = &[Command {
     flags: Flags::KEYLESS,
     group: "server",
     since: "6.0.0",
-    summary: "A container for Access List Control commands.",
+    summary: "Groups the subcommands that manage users and their permissions.",
     subcommands: &[
         Command {
             name: "cat",
             arity: -2,
             flags: USUAL,
             handler: cat,
-            summary: "Lists the ACL categories, or the commands inside a category.",
+            summary: "Names all permission categories, or the commands of one.",
             usage: "[category]",
             ..SUB
         },
@@ -41,7 +41,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: -3,
             flags: CHANGES,
             handler: delete,
-            summary: "Deletes ACL users, and terminates their connections.",
+            summary: "Removes users and disconnects their clients.",
             usage: "username [username ...]",
             ..SUB
         },
@@ -50,7 +50,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: -4,
             handler: dry_run,
             since: "7.0.0",
-            summary: "Simulates the execution of a command by a user, without executing the command.",
+            summary: "Tests whether a user's permissions would allow a command.",
             usage: "username command [arg [arg ...]]",
             ..SUB
         },
@@ -59,7 +59,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: -2,
             flags: USUAL,
             handler: generate,
-            summary: "Generates a pseudorandom, secure password that can be used to identify ACL users.",
+            summary: "Draws a random password in hexadecimal.",
             usage: "[bits]",
             ..SUB
         },
@@ -67,7 +67,7 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "getuser",
             arity: 3,
             handler: get,
-            summary: "Lists the ACL rules of a user.",
+            summary: "Shows one user's flags, password hashes and permissions.",
             usage: "username",
             ..SUB
         },
@@ -77,7 +77,7 @@ pub const COMMANDS: &[Command] = &[Command {
             handler: |call| {
                 Ok(Reply::Array(call.state.acl.all().map(|user| Reply::bulk(user.line())).collect()))
             },
-            summary: "Dumps the effective rules in ACL file format.",
+            summary: "Shows each user as a line of rules.",
             ..SUB
         },
         Command {
@@ -85,7 +85,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: CHANGES,
             handler: load,
-            summary: "Reloads the rules from the configured ACL file.",
+            summary: "Replaces the users with those in the aclfile.",
             ..SUB
         },
         Command {
@@ -93,7 +93,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: -2,
             flags: ADMIN,
             handler: log,
-            summary: "Lists recent security events generated due to ACL rules.",
+            summary: "Shows or clears the record of denied commands and logins.",
             usage: "[count | RESET]",
             ..SUB
         },
@@ -102,7 +102,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: CHANGES,
             handler: save,
-            summary: "Saves the effective ACL rules in the configured ACL file.",
+            summary: "Writes all users to the aclfile.",
             ..SUB
         },
         Command {
@@ -110,7 +110,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: -3,
             flags: CHANGES,
             handler: set,
-            summary: "Creates and modifies an ACL user and its rules.",
+            summary: "Applies rules to a user, adding the user if needed.",
             usage: "username [rule [rule ...]]",
             ..SUB
         },
@@ -120,7 +120,7 @@ pub const COMMANDS: &[Command] = &[Command {
             handler: |call| {
                 Ok(Reply::Array(call.state.acl.all().map(|user| Reply::bulk(&user.name)).collect()))
             },
-            summary: "Lists all ACL users.",
+            summary: "Names every user.",
             ..SUB
         },
         Command {
@@ -131,7 +131,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 let client = call.client.borrow();
                 Ok(Reply::bulk(client.user.as_ref().map_or(DEFAULT, |user| &user.name)))
             },
-            summary: "Returns the authenticated username of the current connection.",
+            summary: "Names the user that this connection is logged in as.",
             ..SUB
         },
         HELP,

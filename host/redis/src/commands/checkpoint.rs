@@ -12,7 +12,7 @@ pub const COMMANDS: &[Command] = &[Command {
     handler: checkpoint,
     group: "server",
     since: "7.2.0",
-    summary: "Copies the whole database to a new directory of the server's machine; not a command of Redis.",
+    summary: "Writes a consistent copy of the database to a directory on the server.",
     usage: "directory",
     ..Command::NEW
 }];

@@ -22,14 +22,14 @@ pub const COMMANDS: &[Command] = &[Command {
     flags: Flags::KEYLESS,
     group: "connection",
     since: "2.4.0",
-    summary: "A container for client connection commands.",
+    summary: "Groups the subcommands that inspect and control connections.",
     subcommands: &[
         Command {
             name: "caching",
             arity: 3,
             handler: tracking::caching,
             since: "6.0.0",
-            summary: "Instructs the server whether to track the keys in the next request.",
+            summary: "Opts the next command in or out of key tracking.",
             usage: "<YES | NO>",
             ..SUB
         },
@@ -41,7 +41,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 Ok(if name.is_empty() { Reply::Nil } else { Reply::Bulk(name) })
             },
             since: "2.6.9",
-            summary: "Returns the name of the connection.",
+            summary: "Reads the label that CLIENT SETNAME gave this connection.",
             ..SUB
         },
         Command {
@@ -49,7 +49,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             handler: |call| Ok(tracking::redirect(call)),
             since: "6.0.0",
-            summary: "Returns the client ID to which the connection's tracking notifications are redirected.",
+            summary: "Reports which client receives this connection's invalidations.",
             ..SUB
         },
         Command {
@@ -57,7 +57,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             handler: |call| Ok(Reply::count(call.client.borrow().id)),
             since: "5.0.0",
-            summary: "Returns the unique client ID of the connection.",
+            summary: "Reports the number that identifies this connection.",
             ..SUB
         },
         Command {
@@ -65,7 +65,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             handler: |call| Ok(Reply::Verbatim("txt", line(&call.client.borrow()) + "\n")),
             since: "6.2.0",
-            summary: "Returns information about the connection.",
+            summary: "Shows this connection's line of CLIENT LIST.",
             ..SUB
         },
         Command {
@@ -74,7 +74,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: ADMIN,
             handler: kill,
             since: "2.4.0",
-            summary: "Terminates open connections.",
+            summary: "Disconnects the clients that match an address or filters.",
             usage: "<ip:port | [ID client-id] [TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [USER username] [ADDR \
                     ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE seconds]>",
             ..SUB
@@ -85,7 +85,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: ADMIN,
             handler: list,
             since: "2.4.0",
-            summary: "Lists open connections.",
+            summary: "Describes the connected clients, one on each line.",
             usage: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]",
             ..SUB
         },
@@ -99,7 +99,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 Ok(Reply::Ok)
             },
             since: "7.0.0",
-            summary: "Sets the client eviction mode of the connection.",
+            summary: "Chooses whether this connection is exempt from eviction by maxmemory-clients.",
             usage: "<ON | OFF>",
             ..SUB
         },
@@ -112,7 +112,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 Ok(Reply::Ok)
             },
             since: "7.2.0",
-            summary: "Controls whether commands sent by the client affect the LRU/LFU of accessed keys.",
+            summary: "Chooses whether this connection leaves the usage records of keys unchanged.",
             usage: "<ON | OFF>",
             ..SUB
         },
@@ -122,7 +122,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: ADMIN,
             handler: pause,
             since: "3.0.0",
-            summary: "Suspends commands processing.",
+            summary: "Holds back all commands, or only writes, for a number of milliseconds.",
             usage: "timeout [WRITE | ALL]",
             ..SUB
         },
@@ -131,7 +131,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 3,
             handler: reply,
             since: "3.2.0",
-            summary: "Instructs the server whether to reply to commands.",
+            summary: "Turns this connection's replies on or off, or skips the next one.",
             usage: "<ON | OFF | SKIP>",
             ..SUB
         },
@@ -140,7 +140,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 4,
             handler: set_info,
             since: "7.2.0",
-            summary: "Sets information specific to the client or connection.",
+            summary: "Records the name or version of this connection's client library.",
             usage: "<LIB-NAME libname | LIB-VER libver>",
             ..SUB
         },
@@ -156,7 +156,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 Ok(Reply::Ok)
             },
             since: "2.6.9",
-            summary: "Sets the connection name.",
+            summary: "Labels this connection in CLIENT LIST.",
             usage: "connection-name",
             ..SUB
         },
@@ -166,7 +166,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: USUAL.and(Flags::READS_SHARED),
             handler: tracking::tracking,
             since: "6.0.0",
-            summary: "Controls server-assisted client-side caching for the connection.",
+            summary: "Turns invalidation messages for a client's cache on or off.",
             usage: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
             ..SUB
         },
@@ -175,7 +175,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             handler: |call| Ok(tracking::info(call)),
             since: "6.2.0",
-            summary: "Returns information about server-assisted client-side caching for the connection.",
+            summary: "Shows this connection's tracking mode, redirection and prefixes.",
             ..SUB
         },
         Command {
@@ -184,7 +184,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: ADMIN,
             handler: unblock,
             since: "5.0.0",
-            summary: "Unblocks a client blocked by a blocking command from a different connection.",
+            summary: "Ends another client's blocking command with a timeout or an error.",
             usage: "client-id [TIMEOUT | ERROR]",
             ..SUB
         },
@@ -200,7 +200,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 Ok(Reply::Ok)
             },
             since: "6.2.0",
-            summary: "Resumes processing commands from paused clients.",
+            summary: "Ends a CLIENT PAUSE early.",
             ..SUB
         },
         HELP,

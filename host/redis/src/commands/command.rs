@@ -74,7 +74,7 @@ pub const HELP: Command = Command {
     flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
     handler: help,
     group: "server",
-    summary: "Returns helpful text about the different subcommands.",
+    summary: "Lists the subcommands with their syntax.",
     ..Command::NEW
 };
 

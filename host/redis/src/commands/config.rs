@@ -27,14 +27,14 @@ pub const COMMANDS: &[Command] = &[Command {
     flags: Flags::KEYLESS,
     group: "server",
     since: "2.0.0",
-    summary: "A container for server configuration commands.",
+    summary: "Groups the subcommands that read and change settings.",
     subcommands: &[
         Command {
             name: "get",
             arity: -3,
             flags: ADMIN.and(Flags::READS_SHARED),
             handler: get,
-            summary: "Returns the effective values of configuration parameters.",
+            summary: "Reads the settings whose names fit glob patterns.",
             usage: "parameter [parameter ...]",
             ..SUB
         },
@@ -43,7 +43,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: -4,
             flags: ADMIN.and(Flags::CHANGES_SHARED),
             handler: set,
-            summary: "Sets configuration parameters in-flight.",
+            summary: "Changes settings without a restart.",
             usage: "parameter value [parameter value ...]",
             ..SUB
         },
@@ -51,7 +51,7 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "resetstat",
             arity: 2,
             handler: reset_statistics,
-            summary: "Resets the server's statistics.",
+            summary: "Zeroes the counters that INFO reports.",
             ..SUB
         },
         Command {
@@ -60,7 +60,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: ADMIN.and(Flags::CHANGES_SHARED),
             handler: rewrite,
             since: "2.8.0",
-            summary: "Persists the effective configuration to file.",
+            summary: "Updates the configuration file with the current settings.",
             ..SUB
         },
         HELP,

@@ -24,7 +24,7 @@ pub const COMMANDS: &[Command] = &[
         flags: ALWAYS.and(Flags::NO_AUTH).and(Flags::ALLOW_BUSY),
         handler: quit,
         group: "connection",
-        summary: "Closes the connection.",
+        summary: "Answers OK and disconnects.",
         ..Command::NEW
     },
     Command {
@@ -33,7 +33,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hello,
         group: "connection",
         since: "6.0.0",
-        summary: "Handshakes with the server.",
+        summary: "Chooses RESP2 or RESP3, optionally logs in, and describes the server.",
         usage: "[protover [AUTH username password] [SETNAME clientname]]",
         ..Command::NEW
     },
@@ -43,7 +43,7 @@ pub const COMMANDS: &[Command] = &[
         flags: LOGS_IN,
         handler: auth,
         group: "connection",
-        summary: "Authenticates the connection.",
+        summary: "Logs in with a password, as the named user or as default.",
         usage: "[username] password",
         ..Command::NEW
     },
@@ -54,7 +54,7 @@ pub const COMMANDS: &[Command] = &[
         handler: reset,
         group: "connection",
         since: "6.2.0",
-        summary: "Resets the connection.",
+        summary: "Puts this connection back into the state of a new one.",
         ..Command::NEW
     },
 ];

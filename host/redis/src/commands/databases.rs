@@ -11,7 +11,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         handler: flushdb,
         group: "server",
-        summary: "Remove all keys from the current database.",
+        summary: "Empties the selected database; ASYNC and SYNC are equivalent.",
         usage: "[ASYNC | SYNC]",
         ..Command::NEW
     },
@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         handler: flushall,
         group: "server",
-        summary: "Removes all keys from all databases.",
+        summary: "Empties every database; ASYNC and SYNC are equivalent.",
         usage: "[ASYNC | SYNC]",
         ..Command::NEW
     },
@@ -31,7 +31,7 @@ pub const COMMANDS: &[Command] = &[
         handler: swapdb,
         group: "server",
         since: "4.0.0",
-        summary: "Swaps two Redis databases.",
+        summary: "Exchanges the numbers of two databases without moving data.",
         usage: "index1 index2",
         ..Command::NEW
     },

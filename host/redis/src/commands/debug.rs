@@ -16,14 +16,14 @@ pub const COMMANDS: &[Command] = &[Command {
     arity: -2,
     group: "server",
     flags: ADMIN.and(Flags::KEYLESS),
-    summary: "A container for debugging commands.",
+    summary: "Groups the subcommands for tests, which need enable-debug-command.",
     subcommands: &[
         Command {
             name: "object",
             arity: 3,
             flags: SUB.flags.and(Flags::NO_TOUCH),
             handler: object,
-            summary: "Shows how a key is stored.",
+            summary: "Shows a key's estimated encoding and the length of its stored row.",
             usage: "key",
             ..SUB
         },
@@ -32,7 +32,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 3,
             flags: SUB.flags.and(Flags::KEYLESS),
             handler: protocol,
-            summary: "Replies with an example of a type of the protocol.",
+            summary: "Sends a sample reply of the named RESP type.",
             usage: "type",
             ..SUB
         },
@@ -45,7 +45,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 call.state.config.active_expire = call.args[2] != b"0";
                 Ok(Reply::Ok)
             },
-            summary: "Keys expire by themselves (1), or when they are looked at (0).",
+            summary: "Turns the background deletion of expired keys on or off.",
             usage: "<0 | 1>",
             ..SUB
         },
@@ -58,7 +58,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 call.state.scripts.may_run_all = call.args[2] != b"0";
                 Ok(Reply::Ok)
             },
-            summary: "Scripts may run all commands (1), or not those that are not for them (0).",
+            summary: "Chooses whether scripts may call commands that are normally closed to them.",
             usage: "<0 | 1>",
             ..SUB
         },
@@ -74,7 +74,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 }
                 Ok(Reply::Ok)
             },
-            summary: "Stops the server for a time.",
+            summary: "Stalls all clients for a number of seconds.",
             usage: "seconds",
             ..SUB
         },

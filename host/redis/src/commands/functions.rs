@@ -26,26 +26,31 @@ const FUNCTION: Command =
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
-    Command { name: "fcall", handler: run, summary: "Invokes a function.", ..FCALL },
+    Command {
+        name: "fcall",
+        handler: run,
+        summary: "Runs a Lua function of a loaded library atomically.",
+        ..FCALL
+    },
     Command {
         name: "fcall_ro",
         flags: RUN.and(Flags::READ),
         handler: run,
-        summary: "Invokes a read-only function.",
+        summary: "Like FCALL, for functions that do not write.",
         ..FCALL
     },
     Command {
         name: "function",
         arity: -2,
         flags: FUNCTION.flags.and(Flags::KEYLESS),
-        summary: "A container for function commands.",
+        summary: "Groups the subcommands that manage Lua function libraries.",
         subcommands: &[
             Command {
                 name: "delete",
                 arity: 3,
                 flags: CHANGES,
                 handler: delete,
-                summary: "Deletes a library and its functions.",
+                summary: "Unloads one library.",
                 usage: "library-name",
                 ..FUNCTION
             },
@@ -57,7 +62,7 @@ pub const COMMANDS: &[Command] = &[
                     let libraries = call.state.scripts.libraries.all().values();
                     Ok(Reply::Bulk(rdb::functions::write(libraries.map(|library| &library.code[..]))))
                 },
-                summary: "Dumps all libraries into a serialized binary payload.",
+                summary: "Encodes every library as a payload for FUNCTION RESTORE.",
                 ..FUNCTION
             },
             Command {
@@ -65,7 +70,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: -2,
                 flags: CHANGES,
                 handler: flush,
-                summary: "Deletes all libraries and functions.",
+                summary: "Unloads every library.",
                 usage: "[ASYNC | SYNC]",
                 ..FUNCTION
             },
@@ -75,7 +80,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: 2,
                 flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY).and(Flags::KEYLESS),
                 handler: |call| kill(call, true),
-                summary: "Terminates a function during execution.",
+                summary: "Stops slow functions that have not written yet.",
                 ..FUNCTION
             },
             Command {
@@ -83,7 +88,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: -2,
                 flags: SHOWS,
                 handler: list,
-                summary: "Returns information about all libraries.",
+                summary: "Describes the loaded libraries, optionally with their source.",
                 usage: "[LIBRARYNAME library-name-pattern] [WITHCODE]",
                 ..FUNCTION
             },
@@ -92,7 +97,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: -3,
                 flags: CHANGES.and(Flags::GROWS),
                 handler: load,
-                summary: "Creates a library.",
+                summary: "Compiles and stores a Lua library, and registers its functions.",
                 usage: "[REPLACE] function-code",
                 ..FUNCTION
             },
@@ -101,7 +106,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: -3,
                 flags: CHANGES.and(Flags::GROWS),
                 handler: restore,
-                summary: "Restores all libraries from a payload.",
+                summary: "Loads the libraries of a FUNCTION DUMP payload.",
                 usage: "serialized-value [FLUSH | APPEND | REPLACE]",
                 ..FUNCTION
             },
@@ -110,7 +115,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: 2,
                 flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY).and(Flags::KEYLESS),
                 handler: stats,
-                summary: "Returns information about a function during execution.",
+                summary: "Shows any slow running function, and counts libraries and functions.",
                 ..FUNCTION
             },
         ],

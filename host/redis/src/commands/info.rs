@@ -17,7 +17,7 @@ pub const COMMANDS: &[Command] = &[Command {
     flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
     handler: info,
     group: "server",
-    summary: "Returns information and statistics about the server.",
+    summary: "Reports the server's state and counters as sections of text.",
     usage: "[section [section ...]]",
     ..Command::NEW
 }];

@@ -14,13 +14,13 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "slowlog",
         arity: -2,
-        summary: "A container for slow log commands.",
+        summary: "Groups the subcommands for the record of slow commands.",
         subcommands: &[
             Command {
                 name: "get",
                 arity: -2,
                 handler: slow_commands,
-                summary: "Returns the slow log's entries.",
+                summary: "Shows the latest slow commands, ten by default.",
                 usage: "[count]",
                 ..SLOWLOG
             },
@@ -28,7 +28,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "len",
                 arity: 2,
                 handler: |call| Ok(Reply::count(call.state.slow.commands.len())),
-                summary: "Returns the number of entries in the slow log.",
+                summary: "Counts the recorded slow commands.",
                 ..SLOWLOG
             },
             Command {
@@ -38,7 +38,7 @@ pub const COMMANDS: &[Command] = &[
                     call.state.slow.commands.clear();
                     Ok(Reply::Ok)
                 },
-                summary: "Clears all entries from the slow log.",
+                summary: "Forgets the recorded slow commands.",
                 ..SLOWLOG
             },
             HELP,
@@ -49,13 +49,13 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "latency",
         arity: -2,
-        summary: "A container for latency diagnostics commands.",
+        summary: "Groups the subcommands that report delays.",
         subcommands: &[
             Command {
                 name: "doctor",
                 arity: 2,
                 handler: doctor,
-                summary: "Returns a human-readable latency analysis report.",
+                summary: "Summarizes the recorded latency spikes as text.",
                 ..LATENCY
             },
             Command {
@@ -63,7 +63,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: -2,
                 handler: histogram,
                 since: "7.0.0",
-                summary: "Returns the cumulative distribution of latencies of a subset or all commands.",
+                summary: "Shows the run times of commands in power-of-two buckets of microseconds.",
                 usage: "[command [command ...]]",
                 ..LATENCY
             },
@@ -71,7 +71,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "history",
                 arity: 3,
                 handler: history,
-                summary: "Returns timestamp-latency samples for an event.",
+                summary: "Lists the time and duration of one event's recorded spikes.",
                 usage: "event",
                 ..LATENCY
             },
@@ -79,14 +79,14 @@ pub const COMMANDS: &[Command] = &[
                 name: "latest",
                 arity: 2,
                 handler: latest,
-                summary: "Returns the latest latency samples for all events.",
+                summary: "Shows each event's newest spike and its longest duration.",
                 ..LATENCY
             },
             Command {
                 name: "reset",
                 arity: -2,
                 handler: reset,
-                summary: "Resets the latency data for one or more events.",
+                summary: "Forgets the spikes of the named events, or of all.",
                 usage: "[event [event ...]]",
                 ..LATENCY
             },

@@ -21,7 +21,7 @@ pub const COMMANDS: &[Command] = &[Command {
     flags: Flags::KEYLESS,
     since: "4.0.0",
     group: "server",
-    summary: "A container for memory diagnostics commands.",
+    summary: "Groups the subcommands that report memory use and stored sizes.",
     subcommands: &[
         Command {
             name: "doctor",
@@ -34,7 +34,7 @@ pub const COMMANDS: &[Command] = &[Command {
                         .to_owned(),
                 ))
             },
-            summary: "Outputs a memory problems report.",
+            summary: "Answers a fixed note that data is on disk; it analyzes nothing.",
             ..SUB
         },
         Command {
@@ -44,7 +44,7 @@ pub const COMMANDS: &[Command] = &[Command {
             handler: |_| {
                 Ok(Reply::Verbatim("txt", "Stats not supported for the current allocator".to_owned()))
             },
-            summary: "Returns the allocator statistics.",
+            summary: "Answers a fixed note that allocator statistics are unavailable.",
             ..SUB
         },
         Command {
@@ -55,7 +55,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 PROCESS_MEMORY.get().inspect(|memory| (memory.release)());
                 Ok(Reply::Ok)
             },
-            summary: "Asks the allocator to release memory.",
+            summary: "Gives unused heap memory back to the operating system, where possible.",
             ..SUB
         },
         Command {
@@ -63,7 +63,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: SUB.flags.and(Flags::KEYLESS),
             handler: stats,
-            summary: "Returns details about memory usage.",
+            summary: "Breaks down the process's memory, and reports the data's size on disk.",
             ..SUB
         },
         Command {
@@ -72,7 +72,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: Flags::READ.and(Flags::NO_TOUCH),
             keys: Keys::Range { first: 2, last: 2, step: 1 },
             handler: usage,
-            summary: "Estimates the bytes that a key takes in the store.",
+            summary: "Estimates a key's stored size in bytes, rather than its use of RAM.",
             usage: "key [SAMPLES count]",
             ..SUB
         },

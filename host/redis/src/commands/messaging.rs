@@ -25,7 +25,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: LISTEN,
         handler: |call| subscribe(call, &CHANNELS),
-        summary: "Listens for messages published to channels.",
+        summary: "Subscribes this connection to channels by name.",
         usage: "channel [channel ...]",
         ..PUBSUB
     },
@@ -34,7 +34,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: LISTEN,
         handler: |call| subscribe(call, &PATTERNS),
-        summary: "Listens for messages published to channels that match one or more patterns.",
+        summary: "Subscribes this connection to channels by glob pattern.",
         usage: "pattern [pattern ...]",
         ..PUBSUB
     },
@@ -44,7 +44,7 @@ pub const COMMANDS: &[Command] = &[
         flags: LISTEN,
         handler: |call| subscribe(call, &SHARD_CHANNELS),
         since: "7.0.0",
-        summary: "Listens for messages published to shard channels.",
+        summary: "Subscribes this connection to shard channels.",
         usage: "shardchannel [shardchannel ...]",
         ..PUBSUB
     },
@@ -52,7 +52,7 @@ pub const COMMANDS: &[Command] = &[
         name: "unsubscribe",
         flags: LISTEN,
         handler: |call| unsubscribe(call, &CHANNELS),
-        summary: "Stops listening to messages posted to channels.",
+        summary: "Ends the named channel subscriptions, or all of them.",
         usage: "[channel [channel ...]]",
         ..PUBSUB
     },
@@ -60,7 +60,7 @@ pub const COMMANDS: &[Command] = &[
         name: "punsubscribe",
         flags: LISTEN,
         handler: |call| unsubscribe(call, &PATTERNS),
-        summary: "Stops listening to messages published to channels that match one or more patterns.",
+        summary: "Ends the named pattern subscriptions, or all of them.",
         usage: "[pattern [pattern ...]]",
         ..PUBSUB
     },
@@ -69,7 +69,7 @@ pub const COMMANDS: &[Command] = &[
         flags: LISTEN,
         handler: |call| unsubscribe(call, &SHARD_CHANNELS),
         since: "7.0.0",
-        summary: "Stops listening to messages posted to shard channels.",
+        summary: "Ends the named shard channel subscriptions, or all of them.",
         usage: "[shardchannel [shardchannel ...]]",
         ..PUBSUB
     },
@@ -77,7 +77,7 @@ pub const COMMANDS: &[Command] = &[
         name: "pubsub",
         arity: -2,
         flags: ASK,
-        summary: "A container for Pub/Sub commands.",
+        summary: "Groups the subcommands that inspect subscriptions.",
         since: "2.8.0",
         subcommands: &[
             Command {
@@ -86,7 +86,7 @@ pub const COMMANDS: &[Command] = &[
                 flags: ASK,
                 handler: |call| channels(call, Topic::Channel),
                 since: "2.8.0",
-                summary: "Returns the active channels.",
+                summary: "Lists the channels that have subscribers.",
                 usage: "[pattern]",
                 ..PUBSUB
             },
@@ -96,7 +96,7 @@ pub const COMMANDS: &[Command] = &[
                 flags: ASK,
                 handler: |call| Ok(Reply::count(call.state.subscribed_count(Topic::Pattern))),
                 since: "2.8.0",
-                summary: "Returns a count of unique pattern subscriptions.",
+                summary: "Counts the distinct patterns that have subscribers.",
                 ..PUBSUB
             },
             Command {
@@ -105,7 +105,7 @@ pub const COMMANDS: &[Command] = &[
                 flags: ASK,
                 handler: |call| Ok(listeners(call, Topic::Channel)),
                 since: "2.8.0",
-                summary: "Returns a count of subscribers to channels.",
+                summary: "Counts the subscribers of each named channel.",
                 usage: "[channel [channel ...]]",
                 ..PUBSUB
             },
@@ -115,7 +115,7 @@ pub const COMMANDS: &[Command] = &[
                 flags: ASK,
                 handler: |call| channels(call, Topic::Shard),
                 since: "7.0.0",
-                summary: "Returns the active shard channels.",
+                summary: "Lists the shard channels that have subscribers.",
                 usage: "[pattern]",
                 ..PUBSUB
             },
@@ -125,7 +125,7 @@ pub const COMMANDS: &[Command] = &[
                 flags: ASK,
                 handler: |call| Ok(listeners(call, Topic::Shard)),
                 since: "7.0.0",
-                summary: "Returns the count of subscribers of shard channels.",
+                summary: "Counts the subscribers of each named shard channel.",
                 usage: "[shardchannel [shardchannel ...]]",
                 ..PUBSUB
             },

@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
         flags: ADMIN.and(Flags::STALE).and(Flags::KEYLESS),
         handler: |_| Err(Fail::of("ERR FAILOVER is not supported: use REPLICAOF NO ONE on the replica")),
         since: "6.2.0",
-        summary: "Starts a coordinated failover from a server to one of its replicas.",
+        summary: "Always fails; use REPLICAOF NO ONE on the replica instead.",
         usage: "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
         ..SERVER
     },
@@ -30,7 +30,7 @@ pub const COMMANDS: &[Command] = &[
         flags: ADMIN.and(Flags::NO_MULTI),
         handler: master::sync,
         since: "2.8.0",
-        summary: "An internal command used in replication.",
+        summary: "Streams writes to a replica from its offset, or after a full snapshot.",
         usage: "replicationid offset",
         ..SERVER
     },
@@ -39,7 +39,7 @@ pub const COMMANDS: &[Command] = &[
         flags: ADMIN.and(Flags::LOADING).and(Flags::STALE).and(Flags::ALLOW_BUSY).and(Flags::KEYLESS),
         handler: master::replconf,
         since: "3.0.0",
-        summary: "An internal command for configuring the replication stream.",
+        summary: "Carries a replica's options and acknowledged offset to its master.",
         ..SERVER
     },
     Command {
@@ -48,7 +48,7 @@ pub const COMMANDS: &[Command] = &[
         flags: ADMIN.and(Flags::STALE),
         handler: replicaof,
         since: "5.0.0",
-        summary: "Configures a server as replica of another, or promotes it to a master.",
+        summary: "Starts following a master, or stops with NO ONE.",
         usage: "<host port | NO ONE>",
         ..SERVER
     },
@@ -58,7 +58,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::KEYLESS),
         handler: role,
         since: "2.8.12",
-        summary: "Returns the replication role.",
+        summary: "Reports whether this server is a master or a replica, with its offset and peers.",
         ..SERVER
     },
     Command {
@@ -66,7 +66,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: ADMIN.and(Flags::STALE),
         handler: replicaof,
-        summary: "Sets a server as a replica of another, or promotes it to being a master.",
+        summary: "Another name for REPLICAOF.",
         usage: "<host port | NO ONE>",
         ..SERVER
     },
@@ -75,7 +75,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 1,
         flags: ADMIN.and(Flags::NO_MULTI),
         handler: master::sync,
-        summary: "An internal command used in replication.",
+        summary: "Sends a replica a full snapshot, then streams writes to it.",
         ..SERVER
     },
     Command {
@@ -85,8 +85,7 @@ pub const COMMANDS: &[Command] = &[
         handler: wait,
         group: "generic",
         since: "3.0.0",
-        summary: "Blocks until the asynchronous replication of all preceding write commands sent by the connection is \
-                  completed.",
+        summary: "Waits until enough replicas have the earlier writes, or until a timeout.",
         usage: "numreplicas timeout",
         ..Command::NEW
     },
@@ -97,8 +96,7 @@ pub const COMMANDS: &[Command] = &[
         handler: waitaof,
         group: "generic",
         since: "7.2.0",
-        summary: "Blocks until all of the preceding write commands sent by the connection are durable here, and at \
-                  replicas.",
+        summary: "Syncs the write-ahead log, and can wait for replicas to sync too.",
         usage: "numlocal numreplicas timeout",
         ..Command::NEW
     },

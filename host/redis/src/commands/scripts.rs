@@ -22,19 +22,24 @@ const SCRIPT: Command =
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
-    Command { name: "eval", handler: run, summary: "Executes a server-side Lua script.", ..EVAL },
+    Command {
+        name: "eval",
+        handler: run,
+        summary: "Runs Lua source atomically with the given keys and arguments.",
+        ..EVAL
+    },
     Command {
         name: "eval_ro",
         flags: RUN.and(Flags::READ),
         handler: run,
         since: "7.0.0",
-        summary: "Executes a read-only server-side Lua script.",
+        summary: "Like EVAL, but the script may not write.",
         ..EVAL
     },
     Command {
         name: "evalsha",
         handler: run,
-        summary: "Executes a server-side Lua script by SHA1 digest.",
+        summary: "Like EVAL, for a cached script named by its SHA-1.",
         usage: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
         ..EVAL
     },
@@ -43,7 +48,7 @@ pub const COMMANDS: &[Command] = &[
         flags: RUN.and(Flags::READ),
         handler: run,
         since: "7.0.0",
-        summary: "Executes a read-only server-side Lua script by SHA1 digest.",
+        summary: "Like EVALSHA, but the script may not write.",
         usage: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
         ..EVAL
     },
@@ -51,7 +56,7 @@ pub const COMMANDS: &[Command] = &[
         name: "script",
         arity: -2,
         flags: SCRIPT.flags.and(Flags::KEYLESS),
-        summary: "A container for Lua scripts management commands.",
+        summary: "Groups the subcommands that manage cached and running scripts.",
         subcommands: &[
             Command {
                 name: "debug",
@@ -59,7 +64,7 @@ pub const COMMANDS: &[Command] = &[
                 flags: SCRIPT.flags.and(Flags::KEYLESS),
                 handler: debug,
                 since: "3.2.0",
-                summary: "Sets the debug mode of server-side Lua scripts.",
+                summary: "Accepts only NO, because there is no script debugger.",
                 usage: "<YES | SYNC | NO>",
                 ..SCRIPT
             },
@@ -68,7 +73,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: -3,
                 flags: SCRIPT.flags.and(Flags::KEYLESS).and(Flags::READS_SHARED),
                 handler: exists,
-                summary: "Determines whether server-side Lua scripts exist in the script cache.",
+                summary: "Tests, for each SHA-1, whether its script is cached.",
                 usage: "sha1 [sha1 ...]",
                 ..SCRIPT
             },
@@ -77,7 +82,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: -2,
                 flags: SCRIPT.flags.and(Flags::KEYLESS).and(Flags::CHANGES_SHARED),
                 handler: flush,
-                summary: "Removes all server-side Lua scripts from the script cache.",
+                summary: "Forgets every cached script.",
                 usage: "[ASYNC | SYNC]",
                 ..SCRIPT
             },
@@ -87,7 +92,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: 2,
                 flags: Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY).and(Flags::KEYLESS),
                 handler: |call| kill(call, false),
-                summary: "Terminates a server-side Lua script during execution.",
+                summary: "Stops slow scripts that have not written yet.",
                 ..SCRIPT
             },
             Command {
@@ -95,7 +100,7 @@ pub const COMMANDS: &[Command] = &[
                 arity: 3,
                 flags: Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::KEYLESS).and(Flags::CHANGES_SHARED),
                 handler: load,
-                summary: "Loads a server-side Lua script to the script cache.",
+                summary: "Compiles and caches a script, and returns its SHA-1.",
                 usage: "script",
                 ..SCRIPT
             },

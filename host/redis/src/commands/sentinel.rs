@@ -36,26 +36,31 @@ pub(super) const COMMANDS: &[Command] = &[Command {
     flags: Flags::KEYLESS,
     group: "server",
     since: "2.8.4",
-    summary: "A container for Redis Sentinel commands.",
+    summary: "Groups the subcommands with which this server acts as its own Sentinel.",
     subcommands: &[
         Command {
             name: "get-master-addr-by-name",
             handler: master_address,
-            summary: "Returns the port and address of a master.",
+            summary: "Tells a client which host and port to use as the master.",
             ..SUB
         },
         Command {
             name: "get-primary-addr-by-name",
             handler: master_address,
-            summary: "Valkey's name for GET-MASTER-ADDR-BY-NAME.",
+            summary: "Another name for SENTINEL GET-MASTER-ADDR-BY-NAME.",
             ..SUB
         },
-        Command { name: "master", handler: named_master, summary: "Returns the state of a master.", ..SUB },
+        Command {
+            name: "master",
+            handler: named_master,
+            summary: "Describes the server that clients should use as the master.",
+            ..SUB
+        },
         Command {
             name: "masters",
             arity: 2,
             handler: masters,
-            summary: "Returns a list of monitored masters.",
+            summary: "Like SENTINEL MASTER, as a list and without a name.",
             usage: "",
             ..SUB
         },
@@ -64,7 +69,7 @@ pub(super) const COMMANDS: &[Command] = &[Command {
             arity: 2,
             handler: |call| Ok(Reply::bulk(&call.state.run_id)),
             since: "6.2.0",
-            summary: "Returns the Sentinel instance ID.",
+            summary: "Reports this server's run ID.",
             usage: "",
             ..SUB
         },
@@ -72,30 +77,30 @@ pub(super) const COMMANDS: &[Command] = &[Command {
             name: "primaries",
             arity: 2,
             handler: masters,
-            summary: "Valkey's name for MASTERS.",
+            summary: "Another name for SENTINEL MASTERS.",
             usage: "",
             ..SUB
         },
-        Command { name: "primary", handler: named_master, summary: "Valkey's name for MASTER.", ..SUB },
+        Command {
+            name: "primary",
+            handler: named_master,
+            summary: "Another name for SENTINEL MASTER.",
+            ..SUB
+        },
         Command {
             name: "replicas",
             handler: replicas,
             since: "5.0.0",
-            summary: "Returns a list of the monitored replicas.",
+            summary: "Describes the servers that are presented as the master's replicas.",
             ..SUB
         },
         Command {
             name: "sentinels",
             handler: sentinels,
-            summary: "Returns a list of Sentinel instances.",
+            summary: "Describes the other gateways, which also answer as Sentinels.",
             ..SUB
         },
-        Command {
-            name: "slaves",
-            handler: replicas,
-            summary: "Returns a list of the monitored replicas.",
-            ..SUB
-        },
+        Command { name: "slaves", handler: replicas, summary: "Another name for SENTINEL REPLICAS.", ..SUB },
         HELP,
     ],
     ..Command::NEW

@@ -32,14 +32,14 @@ pub const COMMANDS: &[Command] = &[
         arity: 1,
         flags: ADMIN.and(Flags::NO_MULTI),
         handler: save::save,
-        summary: "Writes all keys to `dbfilename`, and answers when they are there.",
+        summary: "Syncs the log and exports an RDB file, blocking only the caller.",
         ..SERVER
     },
     Command {
         name: "bgsave",
         flags: ADMIN,
         handler: save::bgsave,
-        summary: "Writes all keys to `dbfilename` in the background.",
+        summary: "Syncs the log and exports an RDB file in the background.",
         usage: "[SCHEDULE]",
         ..SERVER
     },
@@ -48,7 +48,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 1,
         flags: ADMIN.and(Flags::KEYLESS),
         handler: |call| Ok(crate::server::erasure::bgrewriteaof(call)),
-        summary: "Removes deleted and overwritten data from the database's files, in the background.",
+        summary: "Starts erasing deleted data from the files; does nothing on a gateway.",
         ..SERVER
     },
     Command {
@@ -56,7 +56,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 1,
         flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST).and(Flags::KEYLESS),
         handler: lastsave,
-        summary: "Returns the Unix timestamp of the last successful save.",
+        summary: "Reports when the last RDB export was made, or else when the server started.",
         ..SERVER
     },
     Command {
@@ -68,7 +68,7 @@ pub const COMMANDS: &[Command] = &[
             .and(Flags::ALLOW_BUSY)
             .and(Flags::KEYLESS),
         handler: shutdown,
-        summary: "Makes everything durable and shuts down the server.",
+        summary: "Stops the server cleanly.",
         usage: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
         ..SERVER
     },
@@ -77,7 +77,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 1,
         flags: ADMIN.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS),
         handler: monitor,
-        summary: "Listens for all requests received by the server in real-time.",
+        summary: "Streams the commands that this server runs to this connection.",
         ..SERVER
     },
     Command {
@@ -94,7 +94,7 @@ pub const COMMANDS: &[Command] = &[
             ))
         },
         since: "5.0.0",
-        summary: "Displays computer art and the server version.",
+        summary: "Shows NoKV's version and the Redis version that it follows.",
         usage: "[VERSION version]",
         ..SERVER
     },
@@ -103,7 +103,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: SERVER.flags.and(Flags::KEYLESS),
         since: "4.0.0",
-        summary: "A container for module commands.",
+        summary: "Groups the subcommands for modules, which NoKV cannot load.",
         subcommands: &[
             Command {
                 name: "list",
@@ -111,56 +111,63 @@ pub const COMMANDS: &[Command] = &[
                 flags: ADMIN.and(Flags::KEYLESS),
                 handler: |_| Ok(Reply::Array(Vec::new())),
                 since: "4.0.0",
-                summary: "Returns all loaded modules.",
+                summary: "Always answers an empty list.",
                 ..SERVER
             },
             HELP,
         ],
         ..SERVER
     },
-    Command {
-        since: "3.0.0",
-        ..cluster("readonly", 1, "Enables read-only queries on a cluster replica node.", "")
-    },
-    cluster("readwrite", 1, "Enables read-write queries on a cluster replica node.", ""),
-    cluster("asking", 1, "Signals that a cluster client is following an -ASK redirect.", ""),
+    Command { since: "3.0.0", ..cluster("readonly", 1, "Has no effect: every gateway serves reads.", "") },
+    cluster("readwrite", 1, "Has no effect: every gateway serves writes.", ""),
+    cluster("asking", 1, "Has no effect: gateways never redirect.", ""),
     Command {
         name: "cluster",
         arity: -2,
         flags: Flags::KEYLESS,
         group: "cluster",
         since: "3.0.0",
-        summary: "A container for cluster commands.",
+        summary: "Groups the subcommands that present gateways to Redis Cluster clients.",
         subcommands: &[
-            cluster("addslots", -3, "Assigns new hash slots to a node.", "slot [slot ...]"),
+            cluster("addslots", -3, "Always fails: the cluster places its own data.", "slot [slot ...]"),
             Command {
                 flags: SCANS_SLOT,
-                ..cluster("countkeysinslot", 3, "Returns the number of keys in a hash slot.", "slot")
+                ..cluster("countkeysinslot", 3, "Counts the keys that hash to a slot, by scanning.", "slot")
             },
-            cluster("forget", 3, "Removes a node from the nodes table.", "node-id"),
+            cluster("forget", 3, "Always fails: nodes are managed with nokv cluster.", "node-id"),
             Command {
                 flags: SCANS_SLOT,
-                ..cluster("getkeysinslot", 4, "Returns the key names in a hash slot.", "slot count")
+                ..cluster("getkeysinslot", 4, "Lists keys that hash to a slot, by scanning.", "slot count")
             },
-            cluster("info", 2, "Returns information about the state of a node.", ""),
-            cluster("keyslot", 3, "Returns the hash slot for a key.", "key"),
-            cluster("links", 2, "Returns a list of all TCP links to and from peer nodes.", ""),
+            cluster(
+                "info",
+                2,
+                "Reports whether this gateway reaches the cluster, with slot and node counts.",
+                "",
+            ),
+            cluster("keyslot", 3, "Computes which slot Redis Cluster would give a key.", "key"),
+            cluster("links", 2, "Always answers an empty list.", ""),
             cluster(
                 "meet",
                 -4,
-                "Forces a node to handshake with another node.",
+                "Always fails: nodes are managed with nokv cluster.",
                 "ip port [cluster-bus-port]",
             ),
-            cluster("myid", 2, "Returns the ID of a node.", ""),
-            cluster("myshardid", 2, "Returns the shard ID of a node.", ""),
-            cluster("nodes", 2, "Returns the cluster configuration for a node.", ""),
-            cluster("replicas", 3, "Lists the replica nodes of a master node.", "node-id"),
+            cluster("myid", 2, "Reports this gateway's node ID.", ""),
+            cluster("myshardid", 2, "Reports the shard ID that all gateways share.", ""),
+            cluster("nodes", 2, "Describes the gateways, one on each line.", ""),
+            cluster(
+                "replicas",
+                3,
+                "Describes the gateways that are presented as a node's replicas.",
+                "node-id",
+            ),
             Command {
                 flags: ADMIN.and(Flags::KEYLESS),
-                ..cluster("reset", -2, "Resets a node.", "[HARD | SOFT]")
+                ..cluster("reset", -2, "Always fails: nodes are managed with nokv cluster.", "[HARD | SOFT]")
             },
-            cluster("shards", 2, "Returns the mapping of cluster slots to shards.", ""),
-            cluster("slots", 2, "Returns the mapping of cluster slots to nodes.", ""),
+            cluster("shards", 2, "Presents the gateways as one shard that has all slots.", ""),
+            cluster("slots", 2, "Maps all slots to this gateway, with the others as replicas.", ""),
             HELP,
         ],
         ..Command::NEW

@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
         handler: multi,
         group: "transactions",
         since: "1.2.0",
-        summary: "Starts a transaction.",
+        summary: "Begins queuing commands for EXEC.",
         ..Command::NEW
     },
     Command {
@@ -30,7 +30,7 @@ pub const COMMANDS: &[Command] = &[
         handler: exec,
         group: "transactions",
         since: "1.2.0",
-        summary: "Executes all commands in a transaction.",
+        summary: "Runs the queued commands atomically, unless a watched key has changed.",
         ..Command::NEW
     },
     Command {
@@ -40,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
         handler: discard,
         group: "transactions",
         since: "2.0.0",
-        summary: "Discards a transaction.",
+        summary: "Drops the queued commands and leaves MULTI.",
         ..Command::NEW
     },
     Command {
@@ -51,7 +51,7 @@ pub const COMMANDS: &[Command] = &[
         handler: watch,
         group: "transactions",
         since: "2.2.0",
-        summary: "Monitors changes to keys to determine the execution of a transaction.",
+        summary: "Makes the next EXEC fail if any of these keys changes first.",
         usage: "key [key ...]",
         ..Command::NEW
     },
@@ -62,7 +62,7 @@ pub const COMMANDS: &[Command] = &[
         handler: unwatch,
         group: "transactions",
         since: "2.2.0",
-        summary: "Forgets about watched keys of a transaction.",
+        summary: "Cancels every WATCH of this connection.",
         ..Command::NEW
     },
 ];

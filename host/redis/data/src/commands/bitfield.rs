@@ -17,7 +17,7 @@ pub const COMMANDS: &[Command] = &[
         handler: bitfield,
         group: "bitmap",
         since: "3.2.0",
-        summary: "Performs arbitrary bitfield integer operations on strings.",
+        summary: "Reads, writes and increments integers packed at bit offsets of a string.",
         usage: "key [GET encoding offset | [OVERFLOW WRAP | SAT | FAIL] SET encoding offset value | INCRBY encoding \
                 offset increment [GET encoding offset | [OVERFLOW WRAP | SAT | FAIL] SET encoding offset value | \
                 INCRBY encoding offset increment ...]]",
@@ -31,7 +31,7 @@ pub const COMMANDS: &[Command] = &[
         handler: bitfield_ro,
         group: "bitmap",
         since: "6.0.0",
-        summary: "Performs arbitrary read-only bitfield integer operations on strings.",
+        summary: "Reads integers packed at bit offsets of a string.",
         usage: "key [GET encoding offset [GET encoding offset ...]]",
         ..Command::NEW
     },

@@ -15,7 +15,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::GROWS),
         handler: setbit,
         since: "2.2.0",
-        summary: "Sets or clears the bit at offset of the string value. Creates the key if it doesn't exist.",
+        summary: "Writes one bit of a string and returns the old bit.",
         usage: "key offset value",
         ..BITS
     },
@@ -25,7 +25,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES.and(Flags::FAST),
         handler: getbit,
         since: "2.2.0",
-        summary: "Returns a bit value by offset.",
+        summary: "Reads one bit of a string; bits past the end are 0.",
         usage: "key offset",
         ..BITS
     },
@@ -35,7 +35,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: bitcount,
         since: "2.6.0",
-        summary: "Counts the number of set bits (population counting) in a string.",
+        summary: "Counts the 1 bits of a string, or of a range of it.",
         usage: "key [start [end [BYTE | BIT]]]",
         ..BITS
     },
@@ -45,7 +45,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: bitpos,
         since: "2.8.7",
-        summary: "Finds the first set (1) or clear (0) bit in a string.",
+        summary: "Reports where a 0 or a 1 bit first occurs in a string.",
         usage: "key bit [start [end [BYTE | BIT]]]",
         ..BITS
     },
@@ -56,7 +56,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::Range { first: 2, last: -1, step: 1 },
         handler: bitop,
         since: "2.6.0",
-        summary: "Performs bitwise operations on multiple strings, and stores the result.",
+        summary: "Combines strings bit by bit into a destination key.",
         usage: "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
         ..BITS
     },

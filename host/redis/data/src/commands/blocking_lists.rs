@@ -18,7 +18,7 @@ pub const COMMANDS: &[Command] = &[
         handler: blmove,
         group: GROUP,
         since: "6.2.0",
-        summary: "Pops an element from a list, pushes it to another list and returns it. Blocks until an element is available otherwise. Deletes the list if the last element was moved.",
+        summary: "Like LMOVE, but waits while the source is empty.",
         usage: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
         ..Command::NEW
     },
@@ -30,7 +30,7 @@ pub const COMMANDS: &[Command] = &[
         handler: blmpop,
         group: GROUP,
         since: "7.0.0",
-        summary: "Pops the first element from one of multiple lists. Blocks until an element is available otherwise. Deletes the list if the last element was popped.",
+        summary: "Like LMPOP, but waits while all the lists are empty.",
         usage: "timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
         ..Command::NEW
     },
@@ -42,7 +42,7 @@ pub const COMMANDS: &[Command] = &[
         handler: blpop,
         group: GROUP,
         since: "2.0.0",
-        summary: "Removes and returns the first element in a list. Blocks until an element is available otherwise. Deletes the list if the last element was popped.",
+        summary: "Takes the head of the first non-empty list, waiting if there is none.",
         usage: "key [key ...] timeout",
         ..Command::NEW
     },
@@ -54,7 +54,7 @@ pub const COMMANDS: &[Command] = &[
         handler: brpop,
         group: GROUP,
         since: "2.0.0",
-        summary: "Removes and returns the last element in a list. Blocks until an element is available otherwise. Deletes the list if the last element was popped.",
+        summary: "Takes the tail of the first non-empty list, waiting if there is none.",
         usage: "key [key ...] timeout",
         ..Command::NEW
     },
@@ -66,7 +66,7 @@ pub const COMMANDS: &[Command] = &[
         handler: brpoplpush,
         group: GROUP,
         since: "2.2.0",
-        summary: "Pops an element from a list, pushes it to another list and returns it. Block until an element is available otherwise. Deletes the list if the last element was popped.",
+        summary: "Like RPOPLPUSH, but waits while the source is empty.",
         usage: "source destination timeout",
         ..Command::NEW
     },

@@ -18,7 +18,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: GROWS,
         handler: add,
-        summary: "Adds an item to a Bloom filter. Creates the filter if it doesn't exist.",
+        summary: "Records one item in a Bloom filter and reports whether it was new.",
         usage: "key item",
         ..BLOOM
     },
@@ -28,7 +28,7 @@ pub const COMMANDS: &[Command] = &[
         flags: READ,
         handler: card,
         since: "2.4.4",
-        summary: "Returns the number of items that were added to a Bloom filter.",
+        summary: "Counts the items that a Bloom filter accepted as new.",
         usage: "key",
         ..BLOOM
     },
@@ -46,7 +46,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: READ,
         handler: exists,
-        summary: "Checks whether an item is in a Bloom filter.",
+        summary: "Tests one item against a Bloom filter; false positives are possible.",
         usage: "key item",
         ..BLOOM
     },
@@ -55,7 +55,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: READ,
         handler: info,
-        summary: "Returns information about a Bloom filter.",
+        summary: "Reports a Bloom filter's capacity, size, layers, items and growth factor.",
         usage: "key [CAPACITY | SIZE | FILTERS | ITEMS | EXPANSION]",
         ..BLOOM
     },
@@ -64,7 +64,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: GROWS,
         handler: insert,
-        summary: "Adds items to a Bloom filter, which is created with the given options if it doesn't exist.",
+        summary: "Like BF.MADD, with parameters for a filter that does not exist yet.",
         usage: "key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] ITEMS item \
                 [item ...]",
         ..BLOOM
@@ -74,7 +74,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 4,
         flags: GROWS,
         handler: loadchunk,
-        summary: "Restores a part of a Bloom filter that BF.SCANDUMP gave.",
+        summary: "Writes one chunk from BF.SCANDUMP into a Bloom filter.",
         usage: "key iterator data",
         ..BLOOM
     },
@@ -83,7 +83,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -3,
         flags: GROWS,
         handler: madd,
-        summary: "Adds items to a Bloom filter. Creates the filter if it doesn't exist.",
+        summary: "Records several items in a Bloom filter and reports which were new.",
         usage: "key item [item ...]",
         ..BLOOM
     },
@@ -92,7 +92,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -3,
         flags: READ,
         handler: mexists,
-        summary: "Checks whether items are in a Bloom filter.",
+        summary: "Tests several items against a Bloom filter.",
         usage: "key item [item ...]",
         ..BLOOM
     },
@@ -101,7 +101,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: GROWS,
         handler: reserve,
-        summary: "Creates an empty Bloom filter.",
+        summary: "Sets up an empty Bloom filter for an error rate and a capacity.",
         usage: "key error_rate capacity [EXPANSION expansion] [NONSCALING]",
         ..BLOOM
     },
@@ -110,7 +110,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::READ_VALUES,
         handler: scandump,
-        summary: "Returns a Bloom filter part by part, for BF.LOADCHUNK.",
+        summary: "Exports the next chunk of a Bloom filter.",
         usage: "key iterator",
         ..BLOOM
     },

@@ -21,7 +21,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "delex",
         arity: -2,
         handler: delex,
-        summary: "Deletes a key, optionally only if its value or the digest of its value matches.",
+        summary: "Deletes a key, optionally only if its string or digest passes a comparison.",
         usage: "key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]",
         ..DELETE
     },
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: 3,
         handler: delifeq,
         since: "9.0.0",
-        summary: "Deletes a key if it holds the given string.",
+        summary: "Deletes a string only if it equals the argument.",
         usage: "key value",
         ..DELETE
     },
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| {
             Ok(call.read_string(call.args[1])?.map_or(Reply::Nil, |value| Reply::bulk(digest(&value))))
         },
-        summary: "Returns the XXH3 hash of a string value.",
+        summary: "Hashes a string with XXH3 into 16 hexadecimal digits.",
         usage: "key",
         ..DELETE
     },

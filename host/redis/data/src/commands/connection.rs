@@ -14,7 +14,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::FAST.and(Flags::KEYLESS),
         handler: ping,
         group: "connection",
-        summary: "Returns the server's liveliness response.",
+        summary: "Answers PONG, or the message if one is given.",
         usage: "[message]",
         ..Command::NEW
     },
@@ -24,7 +24,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::FAST.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS),
         handler: echo,
         group: "connection",
-        summary: "Returns the given string.",
+        summary: "Sends its argument back.",
         usage: "message",
         ..Command::NEW
     },
@@ -34,7 +34,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::FAST.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS),
         handler: select,
         group: "connection",
-        summary: "Changes the selected database.",
+        summary: "Switches this connection to another numbered database.",
         usage: "index",
         ..Command::NEW
     },
@@ -44,7 +44,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST).and(Flags::KEYLESS),
         handler: time,
         since: "2.6.0",
-        summary: "Returns the server time.",
+        summary: "Reads the clock, as Unix seconds and microseconds.",
         group: "server",
         ..Command::NEW
     },

@@ -11,7 +11,7 @@ pub const COMMANDS: &[Command] = &[Command {
     flags: Flags::READ.and(Flags::FAST).and(Flags::SCANS_KEYS),
     handler: dbsize,
     group: "server",
-    summary: "Returns the number of keys in the database.",
+    summary: "Counts the keys of the selected database.",
     ..Command::NEW
 }];
 

@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: dump,
         since: "2.6.0",
-        summary: "Returns a serialized representation of the value stored at a key.",
+        summary: "Encodes a value as an RDB payload for RESTORE.",
         usage: "key",
         ..Command::NEW
     },
@@ -31,7 +31,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: restore,
         since: "2.6.0",
-        summary: "Creates a key from the serialized representation of a value.",
+        summary: "Decodes a DUMP payload and stores it under a key.",
         usage: "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
         ..Command::NEW
     },

@@ -17,7 +17,7 @@ pub const COMMANDS: &[Command] = &[
         name: "expire",
         flags: SETS.flags.and(Flags::CHEAP),
         handler: expire,
-        summary: "Sets the expiration time of a key in seconds.",
+        summary: "Makes a key expire after a number of seconds.",
         usage: "key seconds [NX | XX | GT | LT]",
         ..SETS
     },
@@ -26,7 +26,7 @@ pub const COMMANDS: &[Command] = &[
         flags: SETS.flags.and(Flags::CHEAP),
         handler: pexpire,
         since: "2.6.0",
-        summary: "Sets the expiration time of a key in milliseconds.",
+        summary: "Makes a key expire after a number of milliseconds.",
         usage: "key milliseconds [NX | XX | GT | LT]",
         ..SETS
     },
@@ -35,7 +35,7 @@ pub const COMMANDS: &[Command] = &[
         flags: SETS.flags.and(Flags::CHEAP),
         handler: expireat,
         since: "1.2.0",
-        summary: "Sets the expiration time of a key to a Unix timestamp.",
+        summary: "Makes a key expire at a Unix time in seconds.",
         usage: "key unix-time-seconds [NX | XX | GT | LT]",
         ..SETS
     },
@@ -44,7 +44,7 @@ pub const COMMANDS: &[Command] = &[
         flags: SETS.flags.and(Flags::CHEAP),
         handler: pexpireat,
         since: "2.6.0",
-        summary: "Sets the expiration time of a key to a Unix milliseconds timestamp.",
+        summary: "Makes a key expire at a Unix time in milliseconds.",
         usage: "key unix-time-milliseconds [NX | XX | GT | LT]",
         ..SETS
     },
@@ -54,7 +54,7 @@ pub const COMMANDS: &[Command] = &[
         flags: SETS.flags.and(Flags::CHEAP),
         handler: persist,
         since: "2.2.0",
-        summary: "Removes the expiration time of a key.",
+        summary: "Cancels a key's expiry.",
         usage: "key",
         ..SETS
     },
@@ -62,7 +62,7 @@ pub const COMMANDS: &[Command] = &[
         name: "ttl",
         flags: TELLS.flags.and(Flags::CHEAP).and(Flags::NO_TOUCH),
         handler: ttl,
-        summary: "Returns the expiration time in seconds of a key.",
+        summary: "Reports the seconds left until a key expires.",
         ..TELLS
     },
     Command {
@@ -70,7 +70,7 @@ pub const COMMANDS: &[Command] = &[
         flags: TELLS.flags.and(Flags::CHEAP).and(Flags::NO_TOUCH),
         handler: pttl,
         since: "2.6.0",
-        summary: "Returns the expiration time in milliseconds of a key.",
+        summary: "Reports the milliseconds left until a key expires.",
         ..TELLS
     },
     Command {
@@ -78,7 +78,7 @@ pub const COMMANDS: &[Command] = &[
         flags: TELLS.flags.and(Flags::NO_TOUCH),
         handler: expiretime,
         since: "7.0.0",
-        summary: "Returns the expiration time of a key as a Unix timestamp.",
+        summary: "Reports when a key expires, in Unix seconds.",
         ..TELLS
     },
     Command {
@@ -86,7 +86,7 @@ pub const COMMANDS: &[Command] = &[
         flags: TELLS.flags.and(Flags::NO_TOUCH),
         handler: pexpiretime,
         since: "7.0.0",
-        summary: "Returns the expiration time of a key as a Unix milliseconds timestamp.",
+        summary: "Reports when a key expires, in Unix milliseconds.",
         ..TELLS
     },
 ];

@@ -19,7 +19,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -5,
         flags: Flags::WRITE.and(Flags::GROWS),
         handler: geoadd,
-        summary: "Adds one or more members to a geospatial index. The key is created if it doesn't exist.",
+        summary: "Stores named coordinates in a sorted set.",
         usage: "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
         ..GEO
     },
@@ -28,7 +28,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READ_VALUES,
         handler: geodist,
-        summary: "Returns the distance between two members of a geospatial index.",
+        summary: "Measures how far apart two stored locations are.",
         usage: "key member1 member2 [M | KM | FT | MI]",
         ..GEO
     },
@@ -37,7 +37,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: geohash,
-        summary: "Returns members from a geospatial index as geohash strings.",
+        summary: "Encodes stored locations as geohash text.",
         usage: "key [member [member ...]]",
         ..GEO
     },
@@ -46,7 +46,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: geopos,
-        summary: "Returns the longitude and latitude of members from a geospatial index.",
+        summary: "Looks up the coordinates of stored locations.",
         usage: "key [member [member ...]]",
         ..GEO
     },

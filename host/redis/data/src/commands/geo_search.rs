@@ -21,8 +21,7 @@ pub const COMMANDS: &[Command] = &[
         flags: STORES.and(Flags::MOVABLE_KEYS),
         keys: Keys::FirstAndStores(6),
         handler: georadius,
-        summary: "Queries a geospatial index for members within a distance from a coordinate, optionally stores the \
-                  result.",
+        summary: "Finds the locations in a circle around a point, and can store them.",
         usage: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count \
                 [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
         ..GEO
@@ -33,7 +32,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: georadius,
         since: "3.2.10",
-        summary: "Returns members from a geospatial index that are within a distance from a coordinate.",
+        summary: "Like GEORADIUS, without the options that store.",
         usage: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count \
                 [ANY]] [ASC | DESC]",
         ..GEO
@@ -44,7 +43,7 @@ pub const COMMANDS: &[Command] = &[
         flags: STORES.and(Flags::MOVABLE_KEYS),
         keys: Keys::FirstAndStores(5),
         handler: georadiusbymember,
-        summary: "Queries a geospatial index for members within a distance from a member, optionally stores the result.",
+        summary: "Finds the locations in a circle around a member, and can store them.",
         usage: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | \
                 DESC] [STORE key | STOREDIST key]",
         ..GEO
@@ -55,7 +54,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: georadiusbymember,
         since: "3.2.10",
-        summary: "Returns members from a geospatial index that are within a distance from a member.",
+        summary: "Like GEORADIUSBYMEMBER, without the options that store.",
         usage: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | \
                 DESC]",
         ..GEO
@@ -66,7 +65,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: geosearch,
         since: "6.2.0",
-        summary: "Queries a geospatial index for members inside an area of a box or a circle.",
+        summary: "Finds the stored locations that lie within a shape.",
         usage: "key [FROMMEMBER member | FROMLONLAT longitude latitude] <BYRADIUS radius <M | KM | FT | MI> | BYBOX \
                 width height <M | KM | FT | MI> | BYPOLYGON count longitude latitude [longitude latitude ...]> [ASC | \
                 DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
@@ -79,8 +78,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::TWO,
         handler: geosearchstore,
         since: "6.2.0",
-        summary: "Queries a geospatial index for members inside an area of a box or a circle, optionally stores the \
-                  result.",
+        summary: "Writes the result of a GEOSEARCH to a destination key.",
         usage: "destination source [FROMMEMBER member | FROMLONLAT longitude latitude] <BYRADIUS radius <M | KM | FT \
                 | MI> | BYBOX width height <M | KM | FT | MI> | BYPOLYGON count longitude latitude [longitude latitude \
                 ...]> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",

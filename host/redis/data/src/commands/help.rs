@@ -8,7 +8,7 @@ pub(super) const HELP: Command = Command {
     arity: 2,
     flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
     group: "server",
-    summary: "Returns helpful text about the different subcommands.",
+    summary: "Lists the subcommands with their syntax.",
     ..Command::NEW
 };
 
@@ -27,7 +27,7 @@ pub fn help_text<'s>(parent: &str, subcommands: impl Iterator<Item = (&'s str, &
         lines.push(format!("    {summary}"));
     }
     lines.push("HELP".to_owned());
-    lines.push("    Print this help.".to_owned());
+    lines.push(format!("    {}", HELP.summary));
     Reply::Array(lines.into_iter().map(|line| Reply::Status(line.into())).collect())
 }
 

@@ -17,7 +17,7 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS.and(Flags::FAST),
         keys: Keys::ONE,
         handler: pfadd,
-        summary: "Adds elements to a HyperLogLog key. Creates the key if it doesn't exist.",
+        summary: "Records elements in a HyperLogLog and reports whether it changed.",
         usage: "key [element [element ...]]",
         ..HLL
     },
@@ -26,7 +26,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ,
         handler: pfcount,
-        summary: "Returns the approximated cardinality of the set(s) observed by the HyperLogLog key(s).",
+        summary: "Estimates how many distinct elements the HyperLogLogs have seen together.",
         usage: "key [key ...]",
         ..HLL
     },
@@ -36,7 +36,7 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS.and(Flags::ADMIN),
         keys: Keys::Range { first: 2, last: 2, step: 1 },
         handler: pfdebug,
-        summary: "Internal commands for debugging HyperLogLog values.",
+        summary: "Shows a HyperLogLog's registers or encoding, or makes it dense.",
         usage: "subcommand key",
         ..HLL
     },
@@ -45,7 +45,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: GROWS,
         handler: pfmerge,
-        summary: "Merges one or more HyperLogLog values into a single key.",
+        summary: "Adds the contents of source HyperLogLogs to a destination.",
         usage: "destkey [sourcekey [sourcekey ...]]",
         ..HLL
     },
@@ -55,7 +55,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::ADMIN.and(Flags::KEYLESS),
         keys: Keys::None,
         handler: pfselftest,
-        summary: "An internal command for testing HyperLogLog values.",
+        summary: "Runs a self-check of the HyperLogLog implementation.",
         ..HLL
     },
 ];

@@ -14,7 +14,7 @@ pub(super) const COMMANDS: &[Command] = &[Command {
     handler: increx,
     group: "string",
     since: "8.8.0",
-    summary: "Increments the number of a key within bounds and sets its expiry. Returns the value and the increment.",
+    summary: "Adds to a stored number, with optional bounds and expiry.",
     usage: "key [BYFLOAT float | BYINT integer] [SATURATE] [LBOUND lowerbound] [UBOUND upperbound] [EX seconds | PX \
             milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]",
     ..Command::NEW

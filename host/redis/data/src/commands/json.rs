@@ -24,7 +24,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE,
         handler: del,
-        summary: "Deletes values.",
+        summary: "Removes what a path matches from a JSON document.",
         usage: "key [path]",
         ..JSON
     },
@@ -33,7 +33,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE,
         handler: del,
-        summary: "Deletes values, as JSON.DEL does.",
+        summary: "Another name for JSON.DEL.",
         usage: "key [path]",
         ..JSON
     },
@@ -42,7 +42,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: get,
-        summary: "Returns values as text.",
+        summary: "Reads a JSON document, or parts of it, as text.",
         usage: "key [NOESCAPE] [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]",
         ..JSON
     },
@@ -52,7 +52,7 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS,
         handler: merge,
         since: "2.6.0",
-        summary: "Merges a value into those at a path, as RFC 7396 has it.",
+        summary: "Applies a merge patch at a path of a JSON document.",
         usage: "key path value",
         ..JSON
     },
@@ -62,7 +62,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         keys: Keys::Range { first: 1, last: -2, step: 1 },
         handler: mget,
-        summary: "Returns the values at a path from several keys.",
+        summary: "Reads the same path from several JSON documents.",
         usage: "key [key ...] path",
         ..JSON
     },
@@ -73,7 +73,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::Range { first: 1, last: -1, step: 3 },
         handler: mset,
         since: "2.6.0",
-        summary: "Sets values of several keys.",
+        summary: "Writes to several JSON documents atomically.",
         usage: "key path value [key path value ...]",
         ..JSON
     },
@@ -82,7 +82,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: GROWS,
         handler: set,
-        summary: "Sets or adds values.",
+        summary: "Writes a JSON document, or the parts that a path matches.",
         usage: "key path value [NX | XX] [FPHA <BF16 | FP16 | FP32 | FP64>]",
         ..JSON
     },
@@ -91,7 +91,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: type_of,
-        summary: "Returns the types of values.",
+        summary: "Names the JSON type of each match of a path.",
         usage: "key [path]",
         ..JSON
     },

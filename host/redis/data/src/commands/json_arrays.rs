@@ -13,7 +13,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: GROWS,
         handler: arrappend,
-        summary: "Appends values to arrays.",
+        summary: "Adds values at the end of each matching JSON array.",
         usage: "key path value [value ...]",
         ..JSON
     },
@@ -22,7 +22,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READ_VALUES,
         handler: arrindex,
-        summary: "Returns the index of a value in arrays.",
+        summary: "Searches each matching JSON array for a value's position.",
         usage: "key path value [start [stop]]",
         ..JSON
     },
@@ -31,7 +31,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -5,
         flags: GROWS,
         handler: arrinsert,
-        summary: "Inserts values into arrays.",
+        summary: "Adds values before a position in each matching JSON array.",
         usage: "key path index value [value ...]",
         ..JSON
     },
@@ -40,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: arrlen,
-        summary: "Returns the length of arrays.",
+        summary: "Counts the elements of each matching JSON array.",
         usage: "key [path]",
         ..JSON
     },
@@ -49,7 +49,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE,
         handler: arrpop,
-        summary: "Removes an element of arrays and returns it.",
+        summary: "Takes one element, by default the last, out of each matching JSON array.",
         usage: "key [path [index]]",
         ..JSON
     },
@@ -58,7 +58,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 5,
         flags: Flags::WRITE,
         handler: arrtrim,
-        summary: "Keeps a part of arrays.",
+        summary: "Cuts each matching JSON array down to a range of positions.",
         usage: "key path start stop",
         ..JSON
     },

@@ -12,7 +12,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE,
         handler: clear,
-        summary: "Empties arrays and objects, and sets numbers to 0.",
+        summary: "Empties matching JSON arrays and objects, and zeroes matching numbers.",
         usage: "key [path]",
         ..JSON
     },
@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
         name: "json.debug",
         arity: -2,
         flags: JSON.flags.and(Flags::KEYLESS),
-        summary: "A container for debugging commands.",
+        summary: "Groups the subcommands that inspect JSON documents.",
         subcommands: &[
             Command {
                 name: "memory",
@@ -28,7 +28,7 @@ pub const COMMANDS: &[Command] = &[
                 flags: Flags::READ_VALUES,
                 keys: Keys::Range { first: 2, last: 2, step: 1 },
                 handler: memory,
-                summary: "Returns the bytes of values.",
+                summary: "Measures each matching JSON value in bytes of compact text.",
                 usage: "key [path]",
                 ..JSON
             },
@@ -42,7 +42,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 4,
         flags: GROWS,
         handler: |call| calculate(call, "json.numincrby", i64::checked_add, |a, b| a + b),
-        summary: "Adds to numbers.",
+        summary: "Adds to each matching JSON number.",
         usage: "key path value",
         ..JSON
     },
@@ -51,7 +51,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 4,
         flags: GROWS,
         handler: |call| calculate(call, "json.nummultby", i64::checked_mul, |a, b| a * b),
-        summary: "Multiplies numbers.",
+        summary: "Scales each matching JSON number by a factor.",
         usage: "key path value",
         ..JSON
     },
@@ -60,7 +60,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 4,
         flags: GROWS,
         handler: |call| calculate(call, "json.numpowby", |a, b| a.checked_pow(b.try_into().ok()?), f64::powf),
-        summary: "Raises numbers to a power.",
+        summary: "Raises each matching JSON number to a power.",
         usage: "key path value",
         ..JSON
     },
@@ -69,7 +69,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: objkeys,
-        summary: "Returns the names of the members of objects.",
+        summary: "Lists the member names of each matching JSON object.",
         usage: "key [path]",
         ..JSON
     },
@@ -78,7 +78,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: objlen,
-        summary: "Returns the number of members of objects.",
+        summary: "Counts the members of each matching JSON object.",
         usage: "key [path]",
         ..JSON
     },
@@ -87,7 +87,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: resp,
-        summary: "Returns values in the types of the protocol.",
+        summary: "Reads JSON values as nested RESP replies.",
         usage: "key [path]",
         ..JSON
     },
@@ -96,7 +96,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -3,
         flags: GROWS,
         handler: strappend,
-        summary: "Appends to strings.",
+        summary: "Adds text at the end of each matching JSON string.",
         usage: "key [path] value",
         ..JSON
     },
@@ -105,7 +105,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READ_VALUES,
         handler: strlen,
-        summary: "Returns the length of strings.",
+        summary: "Measures each matching JSON string.",
         usage: "key [path]",
         ..JSON
     },
@@ -114,7 +114,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::WRITE,
         handler: toggle,
-        summary: "Turns truths around.",
+        summary: "Negates each matching JSON boolean.",
         usage: "key path",
         ..JSON
     },

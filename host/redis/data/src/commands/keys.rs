@@ -16,7 +16,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::CHEAP),
         keys: Keys::ALL,
         handler: del,
-        summary: "Deletes one or more keys.",
+        summary: "Removes keys of any type and counts those that existed.",
         usage: "key [key ...]",
         ..Command::NEW
     },
@@ -27,7 +27,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ALL,
         handler: del,
         since: "4.0.0",
-        summary: "Asynchronously deletes one or more keys.",
+        summary: "Does the same as DEL.",
         usage: "key [key ...]",
         ..Command::NEW
     },
@@ -37,7 +37,7 @@ pub const COMMANDS: &[Command] = &[
         flags: READ_FAST.and(Flags::CHEAP).and(Flags::NO_TOUCH),
         keys: Keys::ALL,
         handler: exists,
-        summary: "Determines whether one or more keys exist.",
+        summary: "Counts how many of the named keys are present.",
         usage: "key [key ...]",
         ..Command::NEW
     },
@@ -48,8 +48,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ALL,
         handler: exists,
         since: "3.2.1",
-        summary: "Returns the number of existing keys out of those specified after updating the time they were last \
-                  accessed.",
+        summary: "Like EXISTS, but also marks the keys as used for eviction.",
         usage: "key [key ...]",
         ..Command::NEW
     },
@@ -59,7 +58,7 @@ pub const COMMANDS: &[Command] = &[
         flags: READ_FAST.and(Flags::CHEAP).and(Flags::NO_TOUCH),
         keys: Keys::ONE,
         handler: kind,
-        summary: "Determines the type of value stored at a key.",
+        summary: "Names a key's data type, or none if it is missing.",
         usage: "key",
         ..Command::NEW
     },
@@ -69,7 +68,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         keys: Keys::TWO,
         handler: rename,
-        summary: "Renames a key and overwrites the destination.",
+        summary: "Gives a key a new name, replacing any key of that name.",
         usage: "key newkey",
         ..Command::NEW
     },
@@ -79,7 +78,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::TWO,
         handler: renamenx,
-        summary: "Renames a key only when the target key name doesn't exist.",
+        summary: "Gives a key a new name unless that name is taken.",
         usage: "key newkey",
         ..Command::NEW
     },
@@ -90,7 +89,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::TWO,
         handler: copy,
         since: "6.2.0",
-        summary: "Copies the value of a key to a new key.",
+        summary: "Duplicates a key, within its database or into another.",
         usage: "source destination [DB destination-db] [REPLACE]",
         ..Command::NEW
     },
@@ -100,7 +99,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::FAST),
         keys: Keys::ONE,
         handler: move_key,
-        summary: "Moves a key to another database.",
+        summary: "Transfers a key to a database that does not have it yet.",
         usage: "key db",
         ..Command::NEW
     },

@@ -16,7 +16,7 @@ pub const COMMANDS: &[Command] = &[Command {
     handler: lcs,
     group: "string",
     since: "7.0.0",
-    summary: "Finds the longest common substring.",
+    summary: "Compares two strings for their longest common subsequence.",
     usage: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
     ..Command::NEW
 }];

@@ -21,7 +21,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: lindex,
         group: GROUP,
-        summary: "Returns an element from a list by its index.",
+        summary: "Reads the list element at a position.",
         usage: "key index",
         ..Command::NEW
     },
@@ -33,7 +33,7 @@ pub const COMMANDS: &[Command] = &[
         handler: linsert,
         group: GROUP,
         since: "2.2.0",
-        summary: "Inserts an element before or after another element in a list.",
+        summary: "Adds a list element next to the first occurrence of a pivot.",
         usage: "key <BEFORE | AFTER> pivot element",
         ..Command::NEW
     },
@@ -44,7 +44,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: llen,
         group: GROUP,
-        summary: "Returns the length of a list.",
+        summary: "Counts a list's elements.",
         usage: "key",
         ..Command::NEW
     },
@@ -56,7 +56,7 @@ pub const COMMANDS: &[Command] = &[
         handler: lmove,
         group: GROUP,
         since: "6.2.0",
-        summary: "Returns an element after popping it from one list and pushing it to another. Deletes the list if the last element was moved.",
+        summary: "Transfers one element between the chosen ends of two lists.",
         usage: "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
         ..Command::NEW
     },
@@ -68,7 +68,7 @@ pub const COMMANDS: &[Command] = &[
         handler: lmpop,
         group: GROUP,
         since: "7.0.0",
-        summary: "Returns multiple elements from a list after removing them. Deletes the list if the last element was popped.",
+        summary: "Takes elements from one end of the first non-empty list.",
         usage: "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
         ..Command::NEW
     },
@@ -79,7 +79,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: lpop,
         group: GROUP,
-        summary: "Returns the first elements in a list after removing it. Deletes the list if the last element was popped.",
+        summary: "Takes elements from a list's head.",
         usage: "key [count]",
         ..Command::NEW
     },
@@ -91,7 +91,7 @@ pub const COMMANDS: &[Command] = &[
         handler: lpos,
         group: GROUP,
         since: "6.0.6",
-        summary: "Returns the index of matching elements in a list.",
+        summary: "Searches a list for the positions of a value.",
         usage: "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
         ..Command::NEW
     },
@@ -102,7 +102,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: lpush,
         group: GROUP,
-        summary: "Prepends one or more elements to a list. Creates the key if it doesn't exist.",
+        summary: "Adds elements at a list's head and returns the new length.",
         usage: "key element [element ...]",
         ..Command::NEW
     },
@@ -114,7 +114,7 @@ pub const COMMANDS: &[Command] = &[
         handler: lpushx,
         group: GROUP,
         since: "2.2.0",
-        summary: "Prepends one or more elements to a list only when the list exists.",
+        summary: "Like LPUSH, but does nothing if the list is missing.",
         usage: "key element [element ...]",
         ..Command::NEW
     },
@@ -125,7 +125,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: lrange,
         group: GROUP,
-        summary: "Returns a range of elements from a list.",
+        summary: "Reads the list elements between two positions.",
         usage: "key start stop",
         ..Command::NEW
     },
@@ -136,7 +136,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: lrem,
         group: GROUP,
-        summary: "Removes elements from a list. Deletes the list if the last element was removed.",
+        summary: "Deletes some or all occurrences of a value in a list.",
         usage: "key count element",
         ..Command::NEW
     },
@@ -147,7 +147,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: lset,
         group: GROUP,
-        summary: "Sets the value of an element in a list by its index.",
+        summary: "Overwrites the list element at a position.",
         usage: "key index element",
         ..Command::NEW
     },
@@ -158,7 +158,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: ltrim,
         group: GROUP,
-        summary: "Removes elements from both ends a list. Deletes the list if all elements were trimmed.",
+        summary: "Keeps only the list elements between two positions.",
         usage: "key start stop",
         ..Command::NEW
     },
@@ -169,7 +169,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: rpop,
         group: GROUP,
-        summary: "Returns and removes the last elements of a list. Deletes the list if the last element was popped.",
+        summary: "Takes elements from a list's tail.",
         usage: "key [count]",
         ..Command::NEW
     },
@@ -181,7 +181,7 @@ pub const COMMANDS: &[Command] = &[
         handler: rpoplpush,
         group: GROUP,
         since: "1.2.0",
-        summary: "Returns the last element of a list after removing and pushing it to another list. Deletes the list if the last element was popped.",
+        summary: "Transfers one element from the source's tail to the destination's head.",
         usage: "source destination",
         ..Command::NEW
     },
@@ -192,7 +192,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: rpush,
         group: GROUP,
-        summary: "Appends one or more elements to a list. Creates the key if it doesn't exist.",
+        summary: "Adds elements at a list's tail and returns the new length.",
         usage: "key element [element ...]",
         ..Command::NEW
     },
@@ -204,7 +204,7 @@ pub const COMMANDS: &[Command] = &[
         handler: rpushx,
         group: GROUP,
         since: "2.2.0",
-        summary: "Appends an element to a list only when the list exists.",
+        summary: "Like RPUSH, but does nothing if the list is missing.",
         usage: "key element [element ...]",
         ..Command::NEW
     },

@@ -14,7 +14,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: PUBLISH,
         handler: |call| publish(call, Listeners::Channels),
-        summary: "Posts a message to a channel.",
+        summary: "Sends a message to a channel's subscribers and counts them.",
         usage: "channel message",
         ..PUBSUB
     },
@@ -24,7 +24,7 @@ pub const COMMANDS: &[Command] = &[
         flags: PUBLISH,
         handler: |call| publish(call, Listeners::Shards),
         since: "7.0.0",
-        summary: "Posts a message to a shard channel.",
+        summary: "Sends a message to a shard channel's subscribers and counts them.",
         usage: "shardchannel message",
         ..PUBSUB
     },

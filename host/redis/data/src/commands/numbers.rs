@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 2,
         flags: NUMBER.flags.and(Flags::CHEAP),
         handler: incr,
-        summary: "Increments the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.",
+        summary: "Adds 1 to a stored integer and returns the result.",
         usage: "key",
         ..NUMBER
     },
@@ -29,7 +29,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 2,
         flags: NUMBER.flags.and(Flags::CHEAP),
         handler: decr,
-        summary: "Decrements the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.",
+        summary: "Subtracts 1 from a stored integer and returns the result.",
         usage: "key",
         ..NUMBER
     },
@@ -38,8 +38,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: NUMBER.flags.and(Flags::CHEAP),
         handler: incrby,
-        summary: "Increments the integer value of a key by a number. Uses 0 as initial value if the key doesn't \
-                  exist.",
+        summary: "Adds an amount to a stored integer and returns the result.",
         usage: "key increment",
         ..NUMBER
     },
@@ -48,8 +47,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: NUMBER.flags.and(Flags::CHEAP),
         handler: decrby,
-        summary: "Decrements a number from the integer value of a key. Uses 0 as initial value if the key doesn't \
-                  exist.",
+        summary: "Subtracts an amount from a stored integer and returns the result.",
         usage: "key decrement",
         ..NUMBER
     },
@@ -58,8 +56,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         handler: incrbyfloat,
         since: "2.6.0",
-        summary: "Increment the floating point value of a key by a number. Uses 0 as initial value if the key \
-                  doesn't exist.",
+        summary: "Adds a decimal amount to a stored number and returns the result.",
         usage: "key increment",
         ..NUMBER
     },

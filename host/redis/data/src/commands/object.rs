@@ -16,7 +16,7 @@ pub const COMMANDS: &[Command] = &[Command {
     flags: Flags::NO_TOUCH.and(Flags::KEYLESS),
     handler: unknown_subcommand,
     since: "2.2.3",
-    summary: "A container for object introspection commands.",
+    summary: "Groups the subcommands that inspect a key's metadata.",
     subcommands: &[
         Command {
             name: "encoding",
@@ -25,7 +25,7 @@ pub const COMMANDS: &[Command] = &[Command {
             keys: ONE_KEY,
             handler: encoding,
             since: "2.2.3",
-            summary: "Returns the internal encoding of a Redis object.",
+            summary: "Estimates the encoding that Redis would choose; storage does not depend on it.",
             usage: "key",
             ..Command::NEW
         },
@@ -36,7 +36,7 @@ pub const COMMANDS: &[Command] = &[Command {
             keys: ONE_KEY,
             handler: freq,
             since: "4.0.0",
-            summary: "Returns the logarithmic access frequency counter of a Redis object.",
+            summary: "Reads a key's usage counter under an LFU eviction policy.",
             usage: "key",
             ..Command::NEW
         },
@@ -46,7 +46,7 @@ pub const COMMANDS: &[Command] = &[Command {
             flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
             handler: help,
             since: "6.2.0",
-            summary: "Returns helpful text about the different subcommands.",
+            summary: "Lists the subcommands with their syntax.",
             ..Command::NEW
         },
         Command {
@@ -56,7 +56,7 @@ pub const COMMANDS: &[Command] = &[Command {
             keys: ONE_KEY,
             handler: idletime,
             since: "2.2.3",
-            summary: "Returns the time since the last access to a Redis object.",
+            summary: "Reports a key's idle seconds, if the eviction policy tracks them.",
             usage: "key",
             ..Command::NEW
         },
@@ -67,7 +67,7 @@ pub const COMMANDS: &[Command] = &[Command {
             keys: ONE_KEY,
             handler: refcount,
             since: "2.2.3",
-            summary: "Returns the reference count of a value of a key.",
+            summary: "Answers 1, or 2147483647 for a small integer that Redis would share.",
             usage: "key",
             ..Command::NEW
         },
@@ -179,22 +179,5 @@ fn freq(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn help(_: &mut Call<'_>) -> Answer<Reply> {
-    let lines = [
-        "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "ENCODING <key>",
-        "    Return the kind of internal representation used in order to store the value",
-        "    associated with a <key>.",
-        "FREQ <key>",
-        "    Return the access frequency index of the <key>. The returned integer is",
-        "    proportional to the logarithm of the recent access frequency of the key.",
-        "IDLETIME <key>",
-        "    Return the idle time of the <key>, that is the approximated number of",
-        "    seconds elapsed since the last access to the key.",
-        "REFCOUNT <key>",
-        "    Return the number of references of the value associated with the specified",
-        "    <key>.",
-        "HELP",
-        "    Prints this help.",
-    ];
-    Ok(Reply::Array(lines.iter().map(|line| Reply::Status((*line).into())).collect()))
+    Ok(super::help_of("object"))
 }

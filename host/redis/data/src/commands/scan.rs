@@ -22,7 +22,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ.and(Flags::SCANS_KEYS),
         handler: scan,
         since: "2.8.0",
-        summary: "Iterates over the key names in the database.",
+        summary: "Lists the next page of keys from a cursor.",
         usage: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
         ..Command::NEW
     },
@@ -31,7 +31,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 2,
         flags: Flags::READ.and(Flags::SCANS_KEYS),
         handler: keys,
-        summary: "Returns all key names that match a pattern.",
+        summary: "Lists every key that fits a glob pattern, in one reply.",
         usage: "pattern",
         ..Command::NEW
     },
@@ -40,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 1,
         flags: Flags::READ.and(Flags::SCANS_KEYS),
         handler: randomkey,
-        summary: "Returns a random key name from the database.",
+        summary: "Picks one key of the selected database at random.",
         ..Command::NEW
     },
 ];

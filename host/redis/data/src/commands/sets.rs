@@ -22,7 +22,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: sadd,
         group: GROUP,
-        summary: "Adds one or more members to a set. Creates the key if it doesn't exist.",
+        summary: "Puts members into a set and counts the new ones.",
         usage: "key member [member ...]",
         ..Command::NEW
     },
@@ -33,7 +33,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: scard,
         group: GROUP,
-        summary: "Returns the number of members in a set.",
+        summary: "Counts a set's members.",
         usage: "key",
         ..Command::NEW
     },
@@ -44,7 +44,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ALL,
         handler: sdiff,
         group: GROUP,
-        summary: "Returns the difference of multiple sets.",
+        summary: "Lists the members of the first set that the others lack.",
         usage: "key [key ...]",
         ..Command::NEW
     },
@@ -55,7 +55,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ALL,
         handler: sdiffstore,
         group: GROUP,
-        summary: "Stores the difference of multiple sets in a key.",
+        summary: "Writes the result of an SDIFF to a destination key.",
         usage: "destination key [key ...]",
         ..Command::NEW
     },
@@ -66,7 +66,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ALL,
         handler: sinter,
         group: GROUP,
-        summary: "Returns the intersect of multiple sets.",
+        summary: "Lists the members that all the named sets share.",
         usage: "key [key ...]",
         ..Command::NEW
     },
@@ -78,7 +78,7 @@ pub const COMMANDS: &[Command] = &[
         handler: sintercard,
         group: GROUP,
         since: "7.0.0",
-        summary: "Returns the number of members of the intersect of multiple sets.",
+        summary: "Counts the members that all the named sets share, up to an optional limit.",
         usage: "numkeys key [key ...] [LIMIT limit]",
         ..Command::NEW
     },
@@ -89,7 +89,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ALL,
         handler: sinterstore,
         group: GROUP,
-        summary: "Stores the intersect of multiple sets in a key.",
+        summary: "Writes the result of a SINTER to a destination key.",
         usage: "destination key [key ...]",
         ..Command::NEW
     },
@@ -100,7 +100,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: sismember,
         group: GROUP,
-        summary: "Determines whether a member belongs to a set.",
+        summary: "Tests whether a set contains a value.",
         usage: "key member",
         ..Command::NEW
     },
@@ -111,7 +111,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: smembers,
         group: GROUP,
-        summary: "Returns all members of a set.",
+        summary: "Reads a whole set.",
         usage: "key",
         ..Command::NEW
     },
@@ -123,7 +123,7 @@ pub const COMMANDS: &[Command] = &[
         handler: smismember,
         group: GROUP,
         since: "6.2.0",
-        summary: "Determines whether multiple members belong to a set.",
+        summary: "Tests, for each value, whether a set contains it.",
         usage: "key member [member ...]",
         ..Command::NEW
     },
@@ -134,7 +134,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::TWO,
         handler: smove,
         group: GROUP,
-        summary: "Moves a member from one set to another.",
+        summary: "Transfers one member between two sets atomically.",
         usage: "source destination member",
         ..Command::NEW
     },
@@ -145,7 +145,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: spop,
         group: GROUP,
-        summary: "Returns one or more random members from a set after removing them. Deletes the set if the last member was popped.",
+        summary: "Takes randomly chosen members out of a set.",
         usage: "key [count]",
         ..Command::NEW
     },
@@ -156,7 +156,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: srandmember,
         group: GROUP,
-        summary: "Get one or multiple random members from a set",
+        summary: "Samples a set at random without changing it.",
         usage: "key [count]",
         ..Command::NEW
     },
@@ -167,7 +167,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: srem,
         group: GROUP,
-        summary: "Removes one or more members from a set. Deletes the set if the last member was removed.",
+        summary: "Deletes set members and counts those that existed.",
         usage: "key member [member ...]",
         ..Command::NEW
     },
@@ -179,7 +179,7 @@ pub const COMMANDS: &[Command] = &[
         handler: sscan,
         group: GROUP,
         since: "2.8.0",
-        summary: "Iterates over members of a set.",
+        summary: "Reads the next page of a set from a cursor.",
         usage: "key cursor [MATCH pattern] [COUNT count]",
         ..Command::NEW
     },
@@ -190,7 +190,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ALL,
         handler: sunion,
         group: GROUP,
-        summary: "Returns the union of multiple sets.",
+        summary: "Lists the members that occur in any of the named sets.",
         usage: "key [key ...]",
         ..Command::NEW
     },
@@ -201,7 +201,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ALL,
         handler: sunionstore,
         group: GROUP,
-        summary: "Stores the union of multiple sets in a key.",
+        summary: "Writes the result of a SUNION to a destination key.",
         usage: "destination key [key ...]",
         ..Command::NEW
     },

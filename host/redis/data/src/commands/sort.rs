@@ -18,7 +18,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::GROWS).and(Flags::MOVABLE_KEYS),
         keys: Keys::FirstAndStore,
         handler: sort,
-        summary: "Sorts the elements in a list, a set, or a sorted set, optionally storing the result.",
+        summary: "Orders a collection's elements by their values or by other keys.",
         usage: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE \
                 destination]",
         ..Command::NEW
@@ -30,7 +30,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::ONE,
         handler: sort,
         since: "7.0.0",
-        summary: "Returns the sorted elements of a list, a set, or a sorted set.",
+        summary: "Like SORT, without the STORE option.",
         usage: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]",
         ..Command::NEW
     },

@@ -17,8 +17,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::FAST),
         handler: xautoclaim,
         since: "6.2.0",
-        summary: "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered \
-                  to as consumer group member.",
+        summary: "Scans a group's pending entries and reassigns the idle ones to a consumer.",
         usage: "key group consumer min-idle-time start [COUNT count] [JUSTID]",
         ..STREAM
     },
@@ -27,8 +26,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -6,
         flags: Flags::WRITE.and(Flags::FAST),
         handler: xclaim,
-        summary: "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a \
-                  consumer group member.",
+        summary: "Reassigns the named pending entries to a consumer if they are idle enough.",
         usage: "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT \
                 count] [FORCE] [JUSTID] [LASTID lastid]",
         ..STREAM

@@ -20,7 +20,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "xackdel",
         arity: -6,
         handler: xackdel,
-        summary: "Acknowledges entries of a stream in a consumer group, and deletes them.",
+        summary: "Combines XACK and XDELEX for the named stream entries.",
         usage: "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
         ..FAST
     },
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "xdelex",
         arity: -5,
         handler: xdelex,
-        summary: "Deletes entries of a stream, with regard to its consumer groups.",
+        summary: "Like XDEL, with a policy for entries that groups still refer to.",
         usage: "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
         ..FAST
     },
@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -7,
         handler: xnack,
         since: "8.8.0",
-        summary: "Releases pending entries, so that another consumer can claim them at once.",
+        summary: "Takes pending entries from their consumer so that they can be claimed again.",
         usage: "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
         ..FAST
     },

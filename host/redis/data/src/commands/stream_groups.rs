@@ -20,8 +20,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::WRITE.and(Flags::FAST),
         handler: xack,
-        summary: "Returns the number of messages that were successfully acknowledged by the consumer group member of \
-                  a stream.",
+        summary: "Marks stream entries as processed, so that they are no longer pending.",
         usage: "key group id [id ...]",
         ..STREAM
     },
@@ -31,14 +30,14 @@ pub const COMMANDS: &[Command] = &[
         flags: STREAM.flags.and(Flags::KEYLESS),
         keys: Keys::None,
         handler: unknown_subcommand,
-        summary: "A container for consumer groups commands.",
+        summary: "Groups the subcommands that manage a stream's consumers.",
         subcommands: &[
             Command {
                 name: "create",
                 arity: -5,
                 flags: Flags::WRITE.and(Flags::GROWS),
                 handler: create,
-                summary: "Creates a consumer group.",
+                summary: "Adds a group that reads the stream after a given ID.",
                 usage: "key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
                 ..SUB
             },
@@ -48,7 +47,7 @@ pub const COMMANDS: &[Command] = &[
                 flags: Flags::WRITE.and(Flags::GROWS),
                 handler: create_consumer,
                 since: "6.2.0",
-                summary: "Creates a consumer in a consumer group.",
+                summary: "Registers a consumer name with a group.",
                 usage: "key group consumer",
                 ..SUB
             },
@@ -56,7 +55,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "delconsumer",
                 arity: 5,
                 handler: delete_consumer,
-                summary: "Deletes a consumer from a consumer group.",
+                summary: "Drops a consumer together with its pending entries.",
                 usage: "key group consumer",
                 ..SUB
             },
@@ -64,7 +63,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "destroy",
                 arity: 4,
                 handler: destroy,
-                summary: "Destroys a consumer group.",
+                summary: "Drops a group with its consumers and pending entries.",
                 usage: "key group",
                 ..SUB
             },
@@ -73,7 +72,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "setid",
                 arity: -5,
                 handler: set_id,
-                summary: "Sets the last-delivered ID of a consumer group.",
+                summary: "Moves the position from which a group reads new entries.",
                 usage: "key group <id | $> [ENTRIESREAD entries-read]",
                 ..SUB
             },
@@ -85,7 +84,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::READ,
         handler: xpending,
-        summary: "Returns the information and entries from a stream consumer group's pending entries list.",
+        summary: "Summarizes or lists what a group has received but not acknowledged.",
         usage: "key group [[IDLE min-idle-time] start end count [consumer]]",
         ..STREAM
     },

@@ -22,13 +22,13 @@ pub const COMMANDS: &[Command] = &[Command {
     flags: STREAM.flags.and(Flags::KEYLESS),
     keys: Keys::None,
     handler: unknown_subcommand,
-    summary: "A container for stream introspection commands.",
+    summary: "Groups the subcommands that describe streams and their readers.",
     subcommands: &[
         Command {
             name: "consumers",
             arity: 4,
             handler: consumers,
-            summary: "Returns a list of the consumers in a consumer group.",
+            summary: "Shows the pending count and idle time of each consumer of a group.",
             usage: "key group",
             ..SUB
         },
@@ -36,7 +36,7 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "groups",
             arity: 3,
             handler: groups,
-            summary: "Returns a list of the consumer groups of a stream.",
+            summary: "Shows the position, lag and pending count of each group of a stream.",
             usage: "key",
             ..SUB
         },
@@ -45,7 +45,7 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "stream",
             arity: -3,
             handler: stream,
-            summary: "Returns information about a stream.",
+            summary: "Shows a stream's length and IDs, and with FULL its entries and groups.",
             usage: "key [FULL [COUNT count]]",
             ..SUB
         },

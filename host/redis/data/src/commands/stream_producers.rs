@@ -18,7 +18,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::FAST),
         handler: xcfgset,
         since: "8.6.0",
-        summary: "Sets how long and how many idempotent IDs a stream remembers.",
+        summary: "Sets how many idempotent IDs a stream remembers, and for how long.",
         usage: "key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]",
         ..STREAM
     },
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         handler: xidmprecord,
         since: "8.6.2",
-        summary: "An internal command that records an idempotent ID for an existing entry.",
+        summary: "Links a producer's idempotent ID to an existing stream entry.",
         usage: "key pid iid stream-id",
         ..STREAM
     },

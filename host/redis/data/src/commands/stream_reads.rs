@@ -22,8 +22,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ.and(Flags::BLOCKING).and(Flags::MOVABLE_KEYS),
         keys: Keys::Streams,
         handler: xread,
-        summary: "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a \
-                  message is available otherwise.",
+        summary: "Reads the stream entries after given IDs, and can wait for new ones.",
         usage: "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
         ..STREAM
     },
@@ -33,8 +32,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::BLOCKING).and(Flags::MOVABLE_KEYS),
         keys: Keys::Streams,
         handler: xreadgroup,
-        summary: "Returns new or historical messages from a stream for a consumer in a group. Blocks until a message \
-                  is available otherwise.",
+        summary: "Delivers a group's next entries to a consumer, or repeats its pending ones.",
         usage: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key \
                 [key ...] id [id ...]",
         ..STREAM

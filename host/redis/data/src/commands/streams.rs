@@ -24,7 +24,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -5,
         flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::CHEAP),
         handler: xadd,
-        summary: "Appends a new message to a stream. Creates the key if it doesn't exist.",
+        summary: "Writes an entry at the end of a stream and returns its ID.",
         usage: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] [<MAXLEN | MINID> [= | ~] \
                 threshold [LIMIT count]] <* | id> field value [field value ...]",
         ..STREAM
@@ -34,7 +34,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::WRITE.and(Flags::FAST),
         handler: xdel,
-        summary: "Returns the number of messages after removing them from a stream.",
+        summary: "Deletes stream entries by ID and counts those that existed.",
         usage: "key id [id ...]",
         ..STREAM
     },
@@ -43,7 +43,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 2,
         flags: Flags::READ.and(Flags::FAST),
         handler: xlen,
-        summary: "Return the number of messages in a stream.",
+        summary: "Counts a stream's entries.",
         usage: "key",
         ..STREAM
     },
@@ -52,7 +52,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READ,
         handler: xrange,
-        summary: "Returns the messages from a stream within a range of IDs.",
+        summary: "Reads the stream entries between two IDs, oldest first.",
         usage: "key start end [COUNT count]",
         ..STREAM
     },
@@ -61,7 +61,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READ,
         handler: xrevrange,
-        summary: "Returns the messages from a stream within a range of IDs in reverse order.",
+        summary: "Reads the stream entries between two IDs, newest first.",
         usage: "key end start [COUNT count]",
         ..STREAM
     },
@@ -70,7 +70,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         handler: xsetid,
-        summary: "An internal command for replicating stream values.",
+        summary: "Overwrites a stream's last ID, and optionally its counters.",
         usage: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
         ..STREAM
     },
@@ -79,7 +79,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::WRITE,
         handler: xtrim,
-        summary: "Deletes messages from the beginning of a stream.",
+        summary: "Drops a stream's oldest entries, down to a length or up to an ID.",
         usage: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
         ..STREAM
     },

@@ -24,7 +24,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 2,
         flags: READ_FAST.and(Flags::CHEAP),
         handler: get,
-        summary: "Returns the string value of a key.",
+        summary: "Reads a string, or null if the key is missing.",
         usage: "key",
         ..STRING
     },
@@ -33,7 +33,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -3,
         flags: GROWS.and(Flags::CHEAP),
         handler: set,
-        summary: "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.",
+        summary: "Writes a string, with an optional condition and expiry.",
         usage: "key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX seconds | PX \
                 milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
         ..STRING
@@ -43,7 +43,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: GROWS_FAST.and(Flags::CHEAP),
         handler: setnx,
-        summary: "Set the string value of a key only when the key doesn't exist.",
+        summary: "Writes a string unless the key is already present.",
         usage: "key value",
         ..STRING
     },
@@ -53,7 +53,7 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS.and(Flags::CHEAP),
         handler: setex,
         since: "2.0.0",
-        summary: "Sets the string value and expiration time of a key. Creates the key if it doesn't exist.",
+        summary: "Writes a string that expires after a number of seconds.",
         usage: "key seconds value",
         ..STRING
     },
@@ -63,8 +63,7 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS.and(Flags::CHEAP),
         handler: psetex,
         since: "2.6.0",
-        summary: "Sets both string value and expiration time in milliseconds of a key. The key is created if it \
-                  doesn't exist.",
+        summary: "Writes a string that expires after a number of milliseconds.",
         usage: "key milliseconds value",
         ..STRING
     },
@@ -73,7 +72,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: GROWS_FAST.and(Flags::CHEAP),
         handler: getset,
-        summary: "Returns the previous string value of a key after setting it to a new value.",
+        summary: "Replaces a string and returns the old one.",
         usage: "key value",
         ..STRING
     },
@@ -83,7 +82,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP),
         handler: getdel,
         since: "6.2.0",
-        summary: "Returns the string value of a key after deleting the key.",
+        summary: "Reads a string, then deletes its key.",
         usage: "key",
         ..STRING
     },
@@ -93,7 +92,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP),
         handler: getex,
         since: "6.2.0",
-        summary: "Returns the string value of a key after setting its expiration time.",
+        summary: "Reads a string, and can change or cancel its expiry.",
         usage: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
         ..STRING
     },
@@ -103,7 +102,7 @@ pub const COMMANDS: &[Command] = &[
         flags: READ_FAST.and(Flags::CHEAP),
         keys: Keys::ALL,
         handler: mget,
-        summary: "Atomically returns the string values of one or more keys.",
+        summary: "Reads several strings, with null for each key that holds none.",
         usage: "key [key ...]",
         ..STRING
     },
@@ -114,7 +113,7 @@ pub const COMMANDS: &[Command] = &[
         keys: PAIRS,
         handler: mset,
         since: "1.0.1",
-        summary: "Atomically creates or modifies the string values of one or more keys.",
+        summary: "Writes several strings in one atomic step.",
         usage: "key value [key value ...]",
         ..STRING
     },
@@ -125,7 +124,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::Range { first: 2, last: 0, step: 2 },
         handler: msetex,
         since: "8.4.0",
-        summary: "Atomically sets the string values of one or more keys, with a shared expiration time.",
+        summary: "Like MSET, with an optional condition and a common expiry.",
         usage: "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
                 PXAT unix-time-milliseconds | KEEPTTL]",
         ..STRING
@@ -137,7 +136,7 @@ pub const COMMANDS: &[Command] = &[
         keys: PAIRS,
         handler: msetnx,
         since: "1.0.1",
-        summary: "Atomically modifies the string values of one or more keys only when all keys don't exist.",
+        summary: "Like MSET, but writes nothing if any of the keys is present.",
         usage: "key value [key value ...]",
         ..STRING
     },
@@ -147,7 +146,7 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS_FAST.and(Flags::CHEAP),
         handler: append,
         since: "2.0.0",
-        summary: "Appends a string to the value of a key. Creates the key if it doesn't exist.",
+        summary: "Adds bytes at the end of a string and returns the new length.",
         usage: "key value",
         ..STRING
     },
@@ -157,7 +156,7 @@ pub const COMMANDS: &[Command] = &[
         flags: READ_FAST.and(Flags::CHEAP),
         handler: strlen,
         since: "2.2.0",
-        summary: "Returns the length of a string value.",
+        summary: "Measures a string in bytes.",
         usage: "key",
         ..STRING
     },
@@ -167,7 +166,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: getrange,
         since: "2.4.0",
-        summary: "Returns a substring of the string stored at a key.",
+        summary: "Reads the bytes of a string between two offsets.",
         usage: "key start end",
         ..STRING
     },
@@ -176,7 +175,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::READ_VALUES,
         handler: getrange,
-        summary: "Returns a substring from a string value.",
+        summary: "Another name for GETRANGE.",
         usage: "key start end",
         ..STRING
     },
@@ -186,7 +185,7 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS,
         handler: setrange,
         since: "2.2.0",
-        summary: "Overwrites a part of a string value with another by an offset. Creates the key if it doesn't exist.",
+        summary: "Writes bytes into a string at an offset, padding any gap with zeros.",
         usage: "key offset value",
         ..STRING
     },

@@ -22,8 +22,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: ADD.and(Flags::CHEAP).and(Flags::SCORES_WITH_MEMBERS),
         handler: zadd,
-        summary: "Adds one or more members to a sorted set, or updates their scores. Creates the key if it doesn't \
-                  exist.",
+        summary: "Writes scored members to a sorted set, with optional conditions.",
         usage: "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
         ..ZSET
     },
@@ -32,7 +31,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 4,
         flags: ADD.and(Flags::CHEAP).and(Flags::SCORES_WITH_MEMBERS),
         handler: zincrby,
-        summary: "Increments the score of a member in a sorted set.",
+        summary: "Adds an amount to a member's score and returns the sum.",
         usage: "key increment member",
         ..ZSET
     },
@@ -41,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::WRITE.and(Flags::FAST).and(Flags::CHEAP).and(Flags::MEMBERS),
         handler: zrem,
-        summary: "Removes one or more members from a sorted set. Deletes the sorted set if all members were removed.",
+        summary: "Deletes sorted set members and counts those that existed.",
         usage: "key member [member ...]",
         ..ZSET
     },
@@ -50,7 +49,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 2,
         flags: READ.and(Flags::CHEAP),
         handler: zcard,
-        summary: "Returns the number of members in a sorted set.",
+        summary: "Counts a sorted set's members.",
         usage: "key",
         ..ZSET
     },
@@ -59,7 +58,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 3,
         flags: READ.and(Flags::CHEAP).and(Flags::MEMBERS),
         handler: zscore,
-        summary: "Returns the score of a member in a sorted set.",
+        summary: "Looks up one member's score.",
         usage: "key member",
         ..ZSET
     },
@@ -69,7 +68,7 @@ pub const COMMANDS: &[Command] = &[
         flags: READ.and(Flags::CHEAP).and(Flags::MEMBERS),
         handler: zmscore,
         since: "6.2.0",
-        summary: "Returns the score of one or more members in a sorted set.",
+        summary: "Looks up several members' scores, with null for each missing one.",
         usage: "key member [member ...]",
         ..ZSET
     },
@@ -79,7 +78,7 @@ pub const COMMANDS: &[Command] = &[
         flags: READ,
         handler: zrank,
         since: "2.0.0",
-        summary: "Returns the index of a member in a sorted set ordered by ascending scores.",
+        summary: "Reports a member's position, counted from the lowest score.",
         usage: "key member [WITHSCORE]",
         ..ZSET
     },
@@ -89,7 +88,7 @@ pub const COMMANDS: &[Command] = &[
         flags: READ,
         handler: zrevrank,
         since: "2.0.0",
-        summary: "Returns the index of a member in a sorted set ordered by descending scores.",
+        summary: "Reports a member's position, counted from the highest score.",
         usage: "key member [WITHSCORE]",
         ..ZSET
     },
@@ -99,7 +98,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: zscan,
         since: "2.8.0",
-        summary: "Iterates over members and scores of a sorted set.",
+        summary: "Reads the next page of a sorted set from a cursor.",
         usage: "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
         ..ZSET
     },

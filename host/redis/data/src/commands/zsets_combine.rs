@@ -21,7 +21,7 @@ pub const COMMANDS: &[Command] = &[
         keys: FROM,
         handler: zunion,
         since: "6.2.0",
-        summary: "Returns the union of multiple sorted sets.",
+        summary: "Lists the members found in any of the inputs, combining their scores.",
         usage: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
         ..ZSET
     },
@@ -32,7 +32,7 @@ pub const COMMANDS: &[Command] = &[
         keys: FROM,
         handler: zinter,
         since: "6.2.0",
-        summary: "Returns the intersect of multiple sorted sets.",
+        summary: "Lists the members found in all the inputs, combining their scores.",
         usage: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
         ..ZSET
     },
@@ -43,7 +43,7 @@ pub const COMMANDS: &[Command] = &[
         keys: FROM,
         handler: zdiff,
         since: "6.2.0",
-        summary: "Returns the difference between multiple sorted sets.",
+        summary: "Lists the members of the first sorted set that the others lack.",
         usage: "numkeys key [key ...] [WITHSCORES]",
         ..ZSET
     },
@@ -54,7 +54,7 @@ pub const COMMANDS: &[Command] = &[
         keys: FROM,
         handler: zintercard,
         since: "7.0.0",
-        summary: "Returns the number of members of the intersect of multiple sorted sets.",
+        summary: "Counts the members found in all the inputs, up to an optional limit.",
         usage: "numkeys key [key ...] [LIMIT limit]",
         ..ZSET
     },
@@ -65,7 +65,7 @@ pub const COMMANDS: &[Command] = &[
         keys: FROM_AND_TO,
         handler: zunionstore,
         since: "2.0.0",
-        summary: "Stores the union of multiple sorted sets in a key.",
+        summary: "Writes the result of a ZUNION to a destination key.",
         usage: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
         ..ZSET
     },
@@ -76,7 +76,7 @@ pub const COMMANDS: &[Command] = &[
         keys: FROM_AND_TO,
         handler: zinterstore,
         since: "2.0.0",
-        summary: "Stores the intersect of multiple sorted sets in a key.",
+        summary: "Writes the result of a ZINTER to a destination key.",
         usage: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
         ..ZSET
     },
@@ -87,7 +87,7 @@ pub const COMMANDS: &[Command] = &[
         keys: FROM_AND_TO,
         handler: zdiffstore,
         since: "6.2.0",
-        summary: "Stores the difference of multiple sorted sets in a key.",
+        summary: "Writes the result of a ZDIFF to a destination key.",
         usage: "destination numkeys key [key ...]",
         ..ZSET
     },

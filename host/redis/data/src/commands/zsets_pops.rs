@@ -20,8 +20,7 @@ pub const COMMANDS: &[Command] = &[
         flags: POP.and(Flags::CHEAP),
         handler: zpopmin,
         since: "5.0.0",
-        summary: "Returns the lowest-scoring members from a sorted set after removing them. Deletes the sorted set if \
-                  the last member was popped.",
+        summary: "Takes members from the low end of a sorted set.",
         usage: "key [count]",
         ..ZSET
     },
@@ -31,8 +30,7 @@ pub const COMMANDS: &[Command] = &[
         flags: POP.and(Flags::CHEAP),
         handler: zpopmax,
         since: "5.0.0",
-        summary: "Returns the highest-scoring members from a sorted set after removing them. Deletes the sorted set if \
-                  the last member was popped.",
+        summary: "Takes members from the high end of a sorted set.",
         usage: "key [count]",
         ..ZSET
     },
@@ -43,8 +41,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::Counted { before: 0, count: 1 },
         handler: zmpop,
         since: "7.0.0",
-        summary: "Returns the highest- or lowest-scoring members from one or more sorted sets after removing them. \
-                  Deletes the sorted set if the last member was popped.",
+        summary: "Takes members from one end of the first non-empty sorted set.",
         usage: "numkeys key [key ...] MIN | MAX [COUNT count]",
         ..ZSET
     },
@@ -55,8 +52,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::Range { first: 1, last: -2, step: 1 },
         handler: bzpopmin,
         since: "5.0.0",
-        summary: "Removes and returns the member with the lowest score from one or more sorted sets. Blocks until a \
-                  member is available otherwise. Deletes the sorted set if the last element was popped.",
+        summary: "Takes the minimum of the first non-empty sorted set, waiting if there is none.",
         usage: "key [key ...] timeout",
         ..ZSET
     },
@@ -67,8 +63,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::Range { first: 1, last: -2, step: 1 },
         handler: bzpopmax,
         since: "5.0.0",
-        summary: "Removes and returns the member with the highest score from one or more sorted sets. Blocks until a \
-                  member is available otherwise. Deletes the sorted set if the last element was popped.",
+        summary: "Takes the maximum of the first non-empty sorted set, waiting if there is none.",
         usage: "key [key ...] timeout",
         ..ZSET
     },
@@ -79,8 +74,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::Counted { before: 0, count: 2 },
         handler: bzmpop,
         since: "7.0.0",
-        summary: "Removes and returns a member by score from one or more sorted sets. Blocks until a member is \
-                  available otherwise. Deletes the sorted set if the last element was popped.",
+        summary: "Like ZMPOP, but waits while all the sorted sets are empty.",
         usage: "timeout numkeys key [key ...] MIN | MAX [COUNT count]",
         ..ZSET
     },
@@ -90,7 +84,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: zrandmember,
         since: "6.2.0",
-        summary: "Returns one or more random members from a sorted set.",
+        summary: "Samples a sorted set at random without changing it.",
         usage: "key [count [WITHSCORES]]",
         ..ZSET
     },

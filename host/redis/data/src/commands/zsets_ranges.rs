@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READ_VALUES.and(Flags::CHEAP),
         handler: zrange,
-        summary: "Returns members in a sorted set within a range of indexes.",
+        summary: "Reads a slice of a sorted set, chosen by rank, score or name.",
         usage: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
         ..ZSET
     },
@@ -31,7 +31,7 @@ pub const COMMANDS: &[Command] = &[
         keys: Keys::TWO,
         handler: zrangestore,
         since: "6.2.0",
-        summary: "Stores a range of members from sorted set in a key.",
+        summary: "Writes the result of a ZRANGE to a destination key.",
         usage: "dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
         ..ZSET
     },
@@ -40,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READ_VALUES,
         handler: zrevrange,
-        summary: "Returns members in a sorted set within a range of indexes in reverse order.",
+        summary: "Reads the members between two ranks, counted from the highest score.",
         usage: "key start stop [WITHSCORES]",
         ..ZSET
     },
@@ -50,7 +50,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: zrangebyscore,
         since: "1.0.5",
-        summary: "Returns members in a sorted set within a range of scores.",
+        summary: "Reads the members between two scores, lowest first.",
         usage: "key min max [WITHSCORES] [LIMIT offset count]",
         ..ZSET
     },
@@ -60,7 +60,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: zrevrangebyscore,
         since: "2.2.0",
-        summary: "Returns members in a sorted set within a range of scores in reverse order.",
+        summary: "Reads the members between two scores, highest first.",
         usage: "key max min [WITHSCORES] [LIMIT offset count]",
         ..ZSET
     },
@@ -70,7 +70,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: zrangebylex,
         since: "2.8.9",
-        summary: "Returns members in a sorted set within a lexicographical range.",
+        summary: "Reads the members between two names, in ascending byte order.",
         usage: "key min max [LIMIT offset count]",
         ..ZSET
     },
@@ -80,7 +80,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES,
         handler: zrevrangebylex,
         since: "2.8.9",
-        summary: "Returns members in a sorted set within a lexicographical range in reverse order.",
+        summary: "Reads the members between two names, in descending byte order.",
         usage: "key max min [LIMIT offset count]",
         ..ZSET
     },
@@ -90,7 +90,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES.and(Flags::FAST),
         handler: zcount,
         since: "2.0.0",
-        summary: "Returns the count of members in a sorted set that have scores within a range.",
+        summary: "Counts the members between two scores.",
         usage: "key min max",
         ..ZSET
     },
@@ -100,7 +100,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ_VALUES.and(Flags::FAST),
         handler: zlexcount,
         since: "2.8.9",
-        summary: "Returns the number of members in a sorted set within a lexicographical range.",
+        summary: "Counts the members between two names in byte order.",
         usage: "key min max",
         ..ZSET
     },
@@ -110,8 +110,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         handler: zremrangebyrank,
         since: "2.0.0",
-        summary: "Removes members in a sorted set within a range of indexes. Deletes the sorted set if all members \
-                  were removed.",
+        summary: "Deletes the members between two ranks.",
         usage: "key start stop",
         ..ZSET
     },
@@ -120,8 +119,7 @@ pub const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE,
         handler: zremrangebyscore,
-        summary: "Removes members in a sorted set within a range of scores. Deletes the sorted set if all members \
-                  were removed.",
+        summary: "Deletes the members between two scores.",
         usage: "key min max",
         ..ZSET
     },
@@ -131,8 +129,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         handler: zremrangebylex,
         since: "2.8.9",
-        summary: "Removes members in a sorted set within a lexicographical range. Deletes the sorted set if all \
-                  members were removed.",
+        summary: "Deletes the members between two names in byte order.",
         usage: "key min max",
         ..ZSET
     },

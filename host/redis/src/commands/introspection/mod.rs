@@ -20,13 +20,13 @@ pub const COMMANDS: &[Command] = &[Command {
     },
     group: "server",
     since: "2.8.13",
-    summary: "Returns detailed information about all commands.",
+    summary: "Describes every entry of the command table.",
     subcommands: &[
         Command {
             name: "count",
             arity: 2,
             handler: |call| Ok(Reply::count(tops(call.state.table).count())),
-            summary: "Returns a count of commands.",
+            summary: "Reports how many commands this server has.",
             ..SUB
         },
         Command {
@@ -34,7 +34,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: -2,
             handler: docs,
             since: "7.0.0",
-            summary: "Returns documentary information about one, multiple or all commands.",
+            summary: "Shows the summary and other documentation of commands.",
             usage: "[command-name [command-name ...]]",
             ..SUB
         },
@@ -45,7 +45,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 let keys = keys_of(call.state.table, &call.args[2..])?;
                 Ok(Reply::Array(keys.into_iter().map(|(key, _)| Reply::bulk(key)).collect()))
             },
-            summary: "Extracts the key names from an arbitrary command.",
+            summary: "Picks out the arguments of a command line that are keys.",
             usage: "command [arg [arg ...]]",
             ..SUB
         },
@@ -59,7 +59,7 @@ pub const COMMANDS: &[Command] = &[Command {
                 Ok(Reply::Array(keys_of(call.state.table, &call.args[2..])?.into_iter().map(pair).collect()))
             },
             since: "7.0.0",
-            summary: "Extracts the key names and access flags for an arbitrary command.",
+            summary: "Like COMMAND GETKEYS, with how each key is accessed.",
             usage: "command [arg [arg ...]]",
             ..SUB
         },
@@ -67,7 +67,7 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "info",
             arity: -2,
             handler: infos,
-            summary: "Returns information about one, multiple or all commands.",
+            summary: "Shows the arity, flags and key positions of commands.",
             usage: "[command-name [command-name ...]]",
             ..SUB
         },
@@ -76,7 +76,7 @@ pub const COMMANDS: &[Command] = &[Command {
             arity: -2,
             handler: list,
             since: "7.0.0",
-            summary: "Returns a list of command names.",
+            summary: "Names the commands, with an optional filter.",
             usage: "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]",
             ..SUB
         },

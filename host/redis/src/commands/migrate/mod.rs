@@ -25,7 +25,7 @@ pub const COMMANDS: &[Command] = &[Command {
     keys: Keys::Migrated,
     handler: migrate,
     since: "2.6.0",
-    summary: "Atomically transfers a key from one Redis instance to another.",
+    summary: "Sends keys to another server without blocking other clients.",
     usage: "host port <key | \"\"> destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2 username password] \
             [KEYS key [key ...]]",
     ..Command::NEW

@@ -34,7 +34,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| expire(call, Unit::EX),
         group: GROUP,
         since: "7.4.0",
-        summary: "Sets the expiry of hash fields, in seconds from now.",
+        summary: "Makes hash fields expire after a number of seconds.",
         usage: "key seconds [NX|XX|GT|LT] FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| expire(call, Unit::EXAT),
         group: GROUP,
         since: "7.4.0",
-        summary: "Sets the expiry of hash fields to a Unix time in seconds.",
+        summary: "Makes hash fields expire at a Unix time in seconds.",
         usage: "key unix-time-seconds [NX|XX|GT|LT] FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -58,7 +58,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| time_left(call, Unit::EXAT),
         group: GROUP,
         since: "7.4.0",
-        summary: "Returns the expiry of hash fields as a Unix time in seconds.",
+        summary: "Reports when hash fields expire, in Unix seconds.",
         usage: "key FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -70,7 +70,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: hgetdel,
         group: GROUP,
         since: "8.0.0",
-        summary: "Returns the values of hash fields and deletes the fields.",
+        summary: "Reads hash fields, then deletes them.",
         usage: "key FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -82,7 +82,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: hgetex,
         group: GROUP,
         since: "8.0.0",
-        summary: "Returns the values of hash fields, and optionally sets their expiry.",
+        summary: "Reads hash fields, and can change or cancel their expiry.",
         usage: "key [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|PERSIST] FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -94,7 +94,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: hpersist,
         group: GROUP,
         since: "7.4.0",
-        summary: "Removes the expiry of hash fields.",
+        summary: "Cancels the expiry of hash fields.",
         usage: "key FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -106,7 +106,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| expire(call, Unit::PX),
         group: GROUP,
         since: "7.4.0",
-        summary: "Sets the expiry of hash fields, in milliseconds from now.",
+        summary: "Makes hash fields expire after a number of milliseconds.",
         usage: "key milliseconds [NX|XX|GT|LT] FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -118,7 +118,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| expire(call, Unit::PXAT),
         group: GROUP,
         since: "7.4.0",
-        summary: "Sets the expiry of hash fields to a Unix time in milliseconds.",
+        summary: "Makes hash fields expire at a Unix time in milliseconds.",
         usage: "key unix-time-milliseconds [NX|XX|GT|LT] FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -130,7 +130,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| time_left(call, Unit::PXAT),
         group: GROUP,
         since: "7.4.0",
-        summary: "Returns the expiry of hash fields as a Unix time in milliseconds.",
+        summary: "Reports when hash fields expire, in Unix milliseconds.",
         usage: "key FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -142,7 +142,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| time_left(call, Unit::PX),
         group: GROUP,
         since: "7.4.0",
-        summary: "Returns the time to live of hash fields in milliseconds.",
+        summary: "Reports the milliseconds left until hash fields expire.",
         usage: "key FIELDS numfields field [field ...]",
         ..Command::NEW
     },
@@ -154,7 +154,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: hsetex,
         group: GROUP,
         since: "8.0.0",
-        summary: "Sets hash fields, and optionally their expiry.",
+        summary: "Writes hash fields, with an optional condition and expiry.",
         usage: "key [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL] FIELDS numfields field value [field value ...]",
         ..Command::NEW
     },
@@ -166,7 +166,7 @@ pub(super) const COMMANDS: &[Command] = &[
         handler: |call| time_left(call, Unit::EX),
         group: GROUP,
         since: "7.4.0",
-        summary: "Returns the time to live of hash fields in seconds.",
+        summary: "Reports the seconds left until hash fields expire.",
         usage: "key FIELDS numfields field [field ...]",
         ..Command::NEW
     },

@@ -27,7 +27,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hdel,
         group: GROUP,
         since: "2.0.0",
-        summary: "Deletes one or more fields and their values from a hash. Deletes the hash if no fields remain.",
+        summary: "Deletes hash fields and counts those that existed.",
         usage: "key field [field ...]",
         ..Command::NEW
     },
@@ -39,7 +39,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hexists,
         group: GROUP,
         since: "2.0.0",
-        summary: "Determines whether a field exists in a hash.",
+        summary: "Tests whether a hash has a field.",
         usage: "key field",
         ..Command::NEW
     },
@@ -51,7 +51,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hget,
         group: GROUP,
         since: "2.0.0",
-        summary: "Returns the value of a field in a hash.",
+        summary: "Reads one hash field.",
         usage: "key field",
         ..Command::NEW
     },
@@ -63,7 +63,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hgetall,
         group: GROUP,
         since: "2.0.0",
-        summary: "Returns all fields and values in a hash.",
+        summary: "Reads a whole hash as field-value pairs.",
         usage: "key",
         ..Command::NEW
     },
@@ -79,7 +79,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hincrby,
         group: GROUP,
         since: "2.0.0",
-        summary: "Increments the integer value of a field in a hash by a number. Uses 0 as initial value if the field doesn't exist.",
+        summary: "Adds an integer to a hash field and returns the sum.",
         usage: "key field increment",
         ..Command::NEW
     },
@@ -91,7 +91,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hincrbyfloat,
         group: GROUP,
         since: "2.6.0",
-        summary: "Increments the floating point value of a field by a number. Uses 0 as initial value if the field doesn't exist.",
+        summary: "Adds a decimal number to a hash field and returns the sum.",
         usage: "key field increment",
         ..Command::NEW
     },
@@ -103,7 +103,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hkeys,
         group: GROUP,
         since: "2.0.0",
-        summary: "Returns all fields in a hash.",
+        summary: "Lists a hash's field names.",
         usage: "key",
         ..Command::NEW
     },
@@ -115,7 +115,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hlen,
         group: GROUP,
         since: "2.0.0",
-        summary: "Returns the number of fields in a hash.",
+        summary: "Counts a hash's unexpired fields.",
         usage: "key",
         ..Command::NEW
     },
@@ -127,7 +127,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hmget,
         group: GROUP,
         since: "2.0.0",
-        summary: "Returns the values of all fields in a hash.",
+        summary: "Reads several hash fields, with null for each missing one.",
         usage: "key field [field ...]",
         ..Command::NEW
     },
@@ -143,7 +143,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hmset,
         group: GROUP,
         since: "2.0.0",
-        summary: "Sets the values of multiple fields.",
+        summary: "Like HSET, but answers OK.",
         usage: "key field value [field value ...]",
         ..Command::NEW
     },
@@ -155,7 +155,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hrandfield,
         group: GROUP,
         since: "6.2.0",
-        summary: "Returns one or more random fields from a hash.",
+        summary: "Samples a hash's fields at random.",
         usage: "key [count [WITHVALUES]]",
         ..Command::NEW
     },
@@ -167,7 +167,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hscan,
         group: GROUP,
         since: "2.8.0",
-        summary: "Iterates over fields and values of a hash.",
+        summary: "Reads the next page of a hash from a cursor.",
         usage: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
         ..Command::NEW
     },
@@ -183,7 +183,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hset,
         group: GROUP,
         since: "2.0.0",
-        summary: "Creates or modifies the value of a field in a hash.",
+        summary: "Writes hash fields and counts the new ones.",
         usage: "key field value [field value ...]",
         ..Command::NEW
     },
@@ -199,7 +199,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hsetnx,
         group: GROUP,
         since: "2.0.0",
-        summary: "Sets the value of a field in a hash only when the field doesn't exist.",
+        summary: "Writes a hash field unless it is already present.",
         usage: "key field value",
         ..Command::NEW
     },
@@ -211,7 +211,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hstrlen,
         group: GROUP,
         since: "3.2.0",
-        summary: "Returns the length of the value of a field.",
+        summary: "Measures a hash field's value in bytes.",
         usage: "key field",
         ..Command::NEW
     },
@@ -223,7 +223,7 @@ pub const COMMANDS: &[Command] = &[
         handler: hvals,
         group: GROUP,
         since: "2.0.0",
-        summary: "Returns all values in a hash.",
+        summary: "Lists a hash's values without their field names.",
         usage: "key",
         ..Command::NEW
     },
