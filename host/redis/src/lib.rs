@@ -19,31 +19,7 @@
 //!
 //! # Limits
 //!
-//! These add to the limits in `docs/guarantees.md`.
-//!
-//! | Item | Limit |
-//! |---|---|
-//! | TLS handshake | 10 seconds |
-//! | Inline command | 64 KiB |
-//! | Cached scan cursors | 65,536, within 64 MiB; others cost a search |
-//! | Negative count of `SRANDMEMBER` and similar | 4,194,304 |
-//! | JSONPath | 1 MiB |
-//! | Regular expression in JSONPath | 16 KiB (compiled: 64 KiB) |
-//! | `LCS`: product of the lengths | a quarter of `proto-max-bulk-len` |
-//! | Elements in `RESTORE` | 1,048,576 plus 8 per payload byte |
-//! | Stream in a dump | expands to 512 MiB plus 64 times its size |
-//! | String in an RDB file | 512 MiB |
-//! | Function library in an RDB file | 64 MiB |
-//! | Bloom filter layer | 1 TiB |
-//! | Bloom filter in `DUMP`, or compressed layer in an RDB file | 512 MiB |
-//! | `redis.conf` with includes | 16 MiB in 1,000 files |
-//! | Line of `redis.conf` | 1 MiB |
-//!
-//! Matching a glob may take about 33 million steps, and a JSONPath 2 million; more for long input. Beyond that, an ACL
-//! pattern grants nothing, and a keyspace event or another gateway's message disconnects the subscriber.
-//!
-//! Lua allows 1,000,000 results per call, 20,000 nested calls, 100,000 quantifiers per pattern and about 3 million
-//! tokens of source. `cjson.encode` and `cmsgpack.pack` expand shared or sparse tables to at most 16,777,216 values.
+//! `docs/guarantees.md` and `docs/limits.md` list them.
 //!
 //! # Memory
 //!
@@ -62,15 +38,7 @@
 //! - All clients exceed the limit. The largest one goes: a subscriber or a stuck client if those hold more than a
 //!   quarter. The reply to a write does not count while it is being read.
 //!
-//! Tables that only some workloads fill can each add a share of the memory budget:
-//!
-//! | Table | Share | When it is full |
-//! |---|---|---|
-//! | Rank indexes, scan cursors, LRU and LFU statistics, `CLIENT TRACKING` | 1/8 | Entries are evicted |
-//! | Scripts of `SCRIPT LOAD`, function libraries | 1/8 | Loading fails |
-//! | A gateway's queues of messages (at least 16 MiB) and of expiries; its copy of other gateways' subscriptions | 1/8 | New entries are dropped |
-//! | Compiled scripts | 1/16, and 1/256 per worker | Scripts are compiled again |
-//! | Scripts of `EVAL`, `SLOWLOG`, `ACL LOG` | 1/32 | The oldest are evicted |
+//! Tables that only some workloads fill can each add a share of the memory budget. `docs/limits.md` lists them.
 //!
 //! # Cancellation
 //!

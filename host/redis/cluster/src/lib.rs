@@ -27,18 +27,7 @@
 //!
 //! # Limits
 //!
-//! These add to the limits in `docs/guarantees.md`.
-//!
-//! - A collection is not co-located if it outgrows its region, its key is longer than 512 bytes, or a member is longer
-//!   than 64,991 bytes (64,983 in a sorted set). A renamed or promoted collection of up to 1,000 elements and 256 KiB
-//!   moves at its next write; `COPY` a larger one to another key and back.
-//! - The first member longer than 64,983 bytes relocates its whole collection, and fails if deleting the old rows
-//!   exceeds the transaction size limit.
-//! - `MIGRATE` delays the gateway's other clients while it deletes. So does a script or `MULTI` that calls a server
-//!   command and also writes a large collection or needs more than 64 dependent reads (16 in a `MULTI` that scans
-//!   keys).
-//! - A script that only `EVAL` has sent is shared for at least 12 hours after its last use, up to 1 MiB each and 16 MiB
-//!   per gateway.
+//! `docs/guarantees.md` and `docs/limits.md` list them.
 #![forbid(unsafe_code)]
 
 mod admission;
