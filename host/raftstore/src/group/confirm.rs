@@ -14,6 +14,8 @@ use nokv_proto::v1::Peer;
 use super::{Group, StoreContext};
 use crate::planted::{self, Bug};
 
+const STALLED_TICKS_MAX: u32 = 3;
+
 /// Who carries a leader's ReadIndex rounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadIndexBy {
@@ -53,6 +55,8 @@ pub(super) struct Rounds {
     confirmed: Vec<(u64, u64)>,
     /// Whether a round has completed since [`Group::take_completed_round`] was called.
     has_completed: bool,
+    /// The ticks for which a hibernating leader has completed none of its open rounds.
+    stalled_ticks: u32,
 }
 
 impl Group {
@@ -81,6 +85,14 @@ impl Group {
         if self.reads.queue.has_asked() {
             self.role.contact.rounds.ask = Ask::All;
         }
+    }
+
+    /// [`Group::tick_rounds`] for a hibernating leader. Returns false if it has to wake, because no quorum answers.
+    pub(crate) fn tick_idle_rounds(&mut self) -> bool {
+        self.tick_rounds();
+        let ticks = &mut self.role.contact.rounds.stalled_ticks;
+        *ticks = if self.reads.queue.has_asked() { *ticks + 1 } else { 0 };
+        *ticks <= STALLED_TICKS_MAX
     }
 
     /// Puts the open question to all voters, unless that has been done.
@@ -151,7 +163,9 @@ impl Group {
         let round =
             self.raft.reached_by_quorum(|peer| if peer == own { rounds.latest } else { of_other(peer) });
         let has_completed = self.reads.queue.done_shared(round);
-        rounds.has_completed |= has_completed;
+        if has_completed {
+            (rounds.has_completed, rounds.stalled_ticks) = (true, 0);
+        }
         has_completed
     }
 

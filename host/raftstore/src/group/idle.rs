@@ -14,24 +14,33 @@ impl Group {
     /// Returns the replica's term and applied index if it is idle: it has applied its whole log and has no pending
     /// requests or background work.
     pub fn idle_state(&self) -> Option<Idle> {
-        let is_done = self.applied.index() == self.last_proposed()
-            && self.waiting() == 0
-            && self.role.transfer.is_none();
-        let has_duties = self.region().id == control::REGION
+        (self.waiting() == 0 && !self.has_replicated_work())
+            .then(|| Idle { term: self.raft.term(), index: self.applied.index() })
+    }
+
+    /// Whether the replica has work other than reads.
+    pub(crate) fn has_replicated_work(&self) -> bool {
+        self.applied.index() != self.last_proposed()
+            || self.role.transfer.is_some()
+            || self.region().id == control::REGION
             || self.is_frozen()
             || self.needs_gc()
             || self.needs_count()
-            || self.needs_purge();
-        (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index() })
+            || self.needs_purge()
     }
 
     /// Whether this replica leads a Raft group that may hibernate. Peers on responsive stores must be caught up and
     /// form a majority; peers on unresponsive stores (`is_silent`) may lag.
     pub fn may_idle(&self, is_silent: impl Fn(u64) -> bool) -> bool {
+        self.waiting() == 0 && self.may_stay_idle(is_silent)
+    }
+
+    /// Like [`Group::may_idle`], but reads may be waiting.
+    pub(crate) fn may_stay_idle(&self, is_silent: impl Fn(u64) -> bool) -> bool {
         let peers = &self.region().peers;
         let heard = || peers.iter().filter(|peer| !is_silent(peer.store));
         self.serves()
-            && self.idle_state().is_some()
+            && !self.has_replicated_work()
             && self.raft.next_position().is_some()
             && !self.raft.has_pending_conf_change()
             && heard().count() * 2 > peers.len()

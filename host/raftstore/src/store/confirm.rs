@@ -64,6 +64,8 @@ pub(super) struct Questions {
     links: BTreeMap<u64, Link>,
     /// Whether a store has become late since the open rounds were last widened.
     must_widen: bool,
+    /// Whether the driver and the cluster version let the store carry the rounds.
+    pub are_carried: bool,
 }
 
 impl Questions {
@@ -110,7 +112,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             questions.must_widen |= link.is_late;
         }
         if std::mem::take(&mut questions.must_widen) {
-            for region in self.run_queue.running() {
+            for region in self.run_queue.in_use() {
                 let Some(group) = self.groups.get_mut(region) else { continue };
                 group.widen_round();
                 questions.collect(group);
@@ -128,6 +130,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for ((region, peer), term) in check.regions.iter().zip(&check.peers).zip(&mut check.terms) {
             if !self.groups.get(region).is_some_and(|group| group.confirms(*peer, *term)) {
                 *term = 0;
+            } else if self.run_queue.idle().contains_key(region) {
+                self.run_queue.note_read(*region, self.ticks);
             }
         }
         self.contacts.outgoing.to(store).answers.push(check);

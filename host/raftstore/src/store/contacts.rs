@@ -13,6 +13,8 @@ use super::failover::Suspects;
 pub(super) struct Contacts {
     pub questions: Questions,
     pub suspects: Suspects,
+    /// The tick at which each store's last batch arrived.
+    pub heard_ticks: BTreeMap<u64, u64>,
     pub copies: Copies,
     pub outgoing: Outgoing,
     pub connectivity: super::connectivity::Connectivity,

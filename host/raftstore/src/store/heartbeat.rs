@@ -105,8 +105,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.contacts.connectivity.describe(&mut heartbeat, self.ticks);
         let mut led = Vec::new();
         let idle = self.run_queue.idle().keys().take_while(|_| !heartbeat.brief);
+        let idle = idle.filter(|region| !self.run_queue.is_in_use(**region));
         for (region, group) in
-            self.run_queue.running().chain(idle).filter_map(|id| Some((id, self.groups.get(id)?)))
+            self.run_queue.in_use().chain(idle).filter_map(|id| Some((id, self.groups.get(id)?)))
         {
             // Report the region even while an admin command is pending. GC safe point updates are admin commands and
             // can coincide with every heartbeat, so the region might otherwise never be reported.

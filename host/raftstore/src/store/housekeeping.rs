@@ -38,6 +38,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.release_log_if_full(out);
         }
         self.watch_idle();
+        self.watch_idle_reads();
         self.tick_groups(now);
         self.scan_spaces(now, out)?;
         self.collect_garbage(now, out)?;
@@ -131,14 +132,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if campaigns.contains(region) {
                 group.campaign();
             }
-            if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
-                if automatic.load {
-                    group.load().require_gain(self.utilization.is_saturated());
-                }
-                group.load().end_window(now.mono_ms, self.options.split_load);
-            }
             true
         });
+        for region in self.run_queue.in_use().take_while(|_| self.ticks.is_multiple_of(HEARTBEAT_TICKS)) {
+            let Some(group) = self.groups.get_mut(region) else { continue };
+            if automatic.load {
+                group.load().require_gain(self.utilization.is_saturated());
+            }
+            group.load().end_window(now.mono_ms, self.options.split_load);
+        }
         // Hibernating groups keep their caches, so this covers all groups.
         if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.resources.has_cached() {
             self.groups.values_mut().for_each(|group| group.cache().evict(now.mono_ms));

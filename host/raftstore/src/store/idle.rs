@@ -3,7 +3,7 @@
 //!
 //! | a hibernating | wakes when |
 //! |---|---|
-//! | replica | a command, operator or Raft message arrives, or a learner without a leader sends a wake-up |
+//! | replica | a command other than a [read](super::idle_reads), an operator or a Raft message arrives, or a learner without a leader sends a wake-up |
 //! | leader | a lagging store comes back, or a majority stops responding |
 //! | follower | the heartbeats of the leader's store stop, or no longer list the region; that store refuses connections |
 //!
@@ -21,7 +21,7 @@ use super::heartbeat::{FULL_HEARTBEAT_TICKS, HEARTBEAT_TICKS, SILENT_TICKS};
 use super::run_queue::IdleGroup;
 
 /// A region hibernates after this many ticks without work.
-const IDLE_TICKS: u64 = 40;
+pub(super) const IDLE_TICKS: u64 = 40;
 /// Maximum number of hibernating replicas woken per tick after a store fails or returns.
 const WAKES_MAX: usize = 64;
 
@@ -75,7 +75,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
             let is_needed = |region: u64, idle_group: &IdleGroup| {
                 if idle_group.leader == own {
-                    looks && !self.may_idle(region)
+                    looks
+                        && !self
+                            .groups
+                            .get(&region)
+                            .is_some_and(|group| group.may_stay_idle(|store| self.is_silent(store)))
                 } else {
                     idle_group.reported_tick + SILENT_TICKS <= self.ticks
                 }

@@ -99,6 +99,7 @@ mod health;
 mod heartbeat;
 mod housekeeping;
 mod idle;
+mod idle_reads;
 mod init;
 pub(crate) mod lanes;
 pub(crate) mod log;

@@ -79,6 +79,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.on_store_heartbeat(now, &from, &heartbeat)?;
             }
             self.directory.addresses.set(from.id, from.address);
+            self.contacts.heard_ticks.insert(sender, self.ticks);
             self.on_sign_of_life(sender, life);
             batch.question.into_iter().for_each(|question| self.on_question(sender, question));
             batch.answer.iter().for_each(|answer| self.on_answer(now, sender, answer));
@@ -90,6 +91,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn receive_note(&mut self, now: Now, region: u64, from: Peer, note: Note) {
         if let Note::Idle(idle) = note {
             return self.follow_idle(region, from.store, idle);
+        }
+        if note == super::idle_reads::LEADER_IS_SILENT {
+            self.leave_silent_leader(region);
         }
         self.wake(region);
         match (note, self.groups.get_mut(&region)) {

@@ -2,6 +2,7 @@
 
 use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Db, MemIndex, Result, Vfs};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{GroupMessage, Peer, RaftEntry, RaftEntryKind, RaftMessage, RaftVote};
 
 use super::confirm::Questions;
@@ -193,6 +194,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             awake.remove(region);
         }
         let control_now = if awake.contains(&control::REGION) { self.keep_time(now)? } else { now };
+        self.contacts.questions.are_carried =
+            read_index_by == ReadIndexBy::Store && Feature::SharedReadIndex.is_in(self.cluster_version);
         let read_index_id = self.contacts.new_read_index_id();
         let stage = RaftStage {
             shared: shared!(self, now),

@@ -207,8 +207,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Starts the due probes for deleted keys, as far as the limit allows. The regions take turns.
     fn start_probes(&mut self, out: &mut Outbox<V, I>) -> Result<()> {
         let last = self.space.last_probed;
-        let later = self.run_queue.running().filter(|region| **region > last);
-        let regions = later.chain(self.run_queue.running().take_while(|region| **region <= last));
+        let later = self.run_queue.in_use().filter(|region| **region > last);
+        let regions = later.chain(self.run_queue.in_use().filter(|region| **region <= last));
         for region in regions.filter(|region| !self.snapshots.is_paused(region)) {
             let Some(group) = self.groups.get_mut(region) else { continue };
             let running = Arc::strong_count(&self.space.probes) - 1;

@@ -60,7 +60,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let why = Why::NotLeader(NotLeader { region, leader: None, store: None });
             return out.replies.push((ticket, Reply::Answer(refused(why))));
         }
-        let is_here = self.wake_all(region);
+        let is_here = self.reads_without_waking(&request) || self.wake_all(region);
         let Some(group) = self.groups.get_mut(&region).filter(|group| is_here && group.region().version > 0)
         else {
             return out.replies.push((ticket, Reply::Answer(refused(Why::UnknownRegion(region)))));

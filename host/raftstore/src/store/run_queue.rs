@@ -28,6 +28,8 @@ pub(super) struct RunQueue {
     /// The tick of the last activity of each region that is not hibernating.
     running: BTreeMap<u64, u64>,
     idle: BTreeMap<u64, IdleGroup>,
+    /// The tick of the last read that a replica has recently served or confirmed without being woken.
+    read: BTreeMap<u64, u64>,
     /// The hibernating regions that are due to be woken.
     needed: Vec<u64>,
     /// Regions that may have a Raft Ready to process.
@@ -109,8 +111,32 @@ impl RunQueue {
     pub fn wake(&mut self, region: u64, tick: u64) {
         if self.running.insert(region, tick).is_none() {
             self.idle.remove(&region);
+            self.read.remove(&region);
         }
         self.scheduled.insert(region);
+    }
+
+    pub fn note_read(&mut self, region: u64, tick: u64) {
+        self.read.insert(region, tick);
+    }
+
+    /// Keeps the reads for which `keeps` is true, given the region and the tick.
+    pub fn retain_reads(&mut self, keeps: impl Fn(u64, u64) -> bool) {
+        self.read.retain(|region, tick| keeps(*region, *tick));
+    }
+
+    /// The hibernating regions with recent reads: the region, its leader's store, and the tick of the last read.
+    pub fn read_while_idle(&self) -> impl Iterator<Item = (&u64, u64, u64)> {
+        self.read.iter().filter_map(|(region, tick)| Some((region, self.idle.get(region)?.leader, *tick)))
+    }
+
+    /// The running regions, and then the hibernating ones with recent reads.
+    pub fn in_use(&self) -> impl Iterator<Item = &u64> {
+        self.running().chain(self.read_while_idle().map(|(region, ..)| region))
+    }
+
+    pub fn is_in_use(&self, region: u64) -> bool {
+        !self.idle.contains_key(&region) || self.read.contains_key(&region)
     }
 
     /// Hibernates a replica whose leader is on the store `leader`.

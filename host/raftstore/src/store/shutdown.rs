@@ -100,7 +100,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.transfer_leader(to);
             }
         }
-        let active = || self.run_queue.running().filter_map(|region| self.groups.get(region));
+        let active = || self.run_queue.in_use().filter_map(|region| self.groups.get(region));
         let has_transfers = active().any(|group| group.transfer_target().is_some());
         let is_quiet = !has_transfers && active().all(|group| group.waiting() == 0);
         if let Some(shutdown) = &mut self.lifecycle.shutdown {

@@ -72,11 +72,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             applied: group.applied_position().index,
             members: group.state().members.clone(),
             bytes,
-            commands_per_second: if self.run_queue.idle().contains_key(&id) {
-                0
-            } else {
-                group.commands_per_second()
-            },
+            commands_per_second: if !self.run_queue.is_in_use(id) { 0 } else { group.commands_per_second() },
         }
     }
 

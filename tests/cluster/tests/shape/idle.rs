@@ -47,3 +47,30 @@ fn an_idle_leader_that_was_replaced_while_it_stood_still_goes() {
     clients.world.resume(away);
     until(&mut clients, 60, is_whole);
 }
+
+fn read_everywhere(clients: &mut Clients, cluster: &Cluster<SimNet>) {
+    let (cluster, keys) = (cluster.clone(), Vec::from_iter((0..REGIONS).map(key)));
+    clients.wait(60_000, async move { cluster.get_many(&keys).await }).expect("an end").expect("read");
+}
+
+#[test]
+fn reads_wake_no_region_and_a_silent_leader_is_replaced_within_a_second() {
+    for victim in 1..=3 {
+        let mut clients = regions(REGIONS, WorldOptions::default());
+        let cluster = clients.client(ClusterOptions::default());
+        clients.run(15_000);
+        read_everywhere(&mut clients, &cluster);
+        clients.run(5_000);
+        let before = clients.world.counts().messages;
+        for pause_ms in [10, 300, 8_000, 1_000, 100] {
+            read_everywhere(&mut clients, &cluster);
+            clients.run(pause_ms);
+        }
+        assert_eq!(clients.world.counts().messages, before);
+
+        clients.world.pause(victim);
+        clients.run(1000);
+        let others = (1..=3).filter(|store| *store != victim);
+        assert_eq!(others.map(|store| led(&clients.world, store) as u64).sum::<u64>(), 1 + REGIONS);
+    }
+}
