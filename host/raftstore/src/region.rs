@@ -1,6 +1,6 @@
 //! Helper functions on region ranges and epochs.
 
-use nokv_proto::v1::{Epoch, Region};
+use nokv_proto::v1::{Epoch, RaftMembers, Region, RegionMark};
 
 /// Returns whether the region's range contains `key`.
 pub fn covers(region: &Region, key: &[u8]) -> bool {
@@ -37,4 +37,24 @@ pub fn is_on(region: &Region, store: u64) -> bool {
 /// Returns whether two regions have their replicas on the same stores.
 pub fn share_stores(a: &Region, b: &Region) -> bool {
     a.peers.len() == b.peers.len() && a.peers.iter().all(|peer| is_on(b, peer.store))
+}
+
+/// The mark of a region that the peer `leader` has read at a log position. `None` during joint consensus.
+pub fn mark(
+    region: &Region,
+    members: &RaftMembers,
+    leader: u64,
+    term: u64,
+    index: u64,
+) -> Option<RegionMark> {
+    let mut voters: Vec<_> =
+        region.peers.iter().filter(|peer| members.voters.contains(&peer.id)).copied().collect();
+    let first = voters.iter().position(|peer| peer.id == leader)?;
+    voters.swap(0, first);
+    (members.voters_outgoing.is_empty() && voters.len() == members.voters.len()).then_some(RegionMark {
+        region: region.id,
+        term,
+        index,
+        voters,
+    })
 }

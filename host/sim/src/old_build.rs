@@ -66,6 +66,7 @@ pub(crate) fn strip_request(request: &mut Request) {
             | Command::LeaseRanges(_)
             | Command::DeferPushes(_)
             | Command::CountKeys(_)
+            | Command::Poll(_)
             | Command::CountCopies(_)
             | Command::ClearSpaces(_)
             | Command::PrepareFlush(_)

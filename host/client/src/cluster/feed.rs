@@ -1,7 +1,8 @@
 //! The change feed: all committed changes in a key range, ordered by commit timestamp and then by key.
 //!
 //! The feed polls. Each polling round takes a new timestamp and reads every part (subrange) up to it, slowest parts
-//! first. A part lies within one region; it is split when a store's response covers only some of its keys.
+//! first. A part lies within one region; it is split when a store's response covers only some of its keys. Parts whose
+//! regions are [unchanged](super::poll) are not read.
 //!
 //! 1. A change is emitted only after every part has been read up to its position.
 //! 2. After a part has been read at a timestamp, nothing can commit there at or below it. So no change appears before a
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Change, ChangeList, Changes, FeedHint, FeedPosition};
+use nokv_proto::v1::{Change, ChangeList, Changes, FeedHint, FeedPosition, Poll, RegionMark};
 
 use super::group::check_key;
 use super::lock_resolver::Reader;
@@ -42,6 +43,8 @@ struct Part {
     /// All changes of this subrange before this position have been read.
     next: Position,
     hint: FeedHint,
+    /// In this state of its region, the subrange has no further changes.
+    mark: Option<RegionMark>,
     /// True once a store has returned a page of changes for this subrange in the feed's current polling round.
     has_answered: bool,
     with_attached: bool,
@@ -85,7 +88,7 @@ impl<N: Net> Cluster<N> {
     /// Opens a change feed over `span.start..span.end`, starting at `from`. While the feed exists, it holds back
     /// garbage collection at its position, like [`Cluster::pin_snapshot`].
     ///
-    /// A feed polls the leader of every region in its range, and buffers about 64 MiB. A new export is faster than
+    /// A feed polls the nodes of its range, reads the regions that have changed, and buffers about 64 MiB. A new export is faster than
     /// catching up on many GiB.
     ///
     /// For a Redis collection or chunked string, `Span::with_attached` delivers the stored rows.
@@ -107,6 +110,7 @@ impl<N: Net> Cluster<N> {
             end,
             next: from.clone(),
             hint: FeedHint::default(),
+            mark: None,
             has_answered: false,
             with_attached: span.shows_attached(),
             origin,
@@ -170,6 +174,7 @@ impl<N: Net> Cluster<N> {
                         end: list.end,
                         next,
                         hint,
+                        mark: list.mark,
                         has_answered: true,
                         timeout_doublings,
                         ..part.clone()
@@ -230,6 +235,7 @@ impl<N: Net> Feed<N> {
         if self.is_caught_up() {
             self.at = self.cluster.timestamps(1).await?;
             self.join_parts();
+            self.skip_unchanged_parts().await;
         }
         loop {
             self.read_slowest_parts().await?;
@@ -251,11 +257,25 @@ impl<N: Net> Feed<N> {
             let is_one = (left.hint.peer, left.hint.term) == (right.hint.peer, right.hint.term);
             if is_one {
                 left.end = right.end.clone();
+                left.mark.take_if(|mark| right.mark.as_ref() != Some(mark));
                 left.hint.seq = left.hint.seq.min(right.hint.seq);
             }
             is_one
         });
         self.parts.iter_mut().for_each(|part| (part.has_answered, part.timeout_doublings) = (false, 0));
+    }
+
+    /// Advances the subranges whose regions have not changed to the end of this round.
+    async fn skip_unchanged_parts(&mut self) {
+        let (Some(first), Some(last)) = (self.parts.first(), self.parts.last()) else { return };
+        let poll = Poll { start: first.start.clone(), end: last.end.clone(), at: self.at, ..Poll::default() };
+        let marks: Vec<_> = self.parts.iter().filter_map(|part| part.mark.as_ref()).collect();
+        let unchanged = self.cluster.unchanged(poll, &marks).await;
+        for (part, is_unchanged) in self.parts.iter_mut().filter(|part| part.mark.is_some()).zip(unchanged) {
+            if is_unchanged {
+                part.next = Position::after(self.at).in_cluster(self.cluster.id());
+            }
+        }
     }
 
     /// Reads one page from each subrange that has not advanced beyond the feed's position.
@@ -278,7 +298,7 @@ impl<N: Net> Feed<N> {
             let (start, timeout_doublings) = (read.end.clone(), read.timeout_doublings);
             let part = std::mem::replace(&mut self.parts[index], read);
             if start != part.end {
-                self.parts.push(Part { start, timeout_doublings, ..part });
+                self.parts.push(Part { start, timeout_doublings, mark: None, ..part });
             }
             self.buffered.extend(changes.into_iter().map(|change| (Position::before(&change), change)));
         }

@@ -22,6 +22,7 @@
 //! send               sends one attempt and classifies its result
 //! caller             ends writes whose caller has left, and bounds the delay of their attempts
 //! crossings          reports boundaries that contended units cross
+//! poll               finds the regions that counts and feeds need not read again
 //! stamped            lets a leader take the timestamps of a request
 //! copies             counts the followers that have the writes
 //! outages            evidence of lost majorities, for errors
@@ -58,6 +59,7 @@ mod leases;
 mod locate;
 mod lock_resolver;
 mod outages;
+mod poll;
 mod position;
 mod primary;
 mod range_check;
@@ -100,6 +102,8 @@ struct Inner<N> {
     region_cache: Mutex<RegionCache>,
     tso: TsoClient,
     stamps: stamped::Stamps,
+    polled: poll::PolledStores,
+    counted: spaces::Counted,
     written: Mutex<copies::Written>,
     /// The highest shared-state version that has come with a timestamp.
     shared_version: AtomicU64,
@@ -149,6 +153,8 @@ impl<N: Net> Cluster<N> {
             region_cache: Mutex::new(RegionCache::default()),
             tso: TsoClient::default(),
             stamps: stamped::Stamps::default(),
+            polled: Default::default(),
+            counted: Default::default(),
             written: Mutex::default(),
             shared_version: AtomicU64::new(0),
             finished: FinishedTxns::default(),

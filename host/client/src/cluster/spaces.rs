@@ -1,5 +1,5 @@
-//! Operations on whole Redis spaces, for gateways: counting and sampling their keys. Each costs a request per region,
-//! whatever the number of keys.
+//! Operations on whole Redis spaces, for gateways: counting and sampling their keys. A count reads only the regions
+//! that have [changed](super::poll) since the last one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use nokv_proto::Bytes;
 use nokv_proto::spaces::Selection;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{CountKeys, Lock, Region, Scan};
+use nokv_proto::v1::{CountKeys, Lock, Poll, Region, RegionMark, Scan};
+use parking_lot::Mutex;
 
 use super::lock_resolver::Reader;
 use super::region_cache::Route;
@@ -33,6 +34,17 @@ pub struct RegionTotals {
     pub is_snapshot: bool,
     pub tombstones: u32,
 }
+
+/// Counters that hold from the timestamp `at` on, while their region stays at `mark`.
+pub(super) struct MarkedTotals {
+    at: u64,
+    mark: RegionMark,
+    totals: RegionTotals,
+}
+
+/// By region id and version.
+type KnownTotals = BTreeMap<(u64, u64), Arc<MarkedTotals>>;
+pub(super) type Counted = Mutex<KnownTotals>;
 
 /// Collects one answer from each region of a selection.
 pub(super) struct Gather {
@@ -62,6 +74,8 @@ impl<N: Net> Cluster<N> {
     pub async fn count_keys(&self, at: u64, spaces: u32) -> Result<Option<Vec<RegionTotals>>> {
         let (mut gather, mut reader) =
             (self.begin_gather(Selection::keys(spaces), self.backoff()), Reader::at(at));
+        let known = self.unchanged_totals(at).await;
+        gather.answers.extend(known.keys().map(|id| (*id, Answer::Done(Default::default()))));
         let answers = loop {
             let count = Command::CountKeys(CountKeys { at, spaces, pushed: reader.bypassed() });
             match self.gather(&mut gather, &count).await {
@@ -76,19 +90,47 @@ impl<N: Net> Cluster<N> {
             }
         };
         let decode = |(route, answer): (Route, Answer)| {
+            let id = id_of(&route);
+            if let Some(known) = known.get(&id) {
+                return Ok(known.totals.clone());
+            }
             let wrong = || protocol(&route.address, "expected the counters of a region");
             let Answer::KeyTotals(answer) = answer else { return Err(wrong()) };
             let totals: Option<Vec<_>> =
                 answer.totals.iter().map(|totals| Totals::decode(totals).ok()).collect();
             let totals = totals.and_then(|totals| totals.try_into().ok()).ok_or_else(wrong)?;
-            Ok(RegionTotals {
+            let totals = RegionTotals {
                 region: route.region,
                 totals,
                 is_snapshot: answer.is_snapshot,
                 tombstones: answer.tombstones,
-            })
+            };
+            if let Some(mark) = answer.mark {
+                self.inner
+                    .counted
+                    .lock()
+                    .insert(id, Arc::new(MarkedTotals { at, mark, totals: totals.clone() }));
+            }
+            Ok(totals)
         };
         answers.into_iter().map(decode).collect::<Result<_>>().map(Some)
+    }
+
+    /// Returns the earlier counts that hold at `at`, and forgets those that are outdated.
+    async fn unchanged_totals(&self, at: u64) -> KnownTotals {
+        let mut known = self.inner.counted.lock().clone();
+        known.retain(|_, known| known.at <= at);
+        let marks: Vec<_> = known.values().map(|known| &known.mark).collect();
+        let mut unchanged = self.unchanged(Poll { at, ..Poll::default() }, &marks).await.into_iter();
+        let mut counted = self.inner.counted.lock();
+        known.retain(|id, _| {
+            let holds = unchanged.next() == Some(true);
+            if !holds {
+                counted.remove(id);
+            }
+            holds
+        });
+        known
     }
 
     /// Draws a candidate for a random key from the first region of `span`.

@@ -30,7 +30,7 @@ use super::{Group, StoreContext};
 use crate::counters::{CounterRow, Recounted, encode_totals};
 use crate::flush_locks::{FlushLocks, last_flush};
 use crate::refusal::{lock_of, refused};
-use crate::region::upper;
+use crate::region::{mark, upper};
 use crate::rows;
 use crate::tombstones::Tombstones;
 
@@ -243,17 +243,25 @@ impl Group {
         let Some(tally) = self.complete_counters() else {
             return Ok(Answer::KeyTotals(KeyTotals::default()));
         };
-        let exact = tally.totals_at(count.at);
+        let (exact, newest) = (tally.totals_at(count.at), tally.row.newest);
         let totals = encode_totals(&exact.unwrap_or(tally.row.totals));
         let is_snapshot = exact.is_some() && count.at >= self.state().readable_from;
         self.timestamps.on_read(count.at);
+        let answer = KeyTotals { totals, is_snapshot, tombstones, mark: None };
+        if self.refuse_if_selection_locked(Selection::ALL_KEYS, |_| true, ctx)?.is_none() {
+            let is_final = is_snapshot && newest.max(last_flush(self.state(), u32::MAX)) <= count.at;
+            let mark = self.quiet_index().filter(|_| is_final).and_then(|index| {
+                mark(self.region(), self.raft.members(), self.peer(), self.raft.term(), index)
+            });
+            return Ok(Answer::KeyTotals(KeyTotals { mark, ..answer }));
+        }
         let reader = Reader { at: Some(count.at), pushed: &count.pushed };
         let locked = self.refuse_if_selection_locked(
             Selection::keys(count.spaces),
             |lock| blocks_read(lock, &reader),
             ctx,
         )?;
-        Ok(locked.unwrap_or(Answer::KeyTotals(KeyTotals { totals, is_snapshot, tombstones })))
+        Ok(locked.unwrap_or(Answer::KeyTotals(answer)))
     }
 
     /// Like [`Group::refuse_if_locked`], but also for the lock of a flush.

@@ -1,9 +1,9 @@
 //! Decides when a Raft group may hibernate (stop ticking). [`crate::store`] tracks the idle groups and wakes them.
 
-use nokv_proto::v1::Idle;
 use nokv_proto::v1::group_message::Note;
+use nokv_proto::v1::{Idle, Request};
 
-use super::{Group, control};
+use super::{Group, StoreContext, control};
 use crate::planted::{self, Bug};
 
 /// A learner without a leader sends its group a wake-up message once per this many ticks. That is long enough for the
@@ -16,6 +16,21 @@ impl Group {
     pub fn idle_state(&self) -> Option<Idle> {
         (self.waiting() == 0 && !self.has_replicated_work())
             .then(|| Idle { term: self.raft.term(), index: self.applied.index() })
+    }
+
+    /// The last log index, if this replica serves as the leader and has applied every write that it has accepted.
+    pub(crate) fn quiet_index(&self) -> Option<u64> {
+        let index = self.applied.index();
+        (self.serves() && !self.is_frozen() && index == self.last_proposed()).then_some(index)
+    }
+
+    /// Gives a poll the effects of a read at `at` on later writes.
+    pub(crate) fn on_poll(&mut self, at: u64, request: &Request, ctx: &StoreContext<'_>) {
+        self.timestamps.on_request(at);
+        self.timestamps.on_read(at);
+        if let Some(version) = request.shared_version.filter(|_| !request.compare_only) {
+            self.raise_shared_version(version, ctx);
+        }
     }
 
     /// Whether the replica has work other than reads.

@@ -126,7 +126,13 @@ fn without_head(change: Change) -> Change {
 }
 
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
-    pub(super) fn changes(&self, asked: &Changes, region: &Region, peer: u64) -> Result<Answer> {
+    pub(super) fn changes(
+        &self,
+        asked: &Changes,
+        region: &Region,
+        state: &v1::PeerState,
+        peer: u64,
+    ) -> Result<Answer> {
         let from = asked.from.clone().unwrap_or_default();
         if from.after >= asked.at {
             return Ok(refused(Why::Invalid(
@@ -142,10 +148,13 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         {
             return Ok(refusal);
         }
-        if let Some(lock) = self.first_lock(&reader, &range, asked.with_attached())? {
+        let latest = Reader { at: None, pushed: &[] };
+        let has_locks = self.first_lock(&latest, &range, asked.with_attached())?.is_some();
+        if has_locks && let Some(lock) = self.first_lock(&reader, &range, asked.with_attached())? {
             return Ok(refused(Why::Locked(lock)));
         }
-        let term = rows::applied_at(self.db, self.snapshot, peer)?.map_or(0, |applied| applied.term);
+        let v1::AppliedState { term, index, .. } =
+            rows::applied_at(self.db, self.snapshot, peer)?.unwrap_or_default();
         let hint = asked.hint.filter(|hint| (hint.peer, hint.term) == (peer, term));
         let seen = Seq(hint.map_or(0, |hint| hint.seq));
         let mut page = Page {
@@ -167,6 +176,12 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             page.versions.retain(|(_, key), _| *key < stop);
             end = stop;
         }
+        let is_final = !has_locks
+            && self.flushes.0.is_empty()
+            && page.next.0 > asked.at
+            && page.seq == self.snapshot.seq().0
+            && self.tombstones.last_commit() <= asked.at;
+        let members = state.members.as_ref().filter(|_| is_final);
         let is_plain = !asked.with_attached() && !asked.end.is_empty();
         let changes = page.versions.into_iter().map(|(position, stored)| {
             self.change(position, &stored).map(|change| if is_plain { without_head(change) } else { change })
@@ -177,6 +192,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             end,
             next: Some(FeedPosition { after: page.next.0 - 1, key: page.next.1.into(), cluster }),
             hint: Some(FeedHint { peer, term, seq: page.seq }),
+            mark: members.and_then(|members| crate::region::mark(region, members, peer, term, index)),
         }))
     }
 

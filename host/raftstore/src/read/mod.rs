@@ -65,7 +65,7 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
             point::get(get, permit.handed, &state, |_| true, &|cf, key, at| db.get_at(&snapshot, cf, key, at))
         }
         Read::Scan(scan) => look.scan(scan, &region),
-        Read::Changes(changes) => look.changes(changes, &region, permit.peer),
+        Read::Changes(changes) => look.changes(changes, &region, &state, permit.peer),
     }
 }
 

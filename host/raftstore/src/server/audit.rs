@@ -27,6 +27,7 @@ fn name(command: &Command) -> &'static str {
         Command::Run(_) => "run",
         Command::LeaseRanges(_) => "lease-ranges",
         Command::DeferPushes(_) => "defer-pushes",
+        Command::Poll(_) => "poll",
         Command::CountKeys(_) => "count-keys",
         Command::CountCopies(_) => "count-copies",
         Command::ClearSpaces(_) => "clear-spaces",

@@ -111,6 +111,7 @@ mod open;
 mod options;
 mod outbox;
 mod peers;
+mod poll;
 mod raft_batch;
 mod read_pool;
 pub(crate) mod read_watch;
@@ -163,6 +164,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     reports: reports::Reports,
     clock: clock::Clock,
     stamps: stamps::Stamps,
+    marks: poll::Marks,
     health: health::Health,
     space: reclaim::Space,
     erasing: Option<erase::Erasing>,

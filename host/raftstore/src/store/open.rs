@@ -193,6 +193,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             contacts: Contacts::new(options.seed),
             reports: Reports::new(),
             clock: Default::default(),
+            marks: Default::default(),
             stamps: Default::default(),
             health: Default::default(),
             space: Default::default(),

@@ -37,6 +37,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 refused(Why::OtherCluster(self.cluster()))
             }
             Some(Command::Erase(erase)) => Answer::EraseProgress(self.erase(erase, now)),
+            Some(Command::Poll(poll)) => self.poll(poll, &request, now),
             Some(Command::Locate(locate)) => self.locate(&locate.key)?,
             _ => match self.admit(&mut request) {
                 Ok(()) if request.take_timestamps > 0 => {

@@ -74,3 +74,42 @@ fn reads_wake_no_region_and_a_silent_leader_is_replaced_within_a_second() {
         assert_eq!(others.map(|store| led(&clients.world, store) as u64).sum::<u64>(), 1 + REGIONS);
     }
 }
+
+#[test]
+fn a_feed_and_a_count_see_the_writes_of_the_successor_of_an_idle_leader() {
+    for victim in 1..=3 {
+        let mut clients = regions(REGIONS, WorldOptions::default());
+        let cluster = clients.client(ClusterOptions::default());
+        let count = async |cluster: &Cluster<SimNet>| {
+            let at = cluster.timestamps(1).await.expect("a timestamp");
+            let regions = cluster.count_keys(at, 1).await.expect("a count").expect("counters");
+            regions.iter().map(|region| region.totals[0].keys).sum::<i64>()
+        };
+        let opened = clients.wait(60_000, async move {
+            let span = Span { start: key(0), end: key(ROWS), ..Span::default() };
+            let mut feed =
+                cluster.changes_since(&span, nokv_client::Position::after(0)).await.expect("a feed");
+            for _ in 0..6 {
+                assert_eq!((feed.next().await, count(&cluster).await), (Ok(Vec::new()), 0));
+                cluster.net().sleep(5_000).await;
+            }
+            (cluster, feed)
+        });
+        let (cluster, mut feed) = opened.expect("an end");
+        // The victim does not notice the time that passes, so it still believes that it leads.
+        clients.world.pause(victim);
+        for store in 1..=3 {
+            clients.world.cut(store, victim);
+            clients.world.cut(victim, store);
+        }
+        clients.run(6_000);
+        let writes = (0..REGIONS).map(|number| put(key(number), "")).collect();
+        let written = clients.wait(60_000, async move { cluster.write(writes).await.map(|_| cluster) });
+        let cluster = written.expect("an end").expect("written");
+        clients.world.resume(victim);
+        let seen = clients.wait(60_000, async move {
+            (feed.next().await.expect("changes").len() as u64, count(&cluster).await as u64)
+        });
+        assert_eq!(seen, Some((REGIONS, REGIONS)));
+    }
+}

@@ -84,7 +84,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
         let (mut request, held) = R::decode(arrived)?;
         request.compare_only |= compare_only;
         let command = request.command.as_ref();
-        let is_large = matches!(command, Some(Command::Run(_) | Command::Overview(_)))
+        let is_large = matches!(command, Some(Command::Run(_) | Command::Overview(_) | Command::Poll(_)))
             || matches!(command, Some(Command::Status(_))) && (request.with_details || !request.brief);
         let timed = command.and_then(Timed::of).map(|kind| (kind, came));
         let deadline =
