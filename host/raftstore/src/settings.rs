@@ -19,12 +19,23 @@ pub enum Setting {
     SplitLoad,
     /// The limit on each store's snapshot traffic, in bytes per second.
     SnapshotRate,
+    /// How long a store may be silent before its replicas are rebuilt on others, in milliseconds.
+    ReplaceAfter,
 }
 
 impl Setting {
     /// All settings.
-    pub const ALL: [Self; 5] =
-        [Self::Replicas, Self::GcLifetime, Self::SplitSize, Self::SplitLoad, Self::SnapshotRate];
+    pub const ALL: [Self; 6] = [
+        Self::Replicas,
+        Self::GcLifetime,
+        Self::SplitSize,
+        Self::SplitLoad,
+        Self::SnapshotRate,
+        Self::ReplaceAfter,
+    ];
+
+    /// The default of [`Setting::ReplaceAfter`]. It outlasts the reboot of a machine.
+    pub const REPLACE_AFTER_MS: u64 = 300_000;
 
     /// The setting's name on the command line, on the wire and in the control region.
     pub const fn name(self) -> &'static str {
@@ -34,6 +45,7 @@ impl Setting {
             Self::SplitSize => "split-size",
             Self::SplitLoad => "split-load",
             Self::SnapshotRate => "snapshot-rate",
+            Self::ReplaceAfter => "replace-after",
         }
     }
 
@@ -54,6 +66,7 @@ impl Setting {
             Self::SplitSize => &mut settings.split_bytes,
             Self::SplitLoad => &mut settings.split_load,
             Self::SnapshotRate => &mut settings.snapshot_rate,
+            Self::ReplaceAfter => &mut settings.replace_after_ms,
         }
     }
 
@@ -69,6 +82,9 @@ impl Setting {
             }
             Self::SplitSize => {
                 ((1 << 20..=1 << 40).contains(&value), "split-size must be between 1MiB and 1TiB")
+            }
+            Self::ReplaceAfter => {
+                ((10_000..=365 * 86_400_000).contains(&value), "replace-after must be between 10s and 365d")
             }
             Self::SplitLoad => (value <= 1_000_000_000, "split-load must be at most 1000000000"),
             Self::SnapshotRate => (

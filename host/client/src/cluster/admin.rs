@@ -106,7 +106,8 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Changes a cluster setting: `replicas`, `gc-lifetime` (milliseconds), `split-size` (bytes), `split-load` (commands
-    /// per second) or `snapshot-rate` (bytes per second). `None` restores the default. [`Cluster::overview`] lists the
+    /// per second), `snapshot-rate` (bytes per second) or `replace-after` (milliseconds).
+    /// `None` restores the default. [`Cluster::overview`] lists the
     /// values that are set.
     ///
     /// # Errors

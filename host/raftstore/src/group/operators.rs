@@ -70,6 +70,7 @@ impl Group {
             ready: self.raft.ready(),
             borders: self.applied.state().borders,
             cut: self.stats.load.split_key(),
+            commands_per_second: u32::try_from(self.commands_per_second()).unwrap_or(u32::MAX),
             ..gc
         }
     }

@@ -5,6 +5,8 @@
 //!    most of them. Each transfer increases that lead, so the choice is stable.
 //! 2. While one of those stores is busy (see `store/utilization.rs`), `plan` balances their leaders by count instead.
 //! 3. A leader that an administrator chose is exempt from rule 1: it stays, and attracts no others.
+//! 4. With more stores than replicas, a store that leads far more than its share of the load gives leaders away: see
+//!    `plan/balance.rs`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,7 @@ use super::{RegionStatus, Scheduler};
 use crate::group::control;
 
 impl RegionStatus {
-    fn has_manual_leader(&self) -> bool {
+    pub(super) fn has_manual_leader(&self) -> bool {
         self.manual_leader == Some(self.leader)
     }
 

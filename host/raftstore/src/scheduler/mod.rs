@@ -20,34 +20,34 @@ use nokv_proto::v1::{
     RegionReport, Sickness, StoreInfo, StoreOverview, StoreState,
 };
 
-use self::plan::{Action, REGION_BYTES, RegionView, StoreView, odd, plan};
+use self::plan::{Action, REGION_BYTES, StoreView};
 use crate::group::{StoreContext, control};
 use crate::limits::REGIONS_MAX;
-use crate::planted::{self, Bug};
 use crate::region::{covers, replaces};
+use crate::settings::Setting;
 
 mod admin;
 mod crossings;
 mod gc;
 mod leaders;
+mod load;
 mod merges;
+mod pass;
 mod plan;
 mod replaced;
 mod split_size;
+#[cfg(test)]
+mod tests;
 mod voters;
 
 pub use self::admin::AdminStatus;
 
-/// A store that is silent for this many milliseconds counts as gone, and its replicas are rebuilt on other stores.
-const GONE_MS: u64 = 60_000;
+/// A store that is silent for this many milliseconds gets no replicas, and the moves to it are abandoned.
+const ABSENT_MS: u64 = 30_000;
 /// The scheduler discards a leader's report of its region after this many milliseconds.
 const REPORT_MS: u64 = 5_000;
 /// After sending a region an operator, the scheduler skips that region for this many milliseconds.
 const OPERATOR_COOLDOWN_MS: u64 = 2_000;
-/// Maximum number of replica moves in progress at once.
-const MOVES_MAX: usize = 4;
-/// A replica move that takes more than this many milliseconds no longer counts against the limit on concurrent moves.
-const MOVE_MS: u64 = 300_000;
 /// The scheduler reserves `IDS` ids at a time for new peers and regions, when fewer than `IDS_MIN` are left.
 const IDS: u32 = 1024;
 const IDS_MIN: u64 = 64;
@@ -90,6 +90,11 @@ struct RegionStatus {
     version_ms: u64,
     low_load_ms: u64,
     crossings: crossings::Crossings,
+    load: load::RegionLoad,
+    /// The store that the move in progress takes a replica from.
+    source: Option<u64>,
+    /// When this scheduler last saw the region split.
+    split_ms: Option<u64>,
 }
 
 impl RegionStatus {
@@ -106,11 +111,6 @@ impl RegionStatus {
     }
 }
 
-fn count_leader_move(views: &mut BTreeMap<u64, StoreView>, from: u64, to: u64) {
-    views.entry(to).and_modify(|store| store.led += 1);
-    views.entry(from).and_modify(|store| store.led = store.led.saturating_sub(1));
-}
-
 fn new_operator(region: &Region, what: What) -> Order {
     let &Region { id, version, members_version, .. } = region;
     Order { region: id, version, members_version, what: Some(what), ..Order::default() }
@@ -121,6 +121,10 @@ fn new_operator(region: &Region, what: What) -> Order {
 pub struct Scheduler {
     stores: BTreeMap<u64, StoreStatus>,
     regions: BTreeMap<u64, RegionStatus>,
+    /// The ids of the regions by their start keys, which never change.
+    starts: BTreeMap<Bytes, u64>,
+    /// The setting `replace-after`, if an administrator has set it.
+    pub replace_after_ms: Option<u64>,
     /// The time, in monotonic milliseconds, of the first store heartbeat that this scheduler received.
     since_ms: Option<u64>,
     /// The unused ids for new peers and regions. The next field is an id range whose allocation is proposed but not yet
@@ -213,7 +217,15 @@ impl Scheduler {
             return self.operators.push((leader, Order { region: region.id, ..Order::default() }));
         }
         if is_new {
-            self.regions.retain(|_, status| !replaces(region, &status.region));
+            let covered =
+                self.starts.range(region.start.clone()..).take_while(|(start, _)| covers(region, start));
+            for (start, id) in covered.map(|(start, id)| (start.clone(), *id)).collect::<Vec<_>>() {
+                if self.regions.get(&id).is_some_and(|status| replaces(region, &status.region)) {
+                    self.regions.remove(&id);
+                    self.starts.remove(&start);
+                }
+            }
+            self.starts.insert(region.start.clone(), region.id);
         }
         let status = self.regions.entry(region.id).or_default();
         if known != Some((region.version, region.members_version)) {
@@ -221,6 +233,9 @@ impl Scheduler {
         }
         if known.is_none() || report.merge_bytes == 0 {
             status.low_load_ms = now_ms;
+        }
+        if known.is_some() && region.end != status.region.end && covers(&status.region, &region.end) {
+            (status.split_ms, status.load) = (Some(now_ms), load::RegionLoad::default());
         }
         (status.at_ms, status.leader) = (now_ms, leader);
         if (&status.region, &status.report) != (region, report) {
@@ -230,7 +245,11 @@ impl Scheduler {
     }
 
     fn was_merged(&self, region: &Region) -> bool {
-        self.regions.values().any(|status| replaces(&status.region, region))
+        // A region that starts within an older one has a higher version, so the nearest one decides.
+        let nearest = self.starts.range(..=region.start.clone()).rev().find(|(_, id)| **id != region.id);
+        nearest
+            .and_then(|(_, id)| self.regions.get(id))
+            .is_some_and(|status| replaces(&status.region, region))
     }
 
     /// The reported region with the highest version that contains `key`.
@@ -376,7 +395,9 @@ impl Scheduler {
                 .filter(|status| status.free_bytes > 0)
                 .map_or(u64::MAX, |status| status.free_bytes.saturating_sub(status.reserve_bytes));
             let state = match () {
-                () if silent_ms >= GONE_MS || states.get(&info.id) == Some(&StoreState::Gone) => {
+                () if silent_ms >= self.replace_after_ms.unwrap_or(Setting::REPLACE_AFTER_MS)
+                    || states.get(&info.id) == Some(&StoreState::Gone) =>
+                {
                     StoreState::Gone
                 }
                 () if self.is_replaced(info, stores, now_ms) => StoreState::Gone,
@@ -396,6 +417,11 @@ impl Scheduler {
                     available_bytes,
                     bytes: 0,
                     led: 0,
+                    is_absent: silent_ms >= ABSENT_MS,
+                    load: 0,
+                    led_load: 0,
+                    incoming: 0,
+                    outgoing: 0,
                 },
             );
         }
@@ -403,7 +429,11 @@ impl Scheduler {
             for peer in &status.region.peers {
                 if let Some(store) = views.get_mut(&peer.store) {
                     store.bytes += status.report.bytes + REGION_BYTES;
-                    store.led += u64::from(peer.store == status.leader);
+                    store.load += status.load.rate;
+                    if peer.store == status.leader {
+                        store.led += 1;
+                        store.led_load += status.load.rate;
+                    }
                     if status.copying().any(|learner| learner == peer.id) {
                         store.expect(status.report.bytes);
                     }
@@ -424,10 +454,14 @@ impl Scheduler {
     ) {
         let now_ms = ctx.now.mono_ms;
         self.regions.retain(|_, status| status.is_fresh(&self.stores, now_ms));
+        if self.starts.len() != self.regions.len() {
+            self.starts.retain(|_, id| self.regions.contains_key(id));
+        }
         self.knew_all_regions = self.knows_all_regions();
         self.replicas = replicas;
         self.note_removals(states, now_ms);
-        let mut views = self.views(stores, states, now_ms);
+        self.update_loads(now_ms);
+        let views = self.views(stores, states, now_ms);
         self.note_replaced(stores, states, &views, now_ms);
         // An administrator removed the store, or drained it before it stopped.
         let is_given_up = |store: &StoreInfo| {
@@ -453,88 +487,7 @@ impl Scheduler {
         if Feature::LargeRegions.is_in(ctx.level) {
             self.update_split_size(&views, states, now_ms);
         }
-        let healing = self.healing(&views, now_ms);
-        let partners = if Feature::Merges.is_in(ctx.level) {
-            self.begin_merges(&views, &healing.merges, now_ms)
-        } else {
-            BTreeMap::new()
-        };
-        for status in self.regions.values_mut() {
-            status
-                .transferee
-                .take_if(|_| status.cooldown_until <= now_ms || planted::is(Bug::MovingLeadersAreMiscounted));
-            status.transferee.into_iter().for_each(|to| count_leader_move(&mut views, status.leader, to));
-        }
-        let is_moving = |status: &&RegionStatus| {
-            status.copying().next().is_some() && now_ms < status.version_ms + MOVE_MS
-        };
-        let colocated = if Feature::ColocatedLeaders.is_in(ctx.level) {
-            self.colocated_leaders(&views)
-        } else {
-            BTreeMap::new()
-        };
-        let primary = self.primary(&views);
-        let mut moving = self.regions.values().filter(is_moving).count();
-        // Repair comes before balancing, because replacing a store upsets any balance.
-        let is_repairing = views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
-        let due: Vec<u64> = self
-            .regions
-            .iter()
-            .filter(|(_, status)| status.cooldown_until <= now_ms)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in due {
-            let Some(status) = self.regions.get(&id) else { continue };
-            let Some(members) = &status.report.members else { continue };
-            let may_split = self.regions.len() < REGIONS_MAX && !healing.unsplit.contains(&id);
-            let view = RegionView {
-                region: &status.region,
-                members,
-                ready: &status.report.ready,
-                bytes: status.report.bytes,
-                split_key: if may_split { &status.report.cut } else { &Bytes::new() },
-                leader: status.leader,
-                partner: partners.get(&id),
-                wanted_leader: healing
-                    .leaders
-                    .get(&id)
-                    .filter(|to| views.get(to).is_some_and(|to| !to.lacks_links))
-                    .or(colocated.get(&id))
-                    .copied(),
-                primary,
-            };
-            let replicas = if replicas == 0 { odd(members.voters.len()) } else { replicas as usize };
-            let may_move =
-                moving < MOVES_MAX && !is_repairing && !self.split_size.may_split_soon(view.bytes, now_ms);
-            let Some(action) = plan(&view, &views, replicas, may_move) else {
-                continue;
-            };
-            let (leader, region) = (status.leader, status.region.clone());
-            // Update the store views, so that the remaining regions of this pass are planned with this decision in
-            // mind.
-            match &action {
-                Action::Add(_) if moving >= MOVES_MAX => continue,
-                Action::Add(store) => {
-                    moving += 1;
-                    views.entry(*store).and_modify(|store| {
-                        store.bytes += status.report.bytes + REGION_BYTES;
-                        store.expect(status.report.bytes);
-                    });
-                }
-                Action::Leader(peer) => {
-                    let to = region.peers.iter().find(|other| other.id == *peer).map_or(0, |peer| peer.store);
-                    count_leader_move(&mut views, leader, to);
-                    self.regions.entry(id).and_modify(|status| status.transferee = Some(to));
-                }
-                Action::Split(_) | Action::Members(..) | Action::Demote(_) => {}
-            }
-            let Some(what) = self.operator_action(action, &region) else { continue };
-            self.mark_changed(now_ms);
-            self.operators.push((leader, Order { automatic: true, ..new_operator(&region, what) }));
-            if let Some(status) = self.regions.get_mut(&id) {
-                status.cooldown_until = now_ms + OPERATOR_COOLDOWN_MS;
-            }
-        }
+        self.plan_regions(views, ctx.level, now_ms);
     }
 
     /// Turns an action into an operator's payload, allocating ids for new peers and regions. `None` if the ids have run
@@ -542,7 +495,7 @@ impl Scheduler {
     fn operator_action(&mut self, action: Action, region: &Region) -> Option<What> {
         Some(match action {
             Action::Split(at) => What::Split(self.right_of(region, at)?),
-            Action::Add(store) => {
+            Action::Add(store) | Action::Move { to: store, .. } => {
                 let learners = vec![Peer { id: self.ids.next()?, store }];
                 What::Members(NewMembers { learners, ..NewMembers::default() })
             }

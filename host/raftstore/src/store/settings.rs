@@ -33,6 +33,7 @@ impl StoreSettings {
             split_load: Some(options.split_load),
             snapshot_rate: Some(SNAPSHOT_RATE),
             automatic_split_bytes: None,
+            replace_after_ms: None,
         };
         Self {
             set: Settings::default(),

@@ -257,6 +257,8 @@ impl Control {
         if is_own && (!heartbeat.brief || self.scheduler.has_recent_change(ctx.now.mono_ms)) {
             let stores = map::stores(ctx.data)?;
             let (states, replicas) = (map::states(ctx.data)?, map::replicas(ctx.data)?);
+            self.scheduler.replace_after_ms =
+                settings::get(crate::settings::Setting::ReplaceAfter, ctx.data)?;
             self.scheduler.schedule(&stores, &states, ctx, replicas);
             for store in self.scheduler.take_replaced() {
                 map::set_state(&v1::SetStore { store, state: v1::StoreState::Gone.into() }, ops);

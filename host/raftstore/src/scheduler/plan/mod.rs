@@ -11,8 +11,9 @@
 //! | too large or too busy | split |
 //! | too many voters, or an even number that cannot grow | remove or demote voters: see [`voters`] |
 //! | a replica is on a store that is gone, or there are too few | add one on the store with the least data |
-//! | one store has much more data than another, or two replicas needlessly share a zone | the same |
+//! | two replicas needlessly share a zone, or a store has too much load or data | move one: see [`balance`] |
 //! | to be merged with a region on other stores | add a replica there |
+//! | the leader's store leads far more than its share of the load | transfer leadership |
 //! | another store leads the regions that it belongs with: see `leaders.rs` and `crossings.rs` | transfer leadership there |
 //! | it belongs with none, and the leader's store leads more regions than another | transfer leadership |
 
@@ -22,10 +23,14 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::{Peer, RaftMembers, Region, Sickness, StoreState};
 
 use self::voters::Roles;
+use super::load::Heat;
 use crate::group::control;
 use crate::region::is_on;
 
+mod balance;
 mod voters;
+
+pub use self::balance::leader_share;
 
 /// The scheduler's view of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +55,16 @@ pub struct StoreView {
     pub bytes: u64,
     /// The number of regions that the store leads.
     pub led: u64,
+    /// The load of the regions of which the store has a replica.
+    pub load: u64,
+    /// The load of the regions that it leads.
+    pub led_load: u64,
+    /// The snapshots of moves that it is receiving.
+    pub incoming: usize,
+    /// Those that it is sending.
+    pub outgoing: usize,
+    /// The store has been silent for longer than a restart takes.
+    pub is_absent: bool,
 }
 
 impl StoreView {
@@ -61,6 +76,7 @@ impl StoreView {
     /// Whether the store can accept a replica of the region.
     fn takes(&self, view: &RegionView<'_>) -> bool {
         self.may_hold(view.region)
+            && !self.is_absent
             && self.health != Sickness::Stalled
             && self.available_bytes >= space_needed(view.bytes)
     }
@@ -96,6 +112,16 @@ pub struct RegionView<'a> {
     pub ready: &'a [u64],
     /// The region's approximate size.
     pub bytes: u64,
+    /// The region's smoothed load.
+    pub load: u64,
+    /// How that compares with its size.
+    pub heat: Heat,
+    /// The region has recently been split.
+    pub was_split: bool,
+    /// The store that the move in progress takes a replica from.
+    pub source: Option<u64>,
+    /// See [`leader_share`]. `None` if load has no say in who leads this region.
+    pub leader_share: Option<u64>,
     /// The key at which to split the region. Empty if it needs no split.
     pub split_key: &'a Bytes,
     /// The id of the leader's store.
@@ -116,6 +142,8 @@ pub enum Action {
     Split(Bytes),
     /// Add a learner on this store.
     Add(u64),
+    /// Add a learner on the store `to`, which then replaces the voter on `from`.
+    Move { from: u64, to: u64 },
     /// Promote the peers in the first list to voters, and remove those in the second.
     Members(Vec<u64>, Vec<u64>),
     /// Demote this voter to a learner.
@@ -126,14 +154,13 @@ pub enum Action {
 
 /// The fixed cost of a region for balancing, in bytes, added to its data size.
 pub const REGION_BYTES: u64 = 1 << 20;
-/// Rebalancing moves a replica only if the data sizes of the source and target stores differ by more than this multiple
-/// of the replica's size.
-const MOVE_FACTOR: u64 = 2;
+/// The moves that one store sends, and that it receives, at once.
+pub const MOVES_MAX: usize = 4;
 /// Rebalancing moves a replica only to a store with at least this multiple of the disk space that the replica needs
 /// free.
 const FREE_SPACE_FACTOR: u64 = 4;
 
-type Stores = BTreeMap<u64, StoreView>;
+pub type Stores = BTreeMap<u64, StoreView>;
 
 /// Returns the largest odd number not above `count`. Voter counts are kept odd, because an even count tolerates no more
 /// failures than the odd count below it.
@@ -158,12 +185,19 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     let learners = peers(&members.learners);
     let roles = Roles::new(view, stores, &voters, &learners, *leader, replicas);
 
-    let is_useless =
-        |peer: &&Peer| state(peer.store) != StoreState::Good || health(peer.store) == Sickness::Stalled;
+    let is_abandoned =
+        |store: u64| voters.len() >= replicas && stores.get(&store).is_some_and(|store| store.is_absent);
+    let is_useless = |peer: &&Peer| {
+        state(peer.store) != StoreState::Good
+            || health(peer.store) == Sickness::Stalled
+            || is_abandoned(peer.store)
+    };
     if let Some(learner) = learners.iter().find(is_useless) {
         return Some(Action::Members(Vec::new(), vec![learner.id]));
     }
-    let to = target(view, &voters, stores);
+    let is_sound = |peer: &&Peer| state(peer.store) == StoreState::Good && ready.contains(&peer.id);
+    let is_whole = voters.iter().filter(is_sound).count() >= replicas;
+    let to = if is_whole && region.peers.len() == replicas { None } else { target(view, &voters, stores) };
     if let Some(action) = roles.promote(to) {
         return Some(action);
     }
@@ -178,7 +212,6 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if !view.split_key.is_empty() {
         return Some(Action::Split(view.split_key.clone()));
     }
-    let is_sound = |peer: &&Peer| state(peer.store) == StoreState::Good && ready.contains(&peer.id);
     let is_starved = |peer: &&Peer| health(peer.store) == Sickness::Exhausted && !ready.contains(&peer.id);
     if let Some(starved) = voters.iter().find(is_starved)
         && to.is_none()
@@ -194,40 +227,42 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     if roles.lacks_replica() {
         return to.map(Action::Add);
     }
-    let bytes_on = |store: u64| stores.get(&store).map_or(0, |store| store.bytes);
-    let lighter = |to: &u64| {
-        let leaves =
-            worst(view, &voters, &Peer { id: 0, store: *to }, stores).map_or(0, |peer| bytes_on(peer.store));
-        bytes_on(*to) + MOVE_FACTOR * (view.bytes + REGION_BYTES) < leaves
-    };
-    let invites = |to: &u64| stores.get(to).is_some_and(|store| store.invites(view));
-    let to = match view.partner {
-        Some(partner) => {
-            partner.peers.iter().map(|peer| peer.store).find(|to| !is_on(region, *to) && invites(to))
+    if moves && voters.iter().all(|peer| ready.contains(&peer.id)) {
+        let invites =
+            |to: &u64| !is_on(region, *to) && stores.get(to).is_some_and(|store| store.invites(view));
+        let action = match view.partner {
+            Some(partner) => partner.peers.iter().map(|peer| peer.store).find(invites).map(Action::Add),
+            None => balance::best_move(view, &voters, stores),
+        };
+        if action.is_some() {
+            return action;
         }
-        None => to.filter(|to| invites(to) && (lighter(to) || adds_zone(&voters, *to, stores))),
-    };
-    if let Some(to) = to.filter(|_| moves && voters.iter().all(|peer| ready.contains(&peer.id))) {
-        return Some(Action::Add(to));
     }
     // Do not balance the control region's leader: a leader change there stalls every write in the cluster.
     if region.id == control::REGION {
         return None;
     }
+    if let Some(next) = balance::relieving_leader(view, &voters, stores) {
+        return Some(Action::Leader(next));
+    }
+    let has_room = |store: u64| stores.get(&store).is_some_and(|store| balance::may_lead(view, store));
     if let Some(wanted) = voters.iter().find(|peer| Some(peer.store) == view.wanted_leader) {
-        return (wanted.id != leader.id && ready.contains(&wanted.id)).then_some(Action::Leader(wanted.id));
+        return (wanted.id != leader.id && ready.contains(&wanted.id) && has_room(wanted.store))
+            .then_some(Action::Leader(wanted.id));
     }
     let led = |store: u64| stores.get(&store).map_or(0, |store| store.led);
     transferee(&voters, ready, leader, stores)
         .filter(|next| {
             let to = voters.iter().find(|peer| peer.id == *next).map_or(0, |peer| peer.store);
-            led(to) + 1 < led(leader.store) && stores.get(&to).is_some_and(|to| !to.lacks_links)
+            led(to) + 1 < led(leader.store)
+                && has_room(to)
+                && stores.get(&to).is_some_and(|to| !to.lacks_links)
         })
         .map(Action::Leader)
 }
 
 /// The voter to remove once `new` has joined. In order of priority: one on a gone or leaving store, one that blocks a
-/// merge, one that shares a zone, the one on the store with the most data.
+/// merge, the source of the move, one that shares a zone, the one on the store with the most data.
 fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) -> Option<Peer> {
     let zone = |store: u64| stores.get(&store).map(|store| &store.zone[..]).unwrap_or_default();
     let shared = |peer: &Peer| {
@@ -242,18 +277,16 @@ fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) ->
             StoreState::Gone => 2,
         });
         let blocks_merge = view.partner.is_some_and(|partner| !is_on(partner, peer.store));
-        (state, blocks_merge, shared(peer), store.map_or(0, |store| store.bytes), peer.store)
+        (
+            state,
+            blocks_merge,
+            view.source == Some(peer.store),
+            shared(peer),
+            store.map_or(0, |store| store.bytes),
+            peer.store,
+        )
     };
     voters.iter().copied().max_by_key(badness)
-}
-
-/// Whether moving a voter to store `to` would cover more failure zones: two voters share a zone, and the zone of `to`
-/// has none.
-fn adds_zone(voters: &[Peer], to: u64, stores: &Stores) -> bool {
-    let zone = |store: u64| stores.get(&store).map(|store| &store.zone).filter(|zone| !zone.is_empty());
-    let count = |of: &String| voters.iter().filter(|peer| zone(peer.store) == Some(of)).count();
-    zone(to).is_some_and(|new| count(new) == 0)
-        && voters.iter().filter_map(|peer| zone(peer.store)).any(|old| count(old) > 1)
 }
 
 /// The target of a leader transfer: the caught-up voter on the healthy store that leads the fewest regions.
@@ -269,15 +302,23 @@ fn transferee(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) ->
 }
 
 /// The store for a new replica. Prefers a healthy store with ample space, then a zone without a voter, then the least
-/// data.
+/// load for a hot region, and the least data.
 fn target(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64> {
     let taken = |zone: &str| {
         let mut others = voters.iter().filter_map(|peer| stores.get(&peer.store));
         !zone.is_empty() && others.any(|other| other.zone == zone && other.state == StoreState::Good)
     };
     let free = stores.iter().filter(|(id, store)| store.takes(view) && !is_on(view.region, **id));
-    free.min_by_key(|(id, store)| (!store.invites(view), taken(&store.zone), store.bytes, **id))
-        .map(|(id, _)| *id)
+    free.min_by_key(|(id, store)| {
+        (
+            !store.invites(view),
+            taken(&store.zone),
+            (view.heat == Heat::Hot).then_some(store.load),
+            store.bytes,
+            **id,
+        )
+    })
+    .map(|(id, _)| *id)
 }
 
 #[cfg(test)]

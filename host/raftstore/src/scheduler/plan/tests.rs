@@ -10,6 +10,11 @@ pub fn stores(bytes: &[u64]) -> Stores {
         zone: String::new(),
         bytes: bytes * REGION_BYTES,
         led: 0,
+        is_absent: false,
+        load: 0,
+        led_load: 0,
+        incoming: 0,
+        outgoing: 0,
         no_data: false,
         is_healthy: true,
         lacks_links: false,
@@ -59,6 +64,11 @@ impl Case {
                 members,
                 ready,
                 bytes: 0,
+                load: 0,
+                heat: Heat::Cool,
+                was_split: false,
+                source: None,
+                leader_share: None,
                 split_key,
                 leader,
                 partner: None,
@@ -83,7 +93,7 @@ fn a_region_that_is_as_it_should_be_is_left_alone() {
 #[test]
 fn a_new_store_takes_over_step_by_step() {
     let stores = stores(&[9, 8, 9, 0]);
-    assert_eq!(Case::new(&[1, 2, 3], &[]).plan(&stores), Some(Action::Add(4)));
+    assert_eq!(Case::new(&[1, 2, 3], &[]).plan(&stores), Some(Action::Move { from: 3, to: 4 }));
     let mut case = Case::new(&[1, 2, 3], &[4]);
     case.ready.retain(|id| *id != 24);
     assert_eq!(case.plan(&stores), None, "its data is on the way");

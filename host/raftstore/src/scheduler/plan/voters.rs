@@ -34,7 +34,7 @@ impl<'a> Roles<'a> {
         leader: Peer,
         replicas: usize,
     ) -> Self {
-        let good = stores.values().filter(|store| store.may_hold(view.region)).count();
+        let good = stores.values().filter(|store| store.may_hold(view.region)).take(replicas).count();
         Self { view, stores, voters, learners, leader, replicas, copies: replicas.min(good).max(1) }
     }
 
@@ -155,6 +155,7 @@ impl<'a> Roles<'a> {
                 is_second,
                 !self.is_ready(peer),
                 blocks_merge,
+                self.view.source == Some(peer.store),
                 in_zone.count().max(1),
                 store.map(|store| store.bytes),
                 peer.store,

@@ -20,7 +20,7 @@ use crate::store::{Backend, Failure, Result};
 /// The node flag that gives a setting its default, and the value without that flag.
 const fn flag(setting: Setting) -> Option<(&'static str, u64)> {
     Some(match setting {
-        Setting::Replicas => return None,
+        Setting::Replicas | Setting::ReplaceAfter => return None,
         Setting::GcLifetime => ("--gc-lifetime", limits::GC_LIFETIME.as_secs() * 1000),
         Setting::SplitSize => ("--split-bytes", limits::SPLIT_BYTES),
         Setting::SplitLoad => ("--split-load", limits::SPLIT_LOAD),
@@ -46,7 +46,7 @@ fn parse(setting: Setting, text: &str) -> std::result::Result<Option<u64>, Strin
         Setting::Replicas | Setting::SplitLoad => {
             text.parse().map_err(|_| format!("{} must be a whole number", setting.name()))?
         }
-        Setting::GcLifetime => {
+        Setting::GcLifetime | Setting::ReplaceAfter => {
             let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
             u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
         }
@@ -61,7 +61,7 @@ fn show(setting: Setting, value: u64) -> String {
     const TIMES: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
     match setting {
         Setting::Replicas | Setting::SplitLoad => value.to_string(),
-        Setting::GcLifetime => {
+        Setting::GcLifetime | Setting::ReplaceAfter => {
             let (unit, ms) = TIMES.into_iter().find(|(_, ms)| value.is_multiple_of(*ms)).unwrap_or(("ms", 1));
             format!("{}{unit}", value / ms)
         }
@@ -107,6 +107,7 @@ impl Row {
         let automatic = automatic.filter(|_| matches!(setting, Setting::SplitSize));
         let (value, source) = match (overview.0.settings.and_then(|set| setting.get(set)), flag(setting)) {
             (Some(value), _) => (Some(value), "set"),
+            (None, None) if setting == Setting::ReplaceAfter => (Some(Setting::REPLACE_AFTER_MS), "default"),
             (None, None) => (Some(overview.0.replicas).filter(|replicas| *replicas != 0), "init"),
             (None, Some((_, default))) if common == Some(default) => (automatic.or(common), "default"),
             (None, Some(_)) => (common, "flag"),
@@ -225,6 +226,7 @@ mod tests {
             ("split-size", "1048577", (1 << 20) + 1),
             ("split-load", "0", 0),
             ("snapshot-rate", "8MiB/s", 8 << 20),
+            ("replace-after", "10m", 600_000),
         ] {
             let setting = named(name).unwrap();
             assert_eq!((parse(setting, text), &show(setting, value)[..]), (Ok(Some(value)), text));

@@ -132,7 +132,7 @@ Example:
 
     /// Declare a node permanently lost, and re-replicate its regions on other nodes
     ///
-    /// The scheduler does this automatically after one minute without a node heartbeat. For a node that still works,
+    /// The scheduler does this automatically once the node has been down for `replace-after`. For a node that still works,
     /// use `nokv cluster drain`. If no other node can take the replicas, the regions continue with the next lower odd
     /// number of voters.
     Remove(LeaveArgs),
@@ -153,6 +153,7 @@ Settings:
   split-size     Split regions larger than this: at least 1MiB (--split-bytes)
   split-load     Split regions with more requests per second than this; 0 for never (--split-load)
   snapshot-rate  Snapshot traffic of each node per second: at least 1MiB (--snapshot-rate)
+  replace-after  How long a node may be down before its replicas are rebuilt: 10s to 365d (default 5m)
 
 Examples:
   nokv cluster set replicas 3
@@ -230,7 +231,7 @@ fn replicas(text: &str) -> Result<u32, &'static str> {
 /// `nokv cluster set`.
 #[derive(Debug, Args)]
 pub struct SetArgs {
-    /// replicas, gc-lifetime, split-size, split-load or snapshot-rate
+    /// replicas, gc-lifetime, split-size, split-load, snapshot-rate or replace-after
     pub name: String,
 
     /// The new value, such as 3, 2h or 512MiB, or `default`

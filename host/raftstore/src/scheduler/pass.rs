@@ -1,0 +1,196 @@
+//! One scheduling pass: plans the regions in the order of their [`Rank`], and limits the moves of each store.
+//!
+//! Each decision is counted in the store views at once, like the moves in progress. So a pass does not overshoot.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use nokv_proto::Bytes;
+use nokv_proto::features::Feature;
+use nokv_proto::v1::{Order, StoreState};
+
+use super::load::Heat;
+use super::plan::{Action, MOVES_MAX, RegionView, Stores, leader_share, odd, plan};
+use super::{OPERATOR_COOLDOWN_MS, RegionStatus, Scheduler, new_operator};
+use crate::limits::REGIONS_MAX;
+use crate::planted::{self, Bug};
+use crate::region::is_on;
+
+/// A move that takes more than this many milliseconds no longer counts against the limits.
+const MOVE_MS: u64 = 300_000;
+/// For this many milliseconds after a split, a region is the first choice for balancing bytes.
+const SPLIT_MS: u64 = 600_000;
+/// The regions of each rank for which a pass compares all stores. Each pass picks others.
+const SEARCHES_MAX: usize = 256;
+
+/// Why a region may need a move, most urgent first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Repair,
+    Drain,
+    Load,
+    Split,
+    Bytes,
+}
+
+impl RegionStatus {
+    fn rank(&self, views: &Stores, replicas: u64, now_ms: u64) -> Rank {
+        let states = self
+            .region
+            .peers
+            .iter()
+            .map(|peer| views.get(&peer.store).map_or(StoreState::Gone, |store| store.state));
+        match states.max() {
+            _ if (self.region.peers.len() as u64) < replicas => Rank::Repair,
+            Some(StoreState::Gone) => Rank::Repair,
+            Some(StoreState::Leaving) => Rank::Drain,
+            _ if self.load.heat == Heat::Hot => Rank::Load,
+            _ if self.split_ms.is_some_and(|ms| now_ms < ms + SPLIT_MS) => Rank::Split,
+            _ => Rank::Bytes,
+        }
+    }
+
+    fn count_transfer(&self, views: &mut Stores) {
+        let Some(to) = self.transferee else { return };
+        views.entry(to).and_modify(|store| {
+            (store.led, store.led_load) = (store.led + 1, store.led_load + self.load.rate)
+        });
+        views.entry(self.leader).and_modify(|store| {
+            (store.led, store.led_load) =
+                (store.led.saturating_sub(1), store.led_load.saturating_sub(self.load.rate));
+        });
+    }
+
+    /// Counts a snapshot against the limits. One for a silent store takes nothing from its sender.
+    fn count_copy(&self, to: u64, views: &mut Stores) {
+        let Some(target) = views.get_mut(&to) else { return };
+        target.incoming += 1;
+        let flows = target.is_healthy;
+        views.entry(self.leader).and_modify(|store| store.outgoing += usize::from(flows));
+    }
+
+    fn count_departure(&self, views: &mut Stores) {
+        if let Some(store) = self.source.and_then(|from| views.get_mut(&from)) {
+            (store.bytes, store.load) =
+                (store.bytes.saturating_sub(self.weight()), store.load.saturating_sub(self.load.rate));
+        }
+    }
+
+    /// Counts what earlier passes have begun.
+    fn count_pending(&mut self, views: &mut Stores, now_ms: u64) {
+        let is_due = self.cooldown_until <= now_ms;
+        self.transferee.take_if(|_| is_due || planted::is(Bug::MovingLeadersAreMiscounted));
+        self.count_transfer(views);
+        let voters = self.report.members.as_ref().map_or(0, |members| members.voters.len());
+        let has_spare = self.region.peers.len() > odd(voters);
+        self.source.take_if(|from| !is_on(&self.region, *from) || is_due && !has_spare);
+        self.count_departure(views);
+        for peer in self.region.peers.iter().filter(|_| now_ms < self.version_ms + MOVE_MS) {
+            if self.copying().any(|learner| learner == peer.id) {
+                self.count_copy(peer.store, views);
+            }
+        }
+    }
+
+    /// Counts a new action. Returns false if it has to wait for other moves.
+    fn begin(&mut self, action: &Action, views: &mut Stores) -> bool {
+        let (from, to) = match *action {
+            Action::Add(to) => (None, to),
+            Action::Move { from, to } => (Some(from), to),
+            Action::Leader(peer) => {
+                self.transferee =
+                    self.region.peers.iter().find(|other| other.id == peer).map(|peer| peer.store);
+                self.count_transfer(views);
+                return true;
+            }
+            Action::Split(_) | Action::Members(..) | Action::Demote(_) => return true,
+        };
+        let can_send = self.can_send(views);
+        let Some(target) = views.get_mut(&to).filter(|target| can_send && target.incoming < MOVES_MAX) else {
+            return false;
+        };
+        (target.bytes, target.load) = (target.bytes + self.weight(), target.load + self.load.rate);
+        target.expect(self.report.bytes);
+        self.source = from;
+        self.count_copy(to, views);
+        self.count_departure(views);
+        true
+    }
+
+    fn can_send(&self, views: &Stores) -> bool {
+        views.get(&self.leader).is_none_or(|store| store.outgoing < MOVES_MAX)
+    }
+}
+
+impl Scheduler {
+    /// The regions that may get an operator. Within a rank the order is scrambled, so that neighbours part.
+    fn ranked(&self, views: &Stores, now_ms: u64) -> Vec<(Rank, u64)> {
+        let due = self.regions.iter().filter(|(_, status)| status.cooldown_until <= now_ms);
+        let mut ranked: Vec<_> =
+            due.map(|(id, status)| (status.rank(views, self.replicas, now_ms), *id)).collect();
+        // Everything depends on the control region, so it is repaired first.
+        ranked.sort_by_cached_key(|(rank, id)| {
+            (*rank, Reverse(*id == crate::group::control::REGION), nokv_db::core::splitmix::nth(now_ms, *id))
+        });
+        ranked
+    }
+
+    pub(super) fn plan_regions(&mut self, mut views: Stores, version: u32, now_ms: u64) {
+        let healing = self.healing(&views, now_ms);
+        let partners = if Feature::Merges.is_in(version) {
+            self.begin_merges(&views, &healing.merges, now_ms)
+        } else {
+            BTreeMap::new()
+        };
+        self.regions.values_mut().for_each(|status| status.count_pending(&mut views, now_ms));
+        let colocated = if Feature::ColocatedLeaders.is_in(version) {
+            self.colocated_leaders(&views)
+        } else {
+            BTreeMap::new()
+        };
+        let (primary, share) = (self.primary(&views), leader_share(&views, self.replicas));
+        // Balancing waits for repairs and drains, because they upset any balance.
+        let mut may_balance = !views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
+        let mut searches = [0; Rank::Bytes as usize + 1];
+        for (rank, id) in self.ranked(&views, now_ms) {
+            let may_split = self.regions.len() < REGIONS_MAX && !healing.unsplit.contains(&id);
+            let Some(status) = self.regions.get_mut(&id) else { continue };
+            let Some(members) = &status.report.members else { continue };
+            let joined =
+                healing.leaders.get(&id).filter(|to| views.get(to).is_some_and(|to| !to.lacks_links));
+            let view = RegionView {
+                region: &status.region,
+                members,
+                ready: &status.report.ready,
+                bytes: status.report.bytes,
+                load: status.load.rate,
+                heat: status.load.heat,
+                was_split: rank == Rank::Split,
+                source: status.source,
+                split_key: if may_split { &status.report.cut } else { &Bytes::new() },
+                leader: status.leader,
+                partner: partners.get(&id),
+                wanted_leader: joined.or(colocated.get(&id)).copied(),
+                leader_share: share.filter(|_| joined.is_none() && !status.has_manual_leader()),
+                primary,
+            };
+            let replicas =
+                if self.replicas == 0 { odd(members.voters.len()) } else { self.replicas as usize };
+            let may_move = may_balance
+                && (searches[rank as usize] < SEARCHES_MAX || view.partner.is_some())
+                && status.can_send(&views)
+                && !self.split_size.may_split_soon(view.bytes, now_ms);
+            searches[rank as usize] += usize::from(may_move);
+            let Some(action) = plan(&view, &views, replicas, may_move) else { continue };
+            if !status.begin(&action, &mut views) {
+                may_balance &= rank > Rank::Drain;
+                continue;
+            }
+            let (leader, region) = (status.leader, status.region.clone());
+            let Some(what) = self.operator_action(action, &region) else { continue };
+            self.mark_changed(now_ms);
+            self.operators.push((leader, Order { automatic: true, ..new_operator(&region, what) }));
+            self.regions.entry(id).and_modify(|status| status.cooldown_until = now_ms + OPERATOR_COOLDOWN_MS);
+        }
+    }
+}

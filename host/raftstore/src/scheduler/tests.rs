@@ -1,0 +1,179 @@
+//! The scheduler alone, with regions that carry out each operator before the next pass.
+
+use nokv_proto::features::NEWEST_VERSION;
+use nokv_proto::v1::RaftMembers;
+
+use super::*;
+
+const BYTES: u64 = 8 << 20;
+
+#[derive(Default)]
+struct Model {
+    scheduler: Scheduler,
+    stores: Vec<StoreInfo>,
+    states: BTreeMap<u64, StoreState>,
+    dead: Option<u64>,
+    now_ms: u64,
+    /// The region of each replica that was added.
+    moved: Vec<u64>,
+}
+
+impl Model {
+    /// The first `founders` stores hold the regions. The last `hot` regions have all the load.
+    fn new(founders: u64, stores: u64, zones: u64, regions: u64, hot: u64) -> Self {
+        let zone = |id: u64| id.checked_rem(zones).map(|zone| zone.to_string()).unwrap_or_default();
+        let store =
+            |id: u64| StoreInfo { id, address: id.to_string(), zone: zone(id), ..StoreInfo::default() };
+        let mut model = Self { stores: (1..=stores).map(store).collect(), ..Self::default() };
+        (model.scheduler.replicas, model.scheduler.ids) = (3, 1 << 32..1 << 33);
+        let key = |id: u64| Bytes::copy_from_slice(&id.to_be_bytes());
+        for id in 1..=regions {
+            let peers: Vec<_> =
+                (0..3).map(|n| Peer { id: id * 3 + n, store: 1 + (id + n) % founders }).collect();
+            let voters: Vec<_> = peers.iter().map(|peer| peer.id).collect();
+            let report = RegionReport {
+                ready: voters.clone(),
+                members: Some(RaftMembers { voters, ..RaftMembers::default() }),
+                bytes: BYTES / 2 + nokv_db::core::splitmix::nth(1, id) % BYTES,
+                commands_per_second: if id > (regions - hot).max(1) { 100 } else { 0 },
+                ..RegionReport::default()
+            };
+            let region =
+                Region { id, start: key(id), end: key(id + 1), version: 1, members_version: 1, peers };
+            model.scheduler.on_region_report(region.peers[0].store, &region, &report, 0);
+        }
+        model
+    }
+
+    fn views(&self) -> plan::Stores {
+        self.scheduler.views(&self.stores, &self.states, self.now_ms)
+    }
+
+    /// Returns the number of operators.
+    fn pass(&mut self) -> usize {
+        self.now_ms += OPERATOR_COOLDOWN_MS;
+        for store in self.stores.iter().filter(|store| Some(store.id) != self.dead) {
+            self.scheduler.on_store_heartbeat(
+                store,
+                &Beat { has_capacity: true, ..Beat::default() },
+                self.now_ms,
+            );
+        }
+        self.scheduler.update_loads(self.now_ms);
+        self.scheduler.plan_regions(self.views(), NEWEST_VERSION, self.now_ms);
+        let operators = self.scheduler.take_operators();
+        for (_, operator) in &operators {
+            let RegionStatus { region, report, leader, version_ms, .. } =
+                self.scheduler.regions.get_mut(&operator.region).expect("a region");
+            match &operator.what {
+                Some(What::Leader(id)) => {
+                    *leader = region.peers.iter().find(|peer| peer.id == *id).expect("a peer").store
+                }
+                Some(What::Members(change)) => {
+                    self.moved.extend(change.learners.iter().map(|_| region.id));
+                    region.peers.extend(&change.learners);
+                    region.peers.retain(|peer| !change.removed.contains(&peer.id));
+                    let members = report.members.as_mut().expect("members");
+                    let votes = |id: &u64| members.voters.contains(id) || change.voters.contains(id);
+                    (members.voters, members.learners) =
+                        region.peers.iter().map(|peer| peer.id).partition(votes);
+                    report.ready = region
+                        .peers
+                        .iter()
+                        .filter(|peer| Some(peer.store) != self.dead)
+                        .map(|peer| peer.id)
+                        .collect();
+                    *version_ms = self.now_ms;
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        operators.len()
+    }
+
+    fn converge(&mut self) {
+        while (0..10).map(|_| self.pass()).sum::<usize>() > 0 {
+            assert!(self.now_ms < 4_000_000, "the moves do not end");
+        }
+    }
+}
+
+fn grows_evenly(founders: u64, stores: u64, zones: u64, regions: u64, hot: u64) {
+    let mut model = Model::new(founders, stores, zones, regions, hot);
+    model.converge();
+    let views = model.views();
+    let necessary = 3 * regions * (stores - founders) / stores;
+    println!(
+        "{stores} stores, {zones} zones, {regions} regions, {hot} hot: {} moves for {necessary}",
+        model.moved.len()
+    );
+    assert!(model.moved.len() as u64 * 2 <= necessary * 3 && !model.moved.contains(&control::REGION));
+    let share = hot * 100 * load::COMMAND / stores;
+    for store in views.values() {
+        let least = views.values().filter(|other| other.zone == store.zone).map(|other| other.bytes).min();
+        assert!(Some(store.bytes * 100 / 120) <= least, "{store:?} beside {least:?}");
+        assert!(
+            store.led_load <= 2 * share && store.load <= 2 * 3 * share,
+            "{store:?} with a share of {share}"
+        );
+    }
+}
+
+#[test]
+fn growth_spreads_bytes_and_load_with_few_moves_and_then_rests() {
+    for (stores, zones) in [(9, 0), (9, 3), (7, 3)] {
+        for (regions, hot) in [(60, 0), (60, 12), (60, 60), (600, 18), (600, 300)] {
+            grows_evenly(3, stores, zones, regions, hot);
+        }
+    }
+}
+
+#[test]
+fn growth_to_100_stores_with_20000_regions_converges() {
+    grows_evenly(90, 100, 3, 20_000, 1000);
+}
+
+#[test]
+fn a_new_store_that_dies_blocks_no_moves_to_the_others() {
+    let mut model = Model::new(3, 6, 0, 200, 0);
+    model.pass();
+    model.dead = Some(6);
+    (0..12).for_each(|_| assert!(model.pass() > 0));
+    assert!(model.moved.len() > 60, "{}", model.moved.len());
+    (0..8).for_each(|_| assert!(model.pass() > 0));
+    assert!(model.scheduler.regions.values().all(|status| status.copying().next().is_none()));
+}
+
+#[test]
+fn repairs_go_before_drains_and_drains_before_balance() {
+    let mut model = Model::new(8, 9, 0, 200, 0);
+    model.states.extend([(1, StoreState::Gone), (5, StoreState::Leaving)]);
+    let on = |store| {
+        Vec::from_iter(
+            model
+                .scheduler
+                .regions
+                .values()
+                .filter(|status| crate::region::is_on(&status.region, store))
+                .map(|status| status.region.id),
+        )
+    };
+    let (lost, drained) = (on(1), on(5));
+    model.converge();
+    assert!(model.moved[..60].iter().all(|region| lost.contains(region)));
+    assert!(model.moved[..140].iter().all(|region| lost.contains(region) || drained.contains(region)));
+}
+
+#[test]
+fn a_silent_store_is_gone_after_five_minutes_or_the_set_time() {
+    for (setting, gone_ms) in [(None, 300_000), (Some(20_000), 20_000)] {
+        let mut model = Model::new(4, 4, 0, 12, 0);
+        model.converge();
+        (model.dead, model.scheduler.replace_after_ms) = (Some(4), setting);
+        let died_ms = model.now_ms;
+        while model.views()[&4].state == StoreState::Good {
+            model.pass();
+        }
+        assert_eq!(model.now_ms - died_ms, gone_ms);
+    }
+}
