@@ -163,9 +163,10 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     );
     // A scan that starts over is at time 0 until it has found its first key.
     let due = Some(call.keys.next_due()).filter(|due| *due != 0);
+    let own_ms = due.map_or(0, |due| call.keys.now().saturating_sub(due));
     line(
         out,
-        format_args!("nokv_expiry_lag_ms:{}", due.map_or(0, |due| call.keys.now().saturating_sub(due))),
+        format_args!("nokv_expiry_lag_ms:{}", call.state.remote_status.expiry_lag_ms.unwrap_or(own_ms)),
     );
     line(out, format_args!("lazyfreed_objects:{}", call.state.counters.freed_lazily));
     budget(call, out);

@@ -5,12 +5,12 @@
 //!    a stale index entry or a second gateway does no harm.
 //! 2. The position of the expiry scan stays. The cleanup transactions that follow delete what the leaders could not,
 //!    such as large collections.
-//! 3. The work is paced, so that clients keep most of their speed. But for each write that adds expiring keys
-//!    meanwhile, one deletion is *owed*, and made without a pause. If that falls behind too, those writers are slowed.
+//! 3. The work is paced, so that clients keep most of their speed. Deletions that are [owed](super::backlog) are made
+//!    without a pause.
 
 use std::borrow::Cow;
-use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use nokv_core::formats::redis::{expiry_key, split_expiry_key};
@@ -20,8 +20,9 @@ use nokv_redis::resp::reply::Protocol;
 use nokv_redis::server::exec::Server;
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::unit::{Audience, Caller, Unit};
-use tokio::sync::Notify;
 
+use super::backlog::{BEHIND_MS, Report};
+use super::signals::Signal;
 use super::{Frontend, Task};
 use crate::services::Target;
 
@@ -42,48 +43,8 @@ const LAG_MS_MAX: u64 = 300_000;
 /// The pause after a failure.
 const RETRY_MS: u64 = 1000;
 
-/// Writers are slowed while more deletions are owed, and deletion lags by more than `THROTTLE_LAG_MS`.
-const OWED_MAX: usize = 4 * SCAN_KEYS;
-const THROTTLE_LAG_MS: u64 = 10_000;
-/// The longest delay of one batch.
+/// The longest delay of one batch of a writer.
 const THROTTLE_MS_MAX: u64 = 500;
-
-/// The state of a running cleanup.
-#[derive(Default)]
-pub(super) struct Backlog {
-    /// `None` while no cleanup runs.
-    owed: Cell<Option<usize>>,
-    lag_ms: Cell<u64>,
-    /// The number of transactions that have added expiries.
-    pub(super) transactions: Cell<u64>,
-    progress: Notify,
-}
-
-impl Backlog {
-    /// Records a batch of writes that has set an expiry.
-    pub(super) fn add(&self, writes: usize) {
-        self.owed.set(self.owed.get().map(|owed| (owed + writes).min(4 * OWED_MAX)));
-    }
-
-    /// Records the expiries that a committed transaction has set, less those that it has removed.
-    pub(super) fn add_rows(&self, changes: &nokv_redis_data::store::changes::Changes) {
-        for (_, rows) in changes.tables().filter(|(table, _)| *table == Table::Expiries) {
-            let added: isize = rows.iter().map(|(_, put)| if put.is_some() { 1 } else { -1 }).sum();
-            self.add(usize::try_from(added).unwrap_or(0));
-            self.transactions.set(self.transactions.get() + u64::from(added > 0));
-        }
-    }
-
-    fn set(&self, owed: Option<usize>, lag_ms: u64) {
-        self.owed.set(owed);
-        self.lag_ms.set(lag_ms);
-        self.progress.notify_waiters();
-    }
-
-    pub(super) fn slows_writers(&self) -> bool {
-        self.owed.get() > Some(OWED_MAX) && self.lag_ms.get() > THROTTLE_LAG_MS
-    }
-}
 
 /// The expiry time and the name of a key.
 type DueKey = (u64, Vec<u8>);
@@ -111,13 +72,22 @@ impl Task {
     }
 
     pub(super) async fn clean(&self) {
-        self.backlog.set(Some(0), 0);
+        self.backlog.begin();
         self.clean_while_urgent().await;
-        self.backlog.set(None, 0);
+        if self.backlog.end() {
+            let cleaner = cleaner_id(&self.server());
+            self.signal(&Signal::Cleaning(cleaner, Report::default()));
+        }
     }
 
     async fn clean_while_urgent(&self) {
         while self.host.has_garbage().await {
+            if self.backlog.is_cleaned_elsewhere()
+                && self.scheduler.met.borrow().is_empty()
+                && !self.server().keys.has_leftovers()
+            {
+                return;
+            }
             let began_ms = self.router.now_ms();
             let expired = self.server().state.counters.expired;
             let mut result = match self.cleanup_snapshot().await {
@@ -125,8 +95,11 @@ impl Task {
                 Err(fail) => Some(Err(fail)),
             };
             let due_ms = self.server().overdue_since();
-            // More keys are due than one transaction deletes.
-            if let (Some(Ok(true)), Some(due_ms)) = (&result, due_ms) {
+            // More keys are due than one transaction deletes, or it has lost a conflict while many are.
+            if let (Some(Ok(is_full)), Some(due_ms)) = (&result, due_ms)
+                && (*is_full || self.expiry_lag_ms(due_ms) > BEHIND_MS)
+                && !self.backlog.is_cleaned_elsewhere()
+            {
                 let deleted = self.server().state.counters.expired.saturating_sub(expired);
                 self.pace_expiry(began_ms, due_ms, (deleted as usize).max(1)).await;
                 result = self.expire_at_leaders().await.map(|done| done.map(|()| true));
@@ -152,11 +125,22 @@ impl Task {
         Ok(transaction)
     }
 
+    fn expiry_lag_ms(&self, due_ms: u64) -> u64 {
+        // A scan that starts over is at time 0 until it has found its first key.
+        if due_ms == 0 {
+            self.backlog.lag_ms().unwrap_or(0)
+        } else {
+            self.server().clock.unix_ms().saturating_sub(due_ms)
+        }
+    }
+
     /// Pauses after a step that began at `began_ms`, and `deleted` keys that expired at `due_ms`.
     pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64, deleted: usize) {
-        let lag_ms = self.server().clock.unix_ms().saturating_sub(due_ms);
-        let owed = self.backlog.owed.get().unwrap_or(0);
-        self.backlog.set(Some(owed.saturating_sub(deleted)), lag_ms);
+        let (lag_ms, owed) = (self.expiry_lag_ms(due_ms), self.backlog.owed());
+        if let Some(report) = self.backlog.pay(deleted, lag_ms, self.router.now_ms()) {
+            let cleaner = cleaner_id(&self.server());
+            self.signal(&Signal::Cleaning(cleaner, report));
+        }
         if lag_ms <= LAG_MS_MAX && owed < STEP_KEYS / 2 {
             let spent_ms = self.router.now_ms().saturating_sub(began_ms).max(1);
             self.router.sleep((PAUSE_FACTOR * spent_ms).min(PAUSE_MS_MAX)).await;
@@ -193,7 +177,7 @@ impl Task {
             };
             let mut done = 0;
             for step in due.chunks(STEP_KEYS) {
-                if !may_expire_actively(&self.server()) {
+                if !may_expire_actively(&self.server()) || self.backlog.is_cleaned_elsewhere() {
                     return Some(Ok(()));
                 }
                 let deleted = self.expire_step(space, step).await;
@@ -253,6 +237,10 @@ impl Frontend {
         }
         by_region
     }
+}
+
+pub(super) fn cleaner_id(server: &Server) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(&server.state.run_id)
 }
 
 fn may_expire_actively(server: &Server) -> bool {

@@ -170,6 +170,8 @@ impl Frontend {
     pub(super) fn poll_store(&self, Server { keys, state, .. }: &mut Server) {
         let now_ms = self.router.now_ms();
         self.router.release_snapshot();
+        self.backlog.tick(now_ms);
+        state.remote_status.expiry_lag_ms = self.backlog.lag_ms();
         for (space, time) in self.router.take_new_expiries() {
             keys.expect_expiry(space, time);
         }

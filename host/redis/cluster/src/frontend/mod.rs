@@ -49,6 +49,7 @@ pub use self::shared::SharedRow;
 use crate::messages::BusEvent;
 use crate::services::Router;
 
+mod backlog;
 mod census;
 mod contention;
 mod copies;
@@ -82,7 +83,7 @@ struct Frontend {
     shared: RefCell<shared::SharedState>,
     detours: RefCell<route::Detours>,
     slow_routes: slow_routes::Counts,
-    backlog: expiry::Backlog,
+    backlog: backlog::Backlog,
     waiters: RefCell<waiters::Waiters>,
     /// See [`group::SLOTS`]. It is never closed.
     slots: Semaphore,

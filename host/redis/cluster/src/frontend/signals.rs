@@ -1,4 +1,4 @@
-//! Messages between gateways about `maxmemory` and client-side caches. They travel on the message bus, and may be lost.
+//! Messages between gateways about `maxmemory`, expiry and client-side caches. They travel on the message bus, and may be lost.
 //!
 //! ```text
 //! signal := 01 commit:u64                                          a database was flushed
@@ -7,6 +7,8 @@
 //!         | 03                                                     a request for the current size
 //!         | 04 poll:u64 (space:u8 length:u64 key)*                 how cold are these keys?
 //!         | 05 poll:u64 coldness:u64*                              the answer of one gateway
+//!         | 06 cleaner:u64 lag_ms:u64 slows_writers:u64            how far expiry is behind
+//!         | 07 cleaner:u64 deletions:u64                           the answer of a gateway that owes some
 //!         | 10 ...                                                 see `peers::message`
 //! ```
 //! Numbers are big-endian. A gateway ignores a signal that it cannot decode.
@@ -15,6 +17,8 @@ use nokv_redis::server::exec::Server;
 use nokv_redis_data::unit::SpaceKey;
 
 use super::Frontend;
+use super::backlog::Report;
+use super::expiry::cleaner_id;
 use super::memory::{Size, coldness};
 use crate::messages::BusEvent;
 use crate::services::Bus;
@@ -27,6 +31,8 @@ pub(super) enum Signal {
     Measure,
     AskColdness(u64, Vec<SpaceKey>),
     Coldness(u64, Vec<u64>),
+    Cleaning(u64, Report),
+    Owed(u64, u64),
 }
 
 pub(super) fn numbers(tag: u8, numbers: impl IntoIterator<Item = u64>) -> Vec<u8> {
@@ -48,6 +54,10 @@ impl Signal {
                 numbers(2, [size.evictor, size.at, size.bytes, size.limit, size.freed, size.evicted, flags])
             }
             Self::Measure => vec![3],
+            Self::Cleaning(cleaner, report) => {
+                numbers(6, [*cleaner, report.lag_ms, report.slows_writers.into()])
+            }
+            Self::Owed(cleaner, deletions) => numbers(7, [*cleaner, *deletions]),
             Self::AskColdness(poll, keys) => {
                 let mut bytes = numbers(4, [*poll]);
                 for (space, key) in keys {
@@ -81,6 +91,8 @@ impl Signal {
                 Self::AskColdness(poll, keys)
             }
             5 => Self::Coldness(number()?, std::iter::from_fn(number).collect()),
+            6 => Self::Cleaning(number()?, Report { lag_ms: number()?, slows_writers: number()? != 0 }),
+            7 => Self::Owed(number()?, number()?),
             _ => return None,
         })
     }
@@ -110,6 +122,18 @@ impl Frontend {
         match signal {
             Signal::Flushed(commit) => self.flush_caches(&mut server.state, commit),
             Signal::Size(size) => self.receive_size(&mut server.state, size),
+            Signal::Cleaning(cleaner, report) => {
+                if let owed @ 1.. =
+                    self.backlog.receive(report, cleaner < cleaner_id(server), self.router.now_ms())
+                {
+                    self.signal(&Signal::Owed(cleaner, owed as u64));
+                }
+            }
+            Signal::Owed(cleaner, deletions) => {
+                if cleaner == cleaner_id(server) {
+                    self.backlog.add(usize::try_from(deletions).unwrap_or(usize::MAX));
+                }
+            }
             Signal::Measure => self.wake_evictor(),
             Signal::AskColdness(poll, keys) => {
                 let answer = Signal::Coldness(poll, coldness(server, &keys));
@@ -134,6 +158,8 @@ mod tests {
             Signal::Size(Size { is_behind: true, ..size }),
             Signal::Measure,
             ask,
+            Signal::Cleaning(1, Report { lag_ms: 2, slows_writers: true }),
+            Signal::Owed(1, 2),
             Signal::Coldness(7, Vec::new()),
         ] {
             let bytes = signal.encode();

@@ -230,6 +230,8 @@ pub struct RemoteStatus {
     pub(crate) host: Option<String>,
     /// The version of the shared state under which units are admitted.
     pub version: u64,
+    /// The age of the oldest due key, while the cleanup of any gateway is behind.
+    pub expiry_lag_ms: Option<u64>,
     /// The stored value of `notify-keyspace-events`.
     pub events: Class,
 }
