@@ -7,6 +7,7 @@ use nokv_net::conditions::{Condition, Severity};
 use nokv_proto::v1::Sickness;
 
 use super::Store;
+use super::health::LONG_SYNC_MS;
 use super::heartbeat::SILENT_TICKS;
 
 /// Describes a degraded disk. `node` is the subject of the sentence.
@@ -43,6 +44,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let silent: BTreeSet<u64> =
             peers.filter(|id| self.ticks > SILENT_TICKS && self.is_silent(*id)).collect();
         let silent = silent.into_iter().map(|id| heartbeat_condition("this node", &format!("node {id}")));
-        silent.chain(disk_condition("this node", self.disk_health(), self.health.is_unreadable)).collect()
+        let slow = self.health.has_long_syncs().then(|| {
+            let cause = format!("disk syncs take more than {LONG_SYNC_MS} ms, which slows all commands");
+            Condition::new("slow_syncs", Severity::Warning, cause, "check the disk's load and its I/O limits")
+        });
+        silent
+            .chain(disk_condition("this node", self.disk_health(), self.health.is_unreadable).or(slow))
+            .collect()
     }
 }

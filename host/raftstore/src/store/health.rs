@@ -28,6 +28,8 @@ const WINDOW_MS: u64 = 1000;
 const SLOW_MS: u64 = 40;
 const SLOW_FACTOR: u64 = 5;
 const SLOW_WINDOWS: u32 = 3;
+/// Syncs of this duration are reported even if the other stores are no faster.
+pub(super) const LONG_SYNC_MS: u64 = 400;
 /// The longest extra time that a candidate waits for votes from slow disks, in milliseconds.
 const VOTE_DELAY_MS_MAX: u64 = 8000;
 /// The engine counts as stalled after rejecting writes for this many milliseconds.
@@ -70,6 +72,8 @@ pub(super) struct Health {
     window: (u64, u64, u64),
     sync_ms: u64,
     slow_windows: u32,
+    /// The consecutive windows with a mean of at least [`LONG_SYNC_MS`].
+    long_windows: u32,
     others: BTreeMap<u64, PeerHealth>,
     /// Set when another store has stopped or resumed sending heartbeats.
     pub has_changed: bool,
@@ -90,11 +94,18 @@ impl Health {
             return;
         }
         (self.window, self.sync_ms) = ((now_ms, 0, 0), sum_ms / count);
+        self.long_windows =
+            if self.sync_ms >= LONG_SYNC_MS { self.long_windows.saturating_add(1) } else { 0 };
         let is_slow = self.is_slow(self.sync_ms);
         self.slow_windows = if is_slow { self.slow_windows.saturating_add(1) } else { 0 };
         if self.slow_windows >= SLOW_WINDOWS {
             self.recovering = Some((Sickness::Slow, now_ms + RECOVERY_MS));
         }
+    }
+
+    #[cfg(any(test, feature = "server"))]
+    pub const fn has_long_syncs(&self) -> bool {
+        self.long_windows >= SLOW_WINDOWS
     }
 
     /// Whether a sync of this duration is much slower than the other stores' syncs.
@@ -275,5 +286,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.transfer_leader(transferee);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn has_long_syncs_needs_three_slow_windows_and_ends_with_a_quick_one() {
+        let mut health = Health::default();
+        let seen = (1..).zip([600, 600, 600, 5, 600]).map(|(window, sync_ms)| {
+            health.syncing_ms = Some(window * 2 * WINDOW_MS);
+            health.synced(window * 2 * WINDOW_MS + sync_ms);
+            health.has_long_syncs()
+        });
+        assert_eq!(Vec::from_iter(seen), [false, false, true, false, false]);
     }
 }
