@@ -138,6 +138,12 @@ impl World {
         self.traffic.batches
     }
 
+    /// All requests of clients, Raft batches, and messages of data regions so far.
+    #[doc(hidden)]
+    pub const fn all_messages(&self) -> u64 {
+        self.calls + self.traffic.batches + self.counts.messages
+    }
+
     /// The bytes of Raft entries and snapshots sent to a store while it was reachable.
     #[doc(hidden)]
     pub fn data_bytes_to(&self, store: u64) -> usize {

@@ -21,6 +21,7 @@ mod gateway_status;
 mod groups;
 mod history;
 mod hot_keys;
+mod idle;
 mod lab;
 mod latency;
 mod lists;

@@ -19,6 +19,7 @@ mod idle;
 mod keys_only;
 mod large_regions;
 mod leaders;
+mod lifetime;
 mod logs;
 mod partial;
 mod range_index;
