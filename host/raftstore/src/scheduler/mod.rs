@@ -93,6 +93,8 @@ struct RegionStatus {
     load: load::RegionLoad,
     /// The store that the move in progress takes a replica from.
     source: Option<u64>,
+    /// The store that is to get a learner, until the region reports it.
+    target: Option<u64>,
     /// When this scheduler last saw the region split.
     split_ms: Option<u64>,
 }

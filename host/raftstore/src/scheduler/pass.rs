@@ -69,7 +69,14 @@ impl RegionStatus {
         views.entry(self.leader).and_modify(|store| store.outgoing += usize::from(flows));
     }
 
-    fn count_departure(&self, views: &mut Stores) {
+    fn count_move(&self, views: &mut Stores) {
+        if let Some(to) = self.target
+            && let Some(target) = views.get_mut(&to)
+        {
+            (target.bytes, target.load) = (target.bytes + self.weight(), target.load + self.load.rate);
+            target.expect(self.report.bytes);
+            self.count_copy(to, views);
+        }
         if let Some(store) = self.source.and_then(|from| views.get_mut(&from)) {
             (store.bytes, store.load) =
                 (store.bytes.saturating_sub(self.weight()), store.load.saturating_sub(self.load.rate));
@@ -84,7 +91,8 @@ impl RegionStatus {
         let voters = self.report.members.as_ref().map_or(0, |members| members.voters.len());
         let has_spare = self.region.peers.len() > odd(voters);
         self.source.take_if(|from| !is_on(&self.region, *from) || is_due && !has_spare);
-        self.count_departure(views);
+        self.target.take_if(|to| is_due || is_on(&self.region, *to));
+        self.count_move(views);
         for peer in self.region.peers.iter().filter(|_| now_ms < self.version_ms + MOVE_MS) {
             if self.copying().any(|learner| learner == peer.id) {
                 self.count_copy(peer.store, views);
@@ -105,16 +113,13 @@ impl RegionStatus {
             }
             Action::Split(_) | Action::Members(..) | Action::Demote(_) => return true,
         };
-        let can_send = self.can_send(views);
-        let Some(target) = views.get_mut(&to).filter(|target| can_send && target.incoming < MOVES_MAX) else {
-            return false;
-        };
-        (target.bytes, target.load) = (target.bytes + self.weight(), target.load + self.load.rate);
-        target.expect(self.report.bytes);
-        self.source = from;
-        self.count_copy(to, views);
-        self.count_departure(views);
-        true
+        let has_slots =
+            self.can_send(views) && views.get(&to).is_some_and(|target| target.incoming < MOVES_MAX);
+        if has_slots {
+            (self.source, self.target) = (from, Some(to));
+            self.count_move(views);
+        }
+        has_slots
     }
 
     fn can_send(&self, views: &Stores) -> bool {

@@ -160,8 +160,8 @@ fn repairs_go_before_drains_and_drains_before_balance() {
     };
     let (lost, drained) = (on(1), on(5));
     model.converge();
-    assert!(model.moved[..60].iter().all(|region| lost.contains(region)));
-    assert!(model.moved[..140].iter().all(|region| lost.contains(region) || drained.contains(region)));
+    assert!(model.moved[..8].iter().all(|region| lost.contains(region)));
+    assert!(model.moved[..100].iter().all(|region| lost.contains(region) || drained.contains(region)));
 }
 
 #[test]

@@ -17,7 +17,7 @@ const PROBE_TICKS: u64 = 4;
 /// A link counts as repaired after this many ticks without a failure. Each store heartbeat tests it.
 const REPAIRED_TICKS: u64 = 2 * HEARTBEAT_TICKS;
 /// Maximum number of early elections that start at once, and then per tick.
-const ELECTIONS_MAX: usize = 256;
+pub(super) const ELECTIONS_MAX: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {

@@ -46,6 +46,7 @@ struct PeerHealth {
     state: Sickness,
     sync_ms: u64,
     is_stopping: bool,
+    watches_readers: bool,
     /// False if the transport has failed to reach the store since its last heartbeat.
     is_reachable: bool,
 }
@@ -141,7 +142,14 @@ impl Health {
 
     pub fn on_store_heartbeat(&mut self, store: u64, heartbeat: &Beat, tick: u64) {
         let (state, sync_ms, is_stopping) = (heartbeat.sick(), heartbeat.sync_ms, heartbeat.stopping);
-        let health = PeerHealth { tick, state, sync_ms, is_stopping, is_reachable: true };
+        let health = PeerHealth {
+            tick,
+            state,
+            sync_ms,
+            is_stopping,
+            watches_readers: heartbeat.watches_readers,
+            is_reachable: true,
+        };
         self.has_changed |= self.others.insert(store, health).is_none();
     }
 
@@ -152,6 +160,11 @@ impl Health {
     /// Returns whether another store has announced that it is shutting down.
     pub fn is_stopping(&self, store: u64) -> bool {
         self.others.get(&store).is_some_and(|other| other.is_stopping)
+    }
+
+    /// False if the store runs a release without [idle reads](super::idle_reads).
+    pub fn watches_readers(&self, store: u64) -> bool {
+        self.others.get(&store).is_none_or(|other| other.watches_readers)
     }
 
     /// Ranks another store as the target of a leader transfer; higher is better. `None` if it is silent or stopping.
@@ -169,6 +182,7 @@ impl Health {
             sync_ms: if options.no_data { 0 } else { self.sync_ms.max(1) },
             free_bytes: self.free_bytes.map_or(0, |free| free.max(1)),
             reserve_bytes: options.reserve_bytes,
+            watches_readers: true,
             ..Beat::default()
         }
     }

@@ -11,8 +11,8 @@ use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::request::Command;
 
 use super::Store;
+use super::failover::ELECTIONS_MAX;
 use super::idle::IDLE_TICKS;
-use crate::group::Group;
 
 /// Earlier releases take this for an ordinary wake-up.
 pub(super) const LEADER_IS_SILENT: Note = Note::Wake(false);
@@ -28,7 +28,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let region = request.region;
         let is_served = only_reads
             && self.contacts.questions.are_carried
-            && self.groups.get(&region).is_some_and(Group::serves)
+            && self.groups.get(&region).is_some_and(|group| {
+                group.serves()
+                    && group.region().peers.iter().all(|peer| self.health.watches_readers(peer.store))
+            })
             && !self.snapshots.is_paused(&region);
         if is_served {
             self.run_queue.note_read(region, self.ticks);
@@ -49,11 +52,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         });
         let read: Vec<_> =
             self.run_queue.read_while_idle().map(|(region, leader, tick)| (*region, leader, tick)).collect();
+        let mut elections = 0;
         for (region, leader, tick) in read {
             let is_lost = self.ticks < tick + IDLE_TICKS + timeout && self.silent_ticks(leader) > timeout;
             let Some(group) = self.groups.get_mut(&region) else { continue };
             if leader != self.options.id {
-                if is_lost {
+                if is_lost && elections < ELECTIONS_MAX {
+                    elections += 1;
                     group.broadcast(LEADER_IS_SILENT);
                     self.leave_silent_leader(region);
                 }

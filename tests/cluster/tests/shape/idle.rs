@@ -113,3 +113,29 @@ fn a_feed_and_a_count_see_the_writes_of_the_successor_of_an_idle_leader() {
         assert_eq!(seen, Some((REGIONS, REGIONS)));
     }
 }
+
+#[test]
+fn a_feed_delivers_writes_that_began_before_its_last_poll_also_across_splits() {
+    let mut clients = regions(REGIONS, WorldOptions::default());
+    let fed = with(&mut clients, async |cluster| {
+        let span = Span { start: key(0), end: key(ROWS), ..Span::default() };
+        let mut feed = cluster.changes_since(&span, nokv_client::Position::after(0)).await?;
+        for number in REGIONS..REGIONS + 12 {
+            let mut txn = cluster.begin().await?;
+            txn.put(key(number), "");
+            if number % 3 == 0 {
+                cluster.split_at(key(number)).await?;
+            }
+            for _ in 0..3 {
+                assert_eq!(feed.next().await?, []);
+            }
+            txn.commit().await?;
+            assert_eq!(
+                Vec::from_iter(feed.next().await?.into_iter().map(|change| change.key)),
+                [key(number)]
+            );
+        }
+        Ok(())
+    });
+    assert_eq!(fed, Ok(()));
+}

@@ -185,8 +185,10 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     let learners = peers(&members.learners);
     let roles = Roles::new(view, stores, &voters, &learners, *leader, replicas);
 
-    let is_abandoned =
-        |store: u64| voters.len() >= replicas && stores.get(&store).is_some_and(|store| store.is_absent);
+    let is_abandoned = |store: u64| {
+        stores.get(&store).is_some_and(|store| store.is_absent)
+            && (voters.len() >= replicas || target(view, &voters, stores).is_some())
+    };
     let is_useless = |peer: &&Peer| {
         state(peer.store) != StoreState::Good
             || health(peer.store) == Sickness::Stalled
@@ -308,11 +310,15 @@ fn target(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64
         let mut others = voters.iter().filter_map(|peer| stores.get(&peer.store));
         !zone.is_empty() && others.any(|other| other.zone == zone && other.state == StoreState::Good)
     };
+    // A repair does not wait for the best store.
+    let is_urgent =
+        voters.iter().any(|peer| stores.get(&peer.store).is_none_or(|store| store.state == StoreState::Gone));
     let free = stores.iter().filter(|(id, store)| store.takes(view) && !is_on(view.region, **id));
     free.min_by_key(|(id, store)| {
         (
             !store.invites(view),
             taken(&store.zone),
+            is_urgent && store.incoming >= MOVES_MAX,
             (view.heat == Heat::Hot).then_some(store.load),
             store.bytes,
             **id,

@@ -32,8 +32,8 @@ pub(super) struct Report {
 pub(super) struct Backlog {
     /// `None` while no cleanup runs here.
     own: Cell<Option<Report>>,
-    /// Another gateway's report, and when it arrived.
-    other: Cell<Option<(Report, u64)>>,
+    /// Another gateway's report, when it arrived, and that gateway's id.
+    other: Cell<Option<(Report, u64, u64)>>,
     owed: Cell<usize>,
     owed_since_ms: Cell<Option<u64>>,
     /// When this gateway last reported that it is behind; `None` if it has since reported that it is not.
@@ -45,7 +45,7 @@ pub(super) struct Backlog {
 
 impl Backlog {
     fn report(&self) -> Option<Report> {
-        self.other.get().map(|(report, _)| report).or(self.own.get())
+        self.other.get().map(|(report, ..)| report).or(self.own.get())
     }
 
     /// `None` unless a cleanup is behind.
@@ -114,9 +114,11 @@ impl Backlog {
     }
 
     /// Handles another gateway's report. Returns the debt to pass on to it.
-    pub(super) fn receive(&self, report: Report, has_lower_id: bool, now_ms: u64) -> usize {
-        let yields = report.lag_ms > BEHIND_MS && (has_lower_id || self.reported_ms.get().is_none());
-        self.other.set(yields.then_some((report, now_ms)));
+    pub(super) fn receive(&self, report: Report, sender: u64, own: u64, now_ms: u64) -> usize {
+        let yields = report.lag_ms > BEHIND_MS && (sender < own || self.reported_ms.get().is_none());
+        self.other.update(|other| {
+            yields.then_some((report, now_ms, sender)).or(other.filter(|(.., id)| *id != sender))
+        });
         self.progress.notify_waiters();
         if !yields {
             return 0;
@@ -127,7 +129,7 @@ impl Backlog {
 
     /// Forgets a report that was not renewed.
     pub(super) fn tick(&self, now_ms: u64) {
-        self.other.update(|other| other.filter(|(_, ms)| now_ms < ms + VALID_MS));
+        self.other.update(|other| other.filter(|(_, ms, _)| now_ms < ms + VALID_MS));
     }
 }
 
@@ -142,12 +144,12 @@ mod tests {
             backlog.begin();
             backlog.pay(256, 9000, 0).expect("a report")
         });
-        first.receive(reports[1], false, 0);
-        second.receive(reports[0], true, 0);
+        first.receive(reports[1], 2, 1, 0);
+        second.receive(reports[0], 1, 2, 0);
         assert!(!first.is_cleaned_elsewhere() && second.is_cleaned_elsewhere() && !second.end());
         for now_ms in (100..=3000).step_by(100) {
             second.add(writes);
-            first.add(second.receive(first.pay(256, 9000, now_ms).expect("a report"), true, now_ms));
+            first.add(second.receive(first.pay(256, 9000, now_ms).expect("a report"), 1, 2, now_ms));
         }
         [first, second]
     }

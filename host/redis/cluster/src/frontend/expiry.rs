@@ -31,6 +31,8 @@ const LOG_TARGET: &str = "nokv_redis::server::dispatch::mass_expiry";
 /// The index entries of one scan, and the keys that are deleted between two pauses.
 const SCAN_KEYS: usize = 2048;
 const STEP_KEYS: usize = 256;
+/// After this many scans of one database, the others get their turn.
+const SCANS_MAX: usize = 16;
 /// Longer keys are left to transactions, so that a step fits one request.
 const KEY_BYTES_MAX: usize = 1024;
 /// A step sends at most this many requests to a region. A leader ends a request at each key that it cannot delete.
@@ -108,7 +110,11 @@ impl Task {
                 Some(Ok(true)) => {}
                 Some(Err(fail)) => {
                     self.server().warn_of_cleanup(&fail);
-                    return self.router.sleep(RETRY_MS).await;
+                    self.router.sleep(RETRY_MS).await;
+                    // A cleanup that is behind keeps its debt.
+                    if self.backlog.lag_ms().is_none() || self.backlog.is_cleaned_elsewhere() {
+                        return;
+                    }
                 }
                 // Nothing else is urgent: the next tick goes on, with a larger batch.
                 _ => return,
@@ -160,7 +166,7 @@ impl Task {
     }
 
     async fn expire_space(&self, space: u8, mut from: Vec<u8>) -> Option<Answer<()>> {
-        loop {
+        for _ in 0..SCANS_MAX {
             let mut began_ms = self.router.now_ms();
             let snapshot = match self.cleanup_snapshot().await {
                 Ok(snapshot) => snapshot,
@@ -192,6 +198,7 @@ impl Task {
             };
             from = [&expiry_key(space, *time, key)[..], &[0]].concat();
         }
+        Some(Ok(()))
     }
 
     /// Sends keys to their leaders, all regions at once. Returns the number of keys that the leaders have handled.

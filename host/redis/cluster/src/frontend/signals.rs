@@ -124,7 +124,7 @@ impl Frontend {
             Signal::Size(size) => self.receive_size(&mut server.state, size),
             Signal::Cleaning(cleaner, report) => {
                 if let owed @ 1.. =
-                    self.backlog.receive(report, cleaner < cleaner_id(server), self.router.now_ms())
+                    self.backlog.receive(report, cleaner, cleaner_id(server), self.router.now_ms())
                 {
                     self.signal(&Signal::Owed(cleaner, owed as u64));
                 }
