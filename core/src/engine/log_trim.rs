@@ -18,7 +18,7 @@ use crate::sync::{AtomicU64, Ordering};
 use crate::vfs::Vfs;
 
 /// The database is *quiet* if it wrote less than [`QUIET_BYTES`] in this many idle checks.
-const QUIET_CHECKS: u64 = 5;
+pub(super) const QUIET_CHECKS: u64 = 5;
 const QUIET_BYTES: u64 = 256 << 10;
 /// The WAL of a quiet database may keep this much, plus a quarter of the flushed data, unless less is free.
 const KEPT_BYTES: u64 = 8 << 20;

@@ -389,7 +389,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Records a finished scan's statistics and returns its buffers to the pool.
     pub fn recycle(&self, scan: &mut Scan<V, I>) {
-        scan.charge_merged_sources();
+        scan.charge_merged_sources(self.schedule.is_quiet(self.publisher.published().0));
         let skipped = scan.take_skipped();
         if skipped > 0 {
             self.counters.shared.skipped_keys.add(skipped);

@@ -47,6 +47,18 @@ fn prefix_of(key: &[u8]) -> u128 {
     }
 }
 
+/// See [`MergeCursor::run`].
+pub(super) struct Nearest<'a, C>(Option<(&'a Slot, &'a C)>);
+
+impl<C: Cursor> Nearest<'_, C> {
+    #[inline(always)]
+    pub(super) fn is_after(&self, key: KeyRef<'_>) -> bool {
+        let Some((slot, source)) = self.0 else { return true };
+        let (own, other) = ((key.cf, prefix_of(key.user_key)), (slot.cf, slot.prefix));
+        own < other || own == other && key < source.key()
+    }
+}
+
 /// The heap allocations of a merge cursor, which a later cursor can reuse.
 #[derive(Debug, Default)]
 pub struct MergeBuffers {
@@ -263,14 +275,16 @@ impl<C: Cursor> MergeCursor<C> {
         Ok(())
     }
 
-    /// In a forward merge, the only source on the current key, and the source with the nearest other key. The caller may
-    /// advance the first. If that reaches the key of the second, it must call [`MergeCursor::end_run`].
+    /// In a forward merge, the only source on the current key, and where the nearest other source is. The caller may
+    /// advance the first. If that reaches the second, it must call [`MergeCursor::end_run`].
     #[inline(always)]
-    pub(super) fn run(&mut self) -> Option<(&mut C, Option<&C>)> {
+    pub(super) fn run(&mut self) -> Option<(&mut C, Nearest<'_, C>)> {
         let (&[n], Direction::Forward) = (&self.at[..], self.direction) else { return None };
-        let Some(top) = self.heap.first() else { return Some((&mut self.sources[n as usize], None)) };
+        let Some(top) = self.heap.first() else {
+            return Some((&mut self.sources[n as usize], Nearest(None)));
+        };
         let [first, second] = self.sources.get_disjoint_mut([n as usize, top.source as usize]).ok()?;
-        Some((first, Some(second)))
+        Some((first, Nearest(Some((top, second)))))
     }
 
     #[inline]

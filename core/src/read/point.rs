@@ -26,6 +26,53 @@ enum Repr {
     /// A buffer and the value's start offset in it.
     Owned(Vec<u8>, usize),
     Pinned(Arc<Block>, Range<usize>),
+    Lent(Arc<Loan>, Range<usize>),
+}
+
+/// Its reference count is that of one iterator's rows alone.
+struct Loan(Arc<Block>);
+
+/// Larger blocks are not lent.
+const LENT_BLOCK_BYTES_MAX: usize = 16 << 10;
+
+/// Lets the small values of one iterator share their block. It lends one block at a time, and copies while rows of an
+/// earlier one are kept. So kept rows pin at most one block, and none before [`PINNED_BYTES_MIN`] bytes were read.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct Lender {
+    loan: Option<Arc<Loan>>,
+    copied_bytes: usize,
+}
+
+impl Lender {
+    #[inline(always)]
+    pub(crate) fn value(&mut self, value: &[u8], block: &Arc<Block>) -> Value {
+        if let Some(loan) = &self.loan
+            && let Some(range) = loan.0.range_of(value)
+        {
+            return Value(Repr::Lent(loan.clone(), range));
+        }
+        self.value_of_other_block(value, block)
+    }
+
+    fn value_of_other_block(&mut self, value: &[u8], block: &Arc<Block>) -> Value {
+        self.copied_bytes = self.copied_bytes.saturating_add(value.len());
+        if self.copied_bytes >= PINNED_BYTES_MIN
+            && value.len() < PINNED_BYTES_MIN
+            && block.len() <= LENT_BLOCK_BYTES_MAX
+        {
+            match &mut self.loan {
+                None => self.loan = Some(Arc::new(Loan(block.clone()))),
+                Some(loan) if Arc::strong_count(loan) == 1 => {
+                    if let Some(loan) = Arc::get_mut(loan) {
+                        loan.0 = block.clone();
+                    }
+                }
+                Some(_) => {}
+            }
+        }
+        Value::of_block(value, block)
+    }
 }
 
 impl Value {
@@ -57,13 +104,13 @@ impl Value {
                 bytes.drain(..start);
                 bytes
             }
-            Repr::Pinned(..) => self.to_vec(),
+            Repr::Pinned(..) | Repr::Lent(..) => self.to_vec(),
         }
     }
 
     /// Does it hold a block of the cache?
     pub const fn is_pinned(&self) -> bool {
-        matches!(self.0, Repr::Pinned(..))
+        !matches!(self.0, Repr::Owned(..))
     }
 }
 
@@ -75,6 +122,7 @@ impl Deref for Value {
         match &self.0 {
             Repr::Owned(bytes, start) => &bytes[*start..],
             Repr::Pinned(block, range) => &block[range.clone()],
+            Repr::Lent(loan, range) => &loan.0[range.clone()],
         }
     }
 }

@@ -48,6 +48,12 @@ const BACKGROUND_BYTES_MAX: u64 = 1 << 20;
 /// Maximum bytes of a cached block to prefetch ahead of the cursor.
 const FETCHED_BYTES: usize = 1536;
 
+/// Key bytes up to this length are copied as a whole array, which needs no call.
+const PADDED_KEY_BYTES: usize = 32;
+
+/// A key, its first entry, and their block.
+pub(crate) type Row<'a> = (KeyRef<'a>, EntryRef<'a>, &'a Arc<Block>);
+
 /// A cursor that owns its table. See [`Cursor`].
 pub struct TableCursor<V: Vfs> {
     table: Arc<Table<V>>,
@@ -126,14 +132,10 @@ impl<V: Vfs> TableCursor<V> {
         self.walk.block.as_ref()
     }
 
-    /// Moves to the next key if that is the next entry of this block. The cursor must be valid.
-    #[inline]
-    pub(crate) fn next_in_block(&mut self) -> bool {
-        let (next, walk) = (self.walk.next, &mut self.walk);
-        walk.block
-            .as_ref()
-            .is_some_and(|block| next < block.layout().entries_end() && !block.view().is_older(next))
-            && walk.enter(&self.table, next).is_ok()
+    /// Moves to the next key and returns its first entry, if that is a short one in this block. The cursor must be valid.
+    #[inline(always)]
+    pub(crate) fn next_in_block(&mut self) -> Option<Row<'_>> {
+        self.walk.enter_short(&self.table, self.walk.next)
     }
 
     /// Number of the block and offset in it of the key's first entry.
@@ -177,6 +179,24 @@ impl<V: Vfs> TableCursor<V> {
         }
         done
     }
+}
+
+/// Prefetches `bytes` of block `number`, and at its end the start of the next block. Returns the new [`Walk::fetched`].
+#[inline(never)]
+fn prefetch_from<V: Vfs>(
+    table: &Table<V>,
+    block: &Block,
+    number: usize,
+    bytes: core::ops::Range<usize>,
+) -> usize {
+    prefetch::bytes(block.get(bytes.start..bytes.end.min(block.len())).unwrap_or_default());
+    if bytes.end < block.len() {
+        return bytes.end;
+    }
+    if let Some(whole) = table.whole_index() {
+        whole.prefetch(number + 1, Part::Start);
+    }
+    usize::MAX
 }
 
 impl Walk {
@@ -275,18 +295,11 @@ impl Walk {
 
     /// Moves to the key at offset `at` of the current block. The key buffer must hold the previous key, unless `at`
     /// is a restart point.
-    #[inline]
     fn enter<V: Vfs>(&mut self, table: &Table<V>, at: usize) -> core::result::Result<(), Malformed> {
-        let block = self.block.as_ref().ok_or(Malformed::new(at, "block"))?;
-        if self.fetched < block.len().min(at + FETCHED_BYTES / 2) {
-            let from = core::mem::replace(&mut self.fetched, block.len().min(at + FETCHED_BYTES)).max(at);
-            prefetch::bytes(block.get(from..self.fetched).unwrap_or_default());
-            if self.fetched == block.len()
-                && let Some(whole) = table.whole_index()
-            {
-                whole.prefetch(self.number + 1, Part::Start);
-            }
+        if self.enter_short(table, at).is_some() {
+            return Ok(());
         }
+        let block = self.block.as_ref().ok_or(Malformed::new(at, "block"))?;
         let view = block.view();
         let entry = view.entry(at)?;
         let bytes = view.key_bytes(&entry);
@@ -308,6 +321,33 @@ impl Walk {
         (self.head_number, self.head_at) = (self.number, at);
         self.valid = true;
         Ok(())
+    }
+
+    /// The common case of [`Walk::enter`]. It does not move if it returns `None`.
+    #[inline(always)]
+    fn enter_short<V: Vfs>(&mut self, table: &Table<V>, at: usize) -> Option<Row<'_>> {
+        let block = self.block.as_ref()?;
+        if self.fetched < at + FETCHED_BYTES / 2 {
+            self.fetched = prefetch_from(table, block, self.number, self.fetched.max(at)..at + FETCHED_BYTES);
+        }
+        let view = block.view();
+        let entry = view.short_entry(at)?;
+        let (cf, shared) = if entry.is_restart() { (entry.cf(), 0) } else { (self.key.cf, entry.shared()) };
+        let key = &mut self.key.user_key;
+        if shared > key.len() {
+            return None;
+        }
+        key.truncate(shared);
+        if let Some((bytes, len)) = view.padded_key_bytes::<PADDED_KEY_BYTES>(&entry) {
+            key.reserve(if shared == 0 { 2 * PADDED_KEY_BYTES } else { PADDED_KEY_BYTES });
+            key.extend_from_slice(bytes);
+            key.truncate(shared + len);
+        } else {
+            key.extend_from_slice(view.key_bytes(&entry));
+        }
+        (self.key.cf, self.next, self.entry, self.valid) = (cf, entry.next(), Some(entry), true);
+        (self.head_number, self.head_at) = (self.number, at);
+        Some((self.key.as_ref(), table.stamped(view.view(&entry)), block))
     }
 
     fn enter_or<V: Vfs>(&mut self, open: &Open<'_, V>, at: usize) -> Result<()> {
@@ -434,7 +474,9 @@ impl<V: Vfs> Cursor for TableCursor<V> {
             let at = start.map_err(|m| this.damaged(open, m))?;
             this.enter_or(open, at)?;
             while this.valid && this.key.as_ref() < key {
-                this.step(open)?;
+                if this.enter_short(open.table, this.next).is_none() {
+                    this.step(open)?;
+                }
             }
             Ok(())
         })
@@ -457,7 +499,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
     #[inline]
     fn next_key(&mut self) -> Result<()> {
         debug_assert!(self.walk.valid);
-        if self.next_in_block() {
+        if self.next_in_block().is_some() {
             return Ok(());
         }
         self.moved(|this, open| this.step(open))

@@ -200,8 +200,8 @@ impl<V: Vfs> Table<V> {
         self.extra_seeks.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn add_extra_seek(&self) {
-        self.extra_seeks.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn add_extra_seeks(&self, seeks: u64) {
+        self.extra_seeks.fetch_add(seeks, Ordering::Relaxed);
     }
 
     /// Derives a table's metadata, length and checksum from its file, for ingest and repair. Reads the whole file,

@@ -194,13 +194,20 @@ impl<'a> BlockRef<'a> {
             (b, p) = varint_u32(bytes, p)?;
         }
         let (value_len, p) = varint_u32(bytes, p)?;
+        self.head_of(flags, [a, b], value_len as usize, p)
+    }
+
+    /// Completes a head whose lengths end at `p`.
+    #[inline(always)]
+    fn head_of(&self, flags: u8, [a, b]: [u32; 2], value_len: usize, p: usize) -> Option<Head> {
+        let end = self.layout.entries_end();
         let fields = usize::from(self.layout.seq_width)
             + usize::from(flags & HAS_VERSION)
             + usize::from(flags & HAS_META) / 16
             + usize::from(flags & HAS_EXPIRY) / 4;
         let key_at = p + fields;
         let value_at = key_at.checked_add(b as usize)?;
-        let next = value_at.checked_add(value_len as usize)?;
+        let next = value_at.checked_add(value_len)?;
         if next > end {
             return None;
         }
@@ -280,8 +287,45 @@ impl<'a> BlockRef<'a> {
     /// The entry at offset `at`, which is 8, a restart, or another entry's `next`.
     #[inline(always)]
     pub fn entry(&self, at: usize) -> Result<Entry, Malformed> {
-        let head = self.head(at)?;
-        self.fields(at, &head)
+        match self.short_entry(at) {
+            Some(entry) => Ok(entry),
+            None => self.any_entry(at),
+        }
+    }
+
+    #[inline(never)]
+    fn any_entry(&self, at: usize) -> Result<Entry, Malformed> {
+        self.fields(at, &self.head(at)?)
+    }
+
+    /// The common case of [`BlockRef::entry`]: a sound entry with a new key, key lengths of one byte each, and a value
+    /// length of one or two.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn short_entry(&self, at: usize) -> Option<Entry> {
+        let &[flags, a, b, low, high] = self.bytes.get(at..)?.first_chunk()?;
+        if flags & SAME_KEY | (a | b) & 0x80 != 0 {
+            return None;
+        }
+        let (value_len, fields_at) = match (usize::from(low), usize::from(high)) {
+            (low @ ..0x80, _) => (low, at + 4),
+            (low, high @ 1..0x80) => (low & 0x7f | high << 7, at + 5),
+            _ => return None,
+        };
+        // With constant flags, the compiler drops the code for other kinds and for optional fields.
+        if flags & !RESTART == Kind::Put as u8 {
+            let head = self.head_of(Kind::Put as u8, [a.into(), b.into()], value_len, fields_at)?;
+            return Some(Entry { flags, ..self.fields(at, &head).ok()? });
+        }
+        self.fields(at, &self.head_of(flags, [a.into(), b.into()], value_len, fields_at)?).ok()
+    }
+
+    /// The `N` bytes that start with the key bytes of `entry`, and the number of those, if they are no more.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn padded_key_bytes<const N: usize>(&self, entry: &Entry) -> Option<(&'a [u8; N], usize)> {
+        let len = (entry.value_at - entry.key_at) as usize;
+        Some((self.bytes.get(entry.key_at as usize..)?.first_chunk().filter(|_| len <= N)?, len))
     }
 
     /// Returns whether the entry at `at` is an older version of the previous key. False at the end.

@@ -2,7 +2,7 @@
 
 use nokv_core::engine::{Engine, InternalScan, Pin, PinOwner, SAMPLED_ONE_IN};
 use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
-use nokv_core::read::point::Value;
+use nokv_core::read::point::{Lender, Value};
 use nokv_core::read::scan::Scan;
 use nokv_core::{MemIndex, Result, Vfs};
 use std::sync::Arc;
@@ -72,6 +72,7 @@ pub struct Iter<V: Vfs, I: MemIndex> {
     is_unread: AtomicBool,
     /// The number of times the iterator has advanced, used to choose which advances are timed.
     steps: u64,
+    lender: Lender,
     _pin: Pin<V, I>,
 }
 
@@ -85,7 +86,18 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     pub(crate) fn new(engine: Arc<Engine<V, I>>, scan: Scan<V, I>, key_only: bool, reverse: bool) -> Self {
         let pin = engine.pin_view(PinOwner::Iterator, scan.view().clone(), scan.seq());
         let is_unread = AtomicBool::new(false);
-        Self { engine, scan, key_only, reverse, joins: true, fresh: true, is_unread, steps: 0, _pin: pin }
+        Self {
+            engine,
+            scan,
+            key_only,
+            reverse,
+            joins: true,
+            fresh: true,
+            is_unread,
+            steps: 0,
+            lender: Lender::default(),
+            _pin: pin,
+        }
     }
 
     /// Makes the iterator also return expired entries that are still stored, and the heads of chunked strings as they
@@ -289,7 +301,23 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
 impl<V: Vfs, I: MemIndex> Iterator for Iter<V, I> {
     type Item = Result<(Vec<u8>, Value)>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
+        let is_timed = self.steps.is_multiple_of(SAMPLED_ONE_IN);
+        if !(self.fresh | self.reverse | self.key_only | *self.is_unread.get_mut() | is_timed) {
+            self.steps += 1;
+            match self.scan.next_row(&mut self.lender) {
+                Ok(Some(row)) => return Some(Ok(row)),
+                Ok(None) => *self.is_unread.get_mut() = true,
+                Err(error) => return Some(Err(error)),
+            }
+        }
+        self.next_of_any_kind()
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Iter<V, I> {
+    fn next_of_any_kind(&mut self) -> Option<Result<(Vec<u8>, Value)>> {
         let is_unread = *self.is_unread.get_mut();
         let moved = match (self.fresh, self.reverse) {
             (true, _) => self.rewind(),

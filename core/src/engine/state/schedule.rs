@@ -50,6 +50,8 @@ pub(crate) struct Schedule {
     flush_waits_for: AtomicU64,
     /// The published seq at the last idle check.
     idle_at: AtomicU64,
+    /// The checks in a row that have found that seq.
+    idle_checks: AtomicU64,
     /// The count of written bytes at the last idle check, and the number of checks in a row that found much written.
     written_at_check: AtomicU64,
     busy_checks: AtomicU64,
@@ -68,6 +70,7 @@ impl Schedule {
             merges: AtomicU64::new(0),
             flushing: RunFlag::new(),
             flush_waits_for: AtomicU64::new(0),
+            idle_checks: AtomicU64::new(0),
             idle_at: AtomicU64::new(0),
             written_at_check: AtomicU64::new(0),
             busy_checks: AtomicU64::new(0),
@@ -122,6 +125,15 @@ impl Schedule {
 
     /// Whether the published seq is the same as at the previous call.
     pub(crate) fn check_idle(&self, published: u64) -> bool {
-        self.idle_at.swap(published, Ordering::Relaxed) == published
+        let is_idle = self.idle_at.swap(published, Ordering::Relaxed) == published;
+        self.idle_checks
+            .store(if is_idle { self.idle_checks.load(Ordering::Relaxed) + 1 } else { 0 }, Ordering::Relaxed);
+        is_idle
+    }
+
+    /// Whether nothing was written for several idle checks, or since.
+    pub(crate) fn is_quiet(&self, published: u64) -> bool {
+        self.idle_checks.load(Ordering::Relaxed) >= crate::engine::log_trim::QUIET_CHECKS
+            && self.idle_at.load(Ordering::Relaxed) == published
     }
 }

@@ -12,11 +12,11 @@ use crate::index::MemIndex;
 use crate::read::budget::{ReadBudget, ReadTier, spend_rows, spend_value};
 use crate::read::covers::Covers;
 use crate::read::merge::{MergeBuffers, MergeCursor};
-use crate::read::point::Value;
+use crate::read::point::{Lender, Value};
 use crate::read::resolve::{Bounds, Next, Resolver};
 use crate::read::view::View;
 use crate::sync::Arc;
-use crate::table::{CursorOptions, TableCursor};
+use crate::table::{Block, CursorOptions, TableCursor};
 use crate::vfs::Vfs;
 
 mod dead_keys;
@@ -24,6 +24,9 @@ mod source;
 
 use source::sources_in;
 pub use source::{SourceCursor, sources};
+
+/// A seek in a table costs about as much as this many switches between tables.
+const SWITCHES_PER_SEEK: u64 = 4;
 
 /// Whether a key's first entry is what a read returns, if no other source and no range delete has the key.
 #[inline(always)]
@@ -59,6 +62,8 @@ pub struct Scan<V: Vfs, I: MemIndex> {
     skipped: u64,
     /// Forward steps from a key of an older source to a key of the active memtable.
     switches: u64,
+    /// Those to another newer source.
+    table_switches: u64,
     /// Set if the scan is non-blocking.
     budget: Option<Arc<ReadBudget>>,
     view: Arc<View<V, I>>,
@@ -103,6 +108,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             visible_source: None,
             skipped: 0,
             switches: 0,
+            table_switches: 0,
             budget,
             view,
         })
@@ -242,31 +248,69 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// Moves to the next entry, becoming invalid after the last. Does nothing if already invalid.
     #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
     pub fn next(&mut self) -> Result<()> {
-        if self.visible_source.is_none() {
-            return Ok(());
+        self.next_with(|_, _, _| None::<()>).map(drop)
+    }
+
+    /// As [`Scan::next`]. Also returns the [plain row](Scan::plain_row), if that is at hand.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn next_row(&mut self, lender: &mut Lender) -> Result<Option<(Vec<u8>, Value)>> {
+        let is_unlimited = self.budget.is_none();
+        self.next_with(
+            #[inline(always)]
+            |key, entry, block| {
+                if is_unlimited && entry.kind == Kind::Put && entry.meta == 0 {
+                    Some((key.to_vec(), lender.value(entry.value, block)))
+                } else {
+                    None
+                }
+            },
+        )
+    }
+
+    /// While one table is ahead of all other sources, rows come straight from its block, and are passed to `make`.
+    #[inline(always)]
+    fn next_with<T>(
+        &mut self,
+        make: impl FnOnce(&[u8], &EntryRef<'_>, &Arc<Block>) -> Option<T>,
+    ) -> Result<Option<T>> {
+        if self.visible_source.take().is_none() {
+            return Ok(None);
         }
-        self.clear();
-        let was_older = self.merge.source(0).0 > 0;
-        // While one table is ahead of all other sources, rows come straight from its block.
+        let mut has_moved = false;
         if let Some((source, nearest)) = self.merge.run()
             && let Some(cursor) = source.table_cursor()
-            && cursor.next_in_block()
+            && let Some((key, entry, block)) = cursor.next_in_block()
         {
-            let key = cursor.key();
-            if nearest.is_some_and(|nearest| key >= nearest.key()) {
-                self.merge.end_run();
-            } else if self.range.upper.as_ref().is_none_or(|upper| key < upper.as_ref())
+            if nearest.is_after(key)
+                && self.range.upper.as_ref().is_none_or(|upper| key < upper.as_ref())
                 && self.covers.is_empty()
-                && cursor.entry().is_some_and(|entry| is_visible_value(&entry, self.bounds, self.now_ms))
+                && is_visible_value(&entry, self.bounds, self.now_ms)
             {
-                spend_rows(self.budget(), 1)?;
+                spend_rows(self.budget.as_deref(), 1)?;
                 self.visible_source = Some(0);
-                return Ok(());
+                return Ok(make(key.user_key, &entry, block));
             }
+            has_moved = true;
+        }
+        self.next_merged(has_moved).map(|()| None)
+    }
+
+    /// The general case of [`Scan::next`]. `has_moved` says that the source of the last key has left it.
+    #[inline(never)]
+    fn next_merged(&mut self, has_moved: bool) -> Result<()> {
+        let from = self.merge.source(0).0;
+        if has_moved {
+            self.merge.end_run();
         } else {
             self.merge.next_key()?;
         }
-        self.switches += u64::from(was_older && self.merge.valid() && self.merge.source(0).0 == 0);
+        if self.merge.valid()
+            && let (to, _) = self.merge.source(0)
+            && to < from
+        {
+            *(if to == 0 { &mut self.switches } else { &mut self.table_switches }) += 1;
+        }
         self.find_forward()
     }
 
@@ -319,7 +363,10 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
 
     /// Charges the sources with what this scan paid for merging them, so that a range that is scanned often is flushed
     /// and compacted into one sorted run. The oldest source would be read in any case.
-    pub(crate) fn charge_merged_sources(&mut self) {
+    ///
+    /// While nothing is written, one merge removes all upper tables for good, so each is charged with the whole loss.
+    /// Under writes, merging that early costs more than it saves.
+    pub(crate) fn charge_merged_sources(&mut self, is_quiet: bool) {
         let mut tables = self.merge.sources().iter().rev().filter_map(|source| match source {
             SourceCursor::Mem(_) => None,
             SourceCursor::Table(cursor) => cursor.valid().then(|| cursor.table()),
@@ -329,7 +376,10 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         if tables.next().is_some() && switches > 0 {
             self.view.active.add_switches(switches);
         }
-        tables.for_each(|table| table.add_extra_seek());
+        let table_switches = core::mem::take(&mut self.table_switches);
+        let seeks =
+            if is_quiet { tables.clone().count() as u64 + table_switches / SWITCHES_PER_SEEK } else { 1 };
+        tables.for_each(|table| table.add_extra_seeks(seeks));
     }
 
     /// Returns and resets the number of invisible keys skipped.
