@@ -155,6 +155,9 @@ impl<C: Cursor> MergeCursor<C> {
 
     /// Seeks to the last key at or before `key`.
     pub fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
+        if crate::prefetch::WORKS {
+            self.sources.iter_mut().for_each(|source| source.prepare_seek(key));
+        }
         self.seek_all(Direction::Backward, |c| c.seek_for_prev(key))
     }
 

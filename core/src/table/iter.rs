@@ -405,12 +405,29 @@ impl Walk {
         let start = view.restart_before(before).and_then(|restart| view.restart(restart));
         let mut at = start.map_err(|m| self.damaged(open, m))?;
         loop {
-            self.enter_or(open, at)?;
+            if self.enter_short(open.table, at).is_none() {
+                self.enter_or(open, at)?;
+            }
             let (next, end) = self.next_key_offset().map_err(|m| self.damaged(open, m))?;
             if next >= before.min(end) {
                 return Ok(());
             }
             at = next;
+        }
+    }
+
+    /// Prefetches the previous block once, when the cursor is about to leave this one at its start.
+    fn prefetch_backwards<V: Vfs>(&mut self, table: &Table<V>, before: usize) {
+        const BACKWARDS: usize = usize::MAX - 1;
+        if self.fetched != BACKWARDS {
+            self.fetched = usize::MAX;
+            if before < FETCHED_BYTES
+                && self.number > 0
+                && let Some(whole) = table.whole_index()
+            {
+                whole.prefetch(self.number - 1, Part::All);
+                self.fetched = BACKWARDS;
+            }
         }
     }
 
@@ -420,6 +437,7 @@ impl Walk {
             self.valid = false;
             if before > HEADER_BYTES {
                 self.load(open, i)?;
+                self.prefetch_backwards(open.table, before);
                 self.last_before(open, before)?;
                 if self.head_at > HEADER_BYTES || !self.index.continues(open, i)? {
                     return Ok(());
