@@ -1,4 +1,5 @@
-//! Returns the WAL's space when writes have nearly stopped, and at close. A burst leaves large segments, whatever the size
+//! Returns the WAL's space when writes have nearly stopped, in a full compaction, and at close.
+//! A burst leaves large segments, whatever the size
 //! of the data.
 //!
 //! | step | crash after it leaves |
@@ -43,7 +44,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let is_quiet = written < trim.written_bytes.swap(written, Ordering::Relaxed) + QUIET_BYTES;
         let kept = KEPT_BYTES + sum(self.view.load().tables.tables().map(stored_bytes)) / 4;
         let kept = kept.min(self.space.last_free_bytes()).max(KEPT_BYTES_MIN);
-        if !is_quiet || log.file_bytes() <= kept || !self.restart_log()? {
+        if is_quiet && log.file_bytes() > kept { self.trim_log() } else { Ok(()) }
+    }
+
+    /// Steps a to c, unless the WAL is small.
+    pub(super) fn trim_log(&self) -> Result<()> {
+        if self.wal.log().is_none_or(|log| log.file_bytes() <= KEPT_BYTES_MIN) || !self.restart_log()? {
             return Ok(());
         }
         self.rotate_memtable()?;
