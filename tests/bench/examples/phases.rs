@@ -89,6 +89,20 @@ fn run_phases(db: &dyn Transactional, rows: u64) {
     assert_eq!(db.count(), total - total / 2);
 }
 
+/// Work in key order, each kind in one transaction.
+fn run_ordered_phases(db: &dyn Transactional, rows: u64) {
+    let last = |row: u64| [&[0xff; 16][..], &row.to_be_bytes()].concat();
+    phase(db, "sorted inserts", || {
+        db.commit(&mut (0..rows / 5).map(|row| (last(row), Some(random(row, VALUE_BYTES)))), true)
+    });
+    if db.pop_first(0).is_some() {
+        phase(db, "scan all, and delete half", || db.retain(|key| key[23] % 2 == 0).expect("it has both"));
+        let before = db.count();
+        phase(db, "take the first row again and again", || db.pop_first(rows / 10).expect("it has that"));
+        assert_eq!(db.count(), before - rows / 10);
+    }
+}
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let args = Args::parse();
     let dir = tempfile::tempdir_in(&args.dir)?;
@@ -107,6 +121,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     db.compact();
     db.settle();
     size("size after compaction");
+    run_ordered_phases(db, args.rows);
     if db.delete_ranges(&mut std::iter::empty()) {
         let mut ranges = (0..100_000).map(key).map(|key| [key[..16].to_vec(), key]);
         phase(db, "100,000 range deletes in a batch, and a scan", || {

@@ -5,14 +5,17 @@
 
 use std::cmp::Ordering;
 use std::iter::FusedIterator;
+use std::mem::take;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use nokv_core::Result;
+use nokv_core::formats::KeyRef;
 use nokv_core::planted::{self, Bug};
 use nokv_core::read::point::Value;
 
 use super::row::{sort_key, split_sort_key};
 use super::state::TransactionState;
+use super::write_set::WriteSet;
 use crate::{CfId, IterOptions};
 
 /// A key of a snapshot, with its value and its expiry time.
@@ -33,6 +36,34 @@ type OwnWrite = (Vec<u8>, Option<Vec<u8>>);
 /// Fewer deleted keys in a row are passed one by one.
 const GAP_DELETES_MIN: usize = 4;
 
+/// What remains of an iterator that has returned just one row. Once that row is deleted, the next iterator over the
+/// same range goes on from here without a seek. A put among the keys that it has passed must discard it.
+pub(super) struct Parked {
+    /// With both bounds.
+    options: IterOptions,
+    position: Vec<u8>,
+    stored: Option<Box<dyn StoredRows>>,
+    ahead: Option<ScannedRow>,
+}
+
+impl Parked {
+    pub(super) fn has_passed(&self, KeyRef { cf, user_key: key }: KeyRef<'_>) -> bool {
+        let IterOptions { lower, upper, reverse, .. } = &self.options;
+        cf == self.options.cf
+            && (key < &self.position[..]) != *reverse
+            && lower.as_deref() <= Some(key)
+            && upper.as_deref().is_none_or(|upper| key < upper)
+    }
+
+    fn continues(&self, asked: &IterOptions, writes: &WriteSet) -> bool {
+        let IterOptions { cf, prefix: _, lower, upper, key_only, reverse, no_cache } = &self.options;
+        let returned = &self.position[..self.position.len() - usize::from(!reverse)];
+        (*cf, lower, upper, *key_only, *no_cache)
+            == (asked.cf, &asked.lower, &asked.upper, asked.key_only, asked.no_cache)
+            && writes.get(&sort_key(*cf, returned)).is_some_and(|row| row.value().is_none())
+    }
+}
+
 /// The iterator of [`Transaction::iter`](super::Transaction::iter). It yields keys and values, and ends after the first
 /// error. It may outlive the transaction, but what it reads after the commit is not validated.
 pub struct TransactionIter {
@@ -50,19 +81,47 @@ pub struct TransactionIter {
     /// The next row of `stored`, if it has been read.
     ahead: Option<ScannedRow>,
     has_ended: bool,
+    /// The rows that it has returned; `None` if it is never to be [parked](Parked).
+    returned: Option<u64>,
     /// The transaction's next write in the range.
     own: Option<OwnWrite>,
 }
 
 impl TransactionIter {
-    pub(super) fn new(
-        state: TransactionState,
+    pub(super) fn new(state: TransactionState, options: IterOptions, stored: Box<dyn StoredRows>) -> Self {
+        let mut iter =
+            Self::at(state, Parked { options, position: Vec::new(), stored: Some(stored), ahead: None });
+        iter.own = iter.first_write((&iter.lower, iter.upper.as_deref()));
+        iter
+    }
+
+    /// Continues a [parked](Parked) iterator if it can, and otherwise calls `open` for the rows of the snapshot.
+    pub(super) fn resume_or_open(
+        state: &TransactionState,
         mut options: IterOptions,
-        stored: Box<dyn StoredRows>,
-    ) -> Self {
+        open: impl FnOnce(IterOptions) -> Result<Box<dyn StoredRows>>,
+    ) -> Result<Self> {
+        let (lower, upper) = options.take_bounds();
+        (options.lower, options.upper) = (Some(lower), upper);
+        let parked = {
+            let state = &mut *state.lock();
+            state.parked[usize::from(options.reverse)]
+                .take_if(|parked| parked.continues(&options, &state.writes))
+        };
+        let mut iter = if let Some(parked) = parked {
+            let mut iter = Self::at(state.clone(), parked);
+            iter.own = iter.first_write(iter.halves()[1]);
+            iter
+        } else {
+            Self::new(state.clone(), options.clone(), open(options)?)
+        };
+        iter.returned = Some(0);
+        Ok(iter)
+    }
+
+    fn at(state: TransactionState, Parked { mut options, position, stored, ahead }: Parked) -> Self {
         let (stamp, (lower, upper)) = (state.lock().writes.open_iterator(), options.take_bounds());
-        let (position, stored) = (Vec::new(), Some(stored));
-        let mut iter = Self {
+        Self {
             state,
             stamp,
             options,
@@ -70,12 +129,11 @@ impl TransactionIter {
             upper,
             position,
             stored,
-            ahead: None,
+            ahead,
             has_ended: false,
+            returned: None,
             own: None,
-        };
-        iter.own = iter.first_write((&iter.lower, iter.upper.as_deref()));
-        iter
+        }
     }
 
     /// The transaction's next write in `start..end`.
@@ -176,7 +234,21 @@ impl TransactionIter {
 
 impl Drop for TransactionIter {
     fn drop(&mut self) {
-        self.state.lock().writes.close_iterator(self.stamp);
+        let mut state = self.state.lock();
+        state.writes.close_iterator(self.stamp);
+        if self.returned == Some(1) && !self.has_ended && !state.writes.has_put_after(self.stamp) {
+            let options = IterOptions {
+                lower: Some(take(&mut self.lower)),
+                upper: self.upper.take(),
+                ..self.options.clone()
+            };
+            state.parked[usize::from(self.options.reverse)] = Some(Parked {
+                options,
+                position: take(&mut self.position),
+                stored: self.stored.take(),
+                ahead: self.ahead.take(),
+            });
+        }
     }
 }
 
@@ -191,6 +263,7 @@ impl Iterator for TransactionIter {
             Some(Ok((key, value, expires_at))) => {
                 let [(start, end), _] = self.halves();
                 self.state.note_read(self.options.cf, start, end, expires_at);
+                self.returned = self.returned.map(|rows| rows + 1);
                 Some(Ok((key, value)))
             }
             Some(Err(error)) => {

@@ -18,6 +18,7 @@ mod iter;
 mod priority;
 mod ranges;
 mod row;
+mod sorted_rows;
 mod state;
 mod write_set;
 
@@ -121,8 +122,10 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// # }
     /// ```
     pub fn iter(&self, options: IterOptions) -> Result<TransactionIter> {
-        let rows = SnapshotRows(self.db.iter_at(&self.snapshot, options.clone())?);
-        Ok(self.state.iter(options, Box::new(rows)))
+        self.db.check(options.cf)?;
+        TransactionIter::resume_or_open(&self.state, options, |options| {
+            Ok(Box::new(SnapshotRows(self.db.iter_at(&self.snapshot, options)?)))
+        })
     }
 
     /// Sets `key` when the transaction commits.
@@ -156,7 +159,11 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
             return Err(Error::ValueTooLarge(value.len()));
         }
         let is_expired = expiry_of(expires_at).is_some_and(|at| at <= self.snapshot.0.time_ms());
-        self.state.lock().writes.write(Row::new(key, value, expires_at, is_expired), |Size { ops, bytes }| {
+        let mut state = self.state.lock();
+        for parked in &mut state.parked {
+            parked.take_if(|parked| value.is_some() && parked.has_passed(key));
+        }
+        state.writes.write(Row::new(key, value, expires_at, is_expired), |Size { ops, bytes }| {
             if bytes > WRITTEN_BYTES_MAX {
                 return Err(Error::BatchTooLarge { bytes, count: ops, limit: WRITTEN_BYTES_MAX });
             }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
 use super::row::{Row, Size, sort_key, split_sort_key};
+use super::sorted_rows::SortedRows;
 use crate::CfId;
 
 struct Gap {
@@ -20,7 +21,7 @@ struct Gap {
 /// All keys are sort keys.
 #[derive(Default)]
 pub(super) struct WriteSet {
-    rows: BTreeSet<Row>,
+    rows: SortedRows,
     size: Size,
     /// Oldest first.
     replaced: BTreeMap<Vec<u8>, Vec<Row>>,
@@ -47,10 +48,7 @@ impl WriteSet {
     /// The next column family with a row.
     pub(super) fn family_after(&self, cf: CfId) -> Option<CfId> {
         let start = sort_key(CfId(cf.0.checked_add(1)?), &[]);
-        Some(
-            split_sort_key(self.rows.range::<[u8], _>((Included(&start[..]), Unbounded)).next()?.sort_key())
-                .cf,
-        )
+        Some(split_sort_key(self.rows.range((Included(&start[..]), Unbounded)).next()?.sort_key()).cf)
     }
 
     /// Adds `row`, unless `check` refuses the size that the set would have.
@@ -60,7 +58,7 @@ impl WriteSet {
         check: impl FnOnce(Size) -> Result<(), E>,
     ) -> Result<(), E> {
         row.set_stamp(self.next_stamp);
-        let earlier = self.rows.get(&row).inspect(|earlier| row.replace(earlier));
+        let earlier = self.rows.find(&row).inspect(|earlier| row.replace(earlier));
         let (added, removed) = (row.size(), earlier.map(Row::size).unwrap_or_default());
         let size = Size {
             ops: self.size.ops + added.ops - removed.ops,
@@ -89,6 +87,10 @@ impl WriteSet {
         self.next_stamp - 1
     }
 
+    pub(super) const fn has_put_after(&self, stamp: u64) -> bool {
+        self.last_put_stamp > stamp
+    }
+
     pub(super) fn close_iterator(&mut self, stamp: u64) {
         self.open_iterators.remove(&stamp);
         if self.open_iterators.is_empty() {
@@ -102,7 +104,7 @@ impl WriteSet {
         stamp: u64,
         range: (Bound<&[u8]>, Bound<&[u8]>),
     ) -> impl DoubleEndedIterator<Item = &Row> {
-        self.rows.range::<[u8], _>(range).filter_map(move |row| {
+        self.rows.range(range).filter_map(move |row| {
             if row.stamp() <= stamp {
                 return Some(row);
             }
@@ -133,7 +135,7 @@ impl WriteSet {
 
     /// Records that the iterator with `stamp` saw no key in `first..=last`.
     pub(super) fn add_gap(&mut self, mut stamp: u64, mut first: Vec<u8>, mut last: Vec<u8>) {
-        if self.last_put_stamp > stamp {
+        if self.has_put_after(stamp) {
             return;
         }
         while let Some((start, gap)) = self.take_gap_in(&first, &last) {
@@ -144,10 +146,10 @@ impl WriteSet {
 
     fn split_gap(&mut self, key: &[u8]) {
         let Some((first, gap)) = self.take_gap_in(key, key) else { return };
-        if let Some(before) = self.rows.range::<[u8], _>((Included(&first[..]), Excluded(key))).next_back() {
+        if let Some(before) = self.rows.range((Included(&first[..]), Excluded(key))).next_back() {
             self.gaps.insert(first, Gap { last: before.sort_key().to_vec(), stamp: gap.stamp });
         }
-        if let Some(after) = self.rows.range::<[u8], _>((Excluded(key), Included(&gap.last[..]))).next() {
+        if let Some(after) = self.rows.range((Excluded(key), Included(&gap.last[..]))).next() {
             self.gaps.insert(after.sort_key().to_vec(), gap);
         }
     }

@@ -74,6 +74,16 @@ pub trait Transactional: Engine {
         false
     }
 
+    /// In one transaction, scans all rows and deletes those that `keeps` rejects. `None` if that is not measured.
+    fn retain(&self, _keeps: fn(&[u8]) -> bool) -> Option<()> {
+        None
+    }
+
+    /// In one transaction, finds and deletes the first row `count` times. `None` if that is not measured.
+    fn pop_first(&self, _count: u64) -> Option<()> {
+        None
+    }
+
     /// Shrinks the files in place, if the engine can.
     fn compact(&mut self) {}
 }

@@ -85,6 +85,28 @@ impl Transactional for Nokv {
         tx.commit(&WriteOptions { sync: Some(sync), ..WriteOptions::default() }).expect("nokv commit");
     }
 
+    fn retain(&self, keeps: fn(&[u8]) -> bool) -> Option<()> {
+        let mut tx = self.db.begin().expect("nokv transaction");
+        for row in tx.iter(IterOptions::default()).expect("nokv iterator") {
+            let (key, _) = row.expect("nokv scan");
+            if !keeps(&key) {
+                tx.del(CfId::DEFAULT, &key).expect("nokv del");
+            }
+        }
+        tx.commit(&WriteOptions { sync: Some(true), ..WriteOptions::default() }).expect("nokv commit");
+        Some(())
+    }
+
+    fn pop_first(&self, count: u64) -> Option<()> {
+        let mut tx = self.db.begin().expect("nokv transaction");
+        for _ in 0..count {
+            let first = tx.iter(IterOptions::default()).expect("nokv iterator").next().expect("a row");
+            tx.del(CfId::DEFAULT, &first.expect("nokv scan").0).expect("nokv del");
+        }
+        tx.commit(&WriteOptions { sync: Some(true), ..WriteOptions::default() }).expect("nokv commit");
+        Some(())
+    }
+
     fn delete_ranges(&self, ranges: &mut dyn Iterator<Item = [Vec<u8>; 2]>) -> bool {
         let mut batch = WriteBatch::new();
         ranges.for_each(|[start, end]| batch.delete_range(CfId::DEFAULT, &start, &end).expect("nokv range"));

@@ -105,6 +105,22 @@ impl Transactional for Redb {
         keys.map(read).sum()
     }
 
+    fn retain(&self, keeps: fn(&[u8]) -> bool) -> Option<()> {
+        let txn = self.db.begin_write().expect("redb transaction");
+        txn.open_table(TABLE).expect("redb table").retain(|key, _| keeps(key)).expect("redb retain");
+        txn.commit().expect("redb commit");
+        Some(())
+    }
+
+    fn pop_first(&self, count: u64) -> Option<()> {
+        let txn = self.db.begin_write().expect("redb transaction");
+        let mut table = txn.open_table(TABLE).expect("redb table");
+        (0..count).for_each(|_| _ = table.pop_first().expect("redb pop").expect("a row"));
+        drop(table);
+        txn.commit().expect("redb commit");
+        Some(())
+    }
+
     fn count(&self) -> u64 {
         let table = self.db.begin_read().expect("redb transaction").open_table(TABLE).expect("redb table");
         table.len().expect("redb len")

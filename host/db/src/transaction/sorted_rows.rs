@@ -1,0 +1,105 @@
+//! A set of rows that takes ascending keys without a search.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{self, Unbounded};
+use std::ops::RangeBounds;
+
+use super::row::Row;
+
+#[derive(Default)]
+pub(super) struct SortedRows {
+    tree: BTreeSet<Row>,
+    /// Ascending, and above all of `tree`. Empty only if that is.
+    tail: Vec<Row>,
+}
+
+impl SortedRows {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Row> {
+        if key < self.tail.first()?.sort_key() {
+            return self.tree.get(key);
+        }
+        self.tail.binary_search_by(|row| row.sort_key().cmp(key)).ok().map(|at| &self.tail[at])
+    }
+
+    /// The row with the key of `row`.
+    pub(super) fn find(&self, row: &Row) -> Option<&Row> {
+        if row > self.tail.last()? {
+            None
+        } else if row < self.tail.first()? {
+            self.tree.get(row)
+        } else {
+            self.get(row.sort_key())
+        }
+    }
+
+    /// Adds `row`, and returns the one with its key.
+    pub(super) fn replace(&mut self, row: Row) -> Option<Row> {
+        if self.tail.last().is_none_or(|last| *last < row) {
+            self.tail.push(row);
+            return None;
+        }
+        if row >= self.tail[0] {
+            if let Ok(at) = self.tail.binary_search(&row) {
+                return Some(std::mem::replace(&mut self.tail[at], row));
+            }
+            let last = Vec::from_iter(self.tail.pop());
+            self.tree.extend(std::mem::replace(&mut self.tail, last));
+        }
+        self.tree.replace(row)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Row> {
+        self.tree.iter().chain(&self.tail)
+    }
+
+    pub(super) fn range<'a>(
+        &'a self,
+        (start, end): (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> impl DoubleEndedIterator<Item = &'a Row> + use<'a> {
+        let is_in = |bounds: (Bound<&[u8]>, Bound<&[u8]>), row: &Row| {
+            RangeBounds::<[u8]>::contains(&bounds, row.sort_key())
+        };
+        let is_below = |row: &Row| !is_in((start, Unbounded), row);
+        let tail = if self.tail.last().is_some_and(is_below) {
+            &[]
+        } else {
+            &self.tail[self.tail.partition_point(is_below)..]
+        };
+        self.tree
+            .range::<[u8], _>((start, end))
+            .chain(&tail[..tail.partition_point(|row| is_in((Unbounded, end), row))])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Bound::{Excluded, Included};
+
+    use nokv_core::formats::{CfId, KeyRef, NEVER};
+    use nokv_core::splitmix;
+
+    use super::*;
+
+    #[test]
+    fn mostly_ascending_rows_behave_as_in_a_tree() {
+        let row = |key: u64| Row::new(KeyRef::new(CfId::DEFAULT, &key.to_be_bytes()), None, NEVER, false);
+        let (mut rows, mut model, mut state) = (SortedRows::default(), BTreeSet::new(), 1);
+        for step in 20..2000 {
+            let mut near = || 2 * step - splitmix::next(&mut state) % 40;
+            let (key, from) = (if step % 7 == 0 { near() } else { 2 * step }, near());
+            assert!(rows.find(&row(key)) == model.get(&row(key)));
+            assert!(rows.replace(row(key)) == model.replace(row(key)));
+            let (start, end) = (row(from), row(from + 9));
+            let (start, end) = (start.sort_key(), end.sort_key());
+            assert!(rows.get(start) == model.get(start));
+            for range in [
+                (Included(start), Excluded(end)),
+                (Excluded(start), Included(end)),
+                (Excluded(end), Unbounded),
+            ] {
+                assert!(rows.range(range).eq(model.range::<[u8], _>(range)));
+            }
+        }
+        assert!(rows.iter().eq(&model));
+    }
+}
