@@ -68,3 +68,50 @@ fn a_scan_does_not_open_tables_outside_its_range() {
     assert_eq!(db.iter(options).unwrap().map(|row| row.unwrap().0).collect::<Vec<_>>(), [b"m"]);
     assert_eq!(db.stats().engine.cache.open_files, 1);
 }
+
+#[test]
+fn scans_merge_runs_sooner_after_a_pause_in_writes_but_not_between_bursts() {
+    for (idle_checks, writes, merges) in [(6, false, true), (2, false, false), (6, true, false)] {
+        let db = open();
+        write(&db, 0);
+        db.compact_range(CfId::DEFAULT, None, None).unwrap();
+        for first in [1, 2] {
+            write(&db, first);
+            db.flush().unwrap();
+        }
+        (0..idle_checks).for_each(|_| db.engine().look_when_idle());
+        scan(&db, 0);
+        assert_eq!(shape(&db).1, 3, "an idle database is silent");
+        if writes {
+            db.set(b"other", b"").unwrap();
+        }
+        scan(&db, 9000);
+        assert_eq!(shape(&db).1 < 3, merges, "{idle_checks} {writes}");
+    }
+}
+
+#[test]
+fn kept_rows_pin_one_block_and_dropped_rows_share_theirs() {
+    let db = open();
+    (0..KEYS).for_each(|n| db.set(&key(n), &[n as u8; 100]).unwrap());
+    db.flush().unwrap();
+    let values = || db.iter(IterOptions::default()).unwrap().map(|row| row.unwrap().1);
+    assert!(values().filter(|value| value.is_pinned()).count() > KEYS * 3 / 4);
+    assert!(!values().take(10).any(|value| value.is_pinned()));
+    for step in [1, 7, 90] {
+        let kept = Vec::from_iter(values().enumerate().step_by(step));
+        assert!(kept.iter().all(|(n, value)| *value == [*n as u8; 100]));
+        let pinned = Vec::from_iter(kept.iter().filter(|(_, value)| value.is_pinned()).map(|(n, _)| *n));
+        assert!((pinned[pinned.len() - 1] - pinned[0]) * 100 <= 4096, "{pinned:?}");
+    }
+}
+
+#[test]
+fn compact_gives_back_the_segments_of_the_log() {
+    let db = open();
+    let log_bytes = || db.stats().engine.disk.wal_bytes;
+    (0..40_000).for_each(|n| db.set(&key(n % 10), &[0; 200]).unwrap());
+    assert!(log_bytes() > 8_000_000);
+    db.compact().unwrap();
+    assert!(log_bytes() <= 2 << 20, "{}", log_bytes());
+}

@@ -287,3 +287,34 @@ fn iterators_match_a_model_of_snapshot_and_writes() {
         tx.commit(&WriteOptions::default()).unwrap();
     }
 }
+
+#[test]
+fn taking_the_first_or_last_row_repeatedly_sees_all_writes_in_between() {
+    let mut state = 1;
+    let mut random = |below: u64| (nokv_core::splitmix::next(&mut state) % below) as u8;
+    let db = nokv_testkit::open_db(nokv_vfs_mem::MemFs::new(), nokv_db::Options::new("db")).unwrap();
+    (0..100).step_by(2).for_each(|key| db.set(&[key], b"").unwrap());
+    for _ in 0..200 {
+        let (mut tx, mut model) =
+            (db.begin().unwrap(), std::collections::BTreeSet::from_iter((0..100).step_by(2)));
+        for _ in 0..80 {
+            let (reverse, lower) = (random(2) == 0, if random(10) == 0 { 30 } else { 5 });
+            let mut rows =
+                tx.iter(IterOptions { lower: Some(vec![lower]), reverse, ..Default::default() }).unwrap();
+            let first = rows.next().map(|row| row.unwrap().0[0]);
+            let mut expected = model.range(lower..).copied();
+            assert_eq!(first, if reverse { expected.next_back() } else { expected.next() });
+            let _open = (random(2) == 0).then_some(rows);
+            for key in
+                first.filter(|_| random(8) > 0).into_iter().chain((random(4) == 0).then(|| random(100)))
+            {
+                tx.del(CfId::DEFAULT, &[key]).unwrap();
+                model.remove(&key);
+            }
+            if let key @ ..100 = random(250) {
+                tx.set(CfId::DEFAULT, &[key], b"").unwrap();
+                model.insert(key);
+            }
+        }
+    }
+}
