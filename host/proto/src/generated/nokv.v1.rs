@@ -96,6 +96,9 @@ pub struct Settings {
     /// Only in a store's defaults, if it has no explicit split size: the size that applies instead of `split_bytes`.
     #[prost(uint64, optional, tag = "170")]
     pub automatic_split_bytes: ::core::option::Option<u64>,
+    /// How long a store may be silent before its replicas are rebuilt on others.
+    #[prost(uint64, optional, tag = "200")]
+    pub replace_after_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftEntry {
@@ -203,7 +206,7 @@ pub mod group_message {
         /// From the leader: the region is hibernating, so heartbeats stop.
         #[prost(message, tag = "6")]
         Idle(super::Idle),
-        /// From a hibernating follower: wake the region up.
+        /// From a hibernating follower: wake the region up. False if the sender finds the leader's store silent.
         #[prost(bool, tag = "7")]
         Wake(bool),
         /// From a follower: a ReadIndex request for follower reads.
@@ -406,6 +409,9 @@ pub struct Beat {
     /// True if the store has recently had fewer links than another, and should not be given leaders.
     #[prost(bool, tag = "192")]
     pub lacks_links: bool,
+    /// True if the store's hibernating followers watch a leader whose reads they confirm.
+    #[prost(bool, tag = "200")]
+    pub watches_readers: bool,
 }
 /// A lock older than every active snapshot. A region reports only the first such lock of each transaction.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -462,6 +468,9 @@ pub struct RegionReport {
     /// True if the region exceeds the split size, but its keys are used together.
     #[prost(bool, tag = "131")]
     pub kept_whole: bool,
+    /// The recent load. Earlier releases report none.
+    #[prost(uint32, tag = "200")]
+    pub commands_per_second: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LostPeer {
@@ -1195,6 +1204,66 @@ pub struct ChangeList {
     pub next: ::core::option::Option<FeedPosition>,
     #[prost(message, optional, tag = "4")]
     pub hint: ::core::option::Option<FeedHint>,
+    /// Set if the range has no lock and no later change.
+    #[prost(message, optional, tag = "200")]
+    pub mark: ::core::option::Option<RegionMark>,
+}
+/// The state of a region from which a read was answered. While `Poll` finds it unchanged, the answer holds for later
+/// timestamps too.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegionMark {
+    #[prost(uint64, tag = "1")]
+    pub region: u64,
+    /// The position of the last entry of the Raft log.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    /// The leader comes first.
+    #[prost(message, repeated, tag = "4")]
+    pub voters: ::prost::alloc::vec::Vec<Peer>,
+}
+/// Asks a store which of its replicas have changed. In each region of the key range whose index it reports, now or
+/// earlier, this counts as a read at `at`. Older stores refuse it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Poll {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: ::prost::bytes::Bytes,
+    /// Exclusive end key; empty = the end of the key space.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub at: u64,
+    /// From an earlier answer of this store, or 0.
+    #[prost(fixed64, tag = "4")]
+    pub life: u64,
+    #[prost(uint64, tag = "5")]
+    pub serial: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Polled {
+    /// The store's incarnation id, and the number of its last change.
+    #[prost(fixed64, tag = "1")]
+    pub life: u64,
+    #[prost(uint64, tag = "2")]
+    pub serial: u64,
+    /// True if `replicas` is the whole list. Otherwise it has only the changes after `Poll.serial`.
+    #[prost(bool, tag = "3")]
+    pub is_whole: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub replicas: ::prost::alloc::vec::Vec<ReplicaMark>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaMark {
+    #[prost(uint64, tag = "1")]
+    pub region: u64,
+    #[prost(uint64, tag = "2")]
+    pub peer: u64,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// The last index, if the replica serves as the leader and has applied all its writes; otherwise 0.
+    #[prost(uint64, tag = "4")]
+    pub index: u64,
 }
 /// A committed write of one key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1303,7 +1372,7 @@ pub struct Request {
     pub expires_ms: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171, 200"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1388,6 +1457,8 @@ pub mod request {
         Enlist(super::Enlist),
         #[prost(message, tag = "171")]
         Erase(super::Erase),
+        #[prost(message, tag = "200")]
+        Poll(super::Poll),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1396,7 +1467,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45, 171, 180, 182"
+        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45, 171, 180, 182, 200"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -1446,6 +1517,8 @@ pub mod response {
         Stamped(super::Stamped),
         #[prost(message, tag = "182")]
         Copies(super::Copies),
+        #[prost(message, tag = "200")]
+        Polled(super::Polled),
     }
 }
 /// The answer to a request with `take_timestamps`.
@@ -1845,7 +1918,7 @@ pub struct CountKeys {
     #[prost(uint64, repeated, tag = "3")]
     pub pushed: ::prost::alloc::vec::Vec<u64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeyTotals {
     /// For each Redis space, its `totals` as in `nokv_formats::redis::counters`. They include every commit up to `at`.
     /// Empty while the region is counting its keys: ask again.
@@ -1857,6 +1930,9 @@ pub struct KeyTotals {
     /// The length of `PeerState.tombstones`.
     #[prost(uint32, tag = "3")]
     pub tombstones: u32,
+    /// Set if no Redis key of the region is locked, or has a commit above `at`.
+    #[prost(message, optional, tag = "200")]
+    pub mark: ::core::option::Option<RegionMark>,
 }
 /// Deletes the region's rows of some Redis spaces with one `SpaceTombstone`. The response is a Written, whose `commit` is
 /// 0 while the region is counting its keys: ask again. Needs cluster version 7. Only gateways of 0.3.0 send it.
@@ -2117,7 +2193,7 @@ pub struct SetStore {
 /// Changes a cluster setting. Needs cluster version 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Configure {
-    /// replicas, gc-lifetime, split-size, split-load or snapshot-rate.
+    /// replicas, gc-lifetime, split-size, split-load, snapshot-rate or replace-after.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     /// In the unit of the setting's field in `Settings`. If absent, the setting returns to its default.

@@ -22,7 +22,6 @@ use nokv_proto::v1::{
 
 use self::plan::{Action, REGION_BYTES, StoreView};
 use crate::group::{StoreContext, control};
-use crate::limits::REGIONS_MAX;
 use crate::region::{covers, replaces};
 use crate::settings::Setting;
 

@@ -122,7 +122,7 @@ fn a_feed_delivers_writes_that_began_before_its_last_poll_also_across_splits() {
         let mut feed = cluster.changes_since(&span, nokv_client::Position::after(0)).await?;
         for number in REGIONS..REGIONS + 12 {
             let mut txn = cluster.begin().await?;
-            txn.put(key(number), "");
+            txn.put(key(number), Bytes::new());
             if number % 3 == 0 {
                 cluster.split_at(key(number)).await?;
             }

@@ -109,7 +109,7 @@ fn kept_rows_pin_one_block_and_dropped_rows_share_theirs() {
 #[test]
 fn compact_gives_back_the_segments_of_the_log() {
     let db = open();
-    let log_bytes = || db.stats().engine.disk.wal_bytes;
+    let log_bytes = || db.stats().engine.space.wal_bytes;
     (0..40_000).for_each(|n| db.set(&key(n % 10), &[0; 200]).unwrap());
     assert!(log_bytes() > 8_000_000);
     db.compact().unwrap();
