@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use nokv_db::core::splitmix::nth;
 use nokv_proto::Bytes;
 use nokv_proto::features::Feature;
 use nokv_proto::v1::{Order, StoreState};
@@ -20,8 +21,8 @@ use crate::region::is_on;
 const MOVE_MS: u64 = 300_000;
 /// For this many milliseconds after a split, a region is the first choice for balancing bytes.
 const SPLIT_MS: u64 = 600_000;
-/// The regions of each rank for which a pass compares all stores. Each pass picks others.
-const SEARCHES_MAX: usize = 256;
+/// A pass compares all stores for about this many regions of each rank. Each pass picks others.
+const SEARCHES: u64 = 256;
 
 /// Why a region may need a move, most urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,14 +129,15 @@ impl RegionStatus {
 }
 
 impl Scheduler {
-    /// The regions that may get an operator. Within a rank the order is scrambled, so that neighbours part.
+    /// The regions that may get an operator. Within a rank the order is scrambled, so that neighbours part. It is
+    /// the same in each pass, so that a slow operator is repeated instead of joined by others.
     fn ranked(&self, views: &Stores, now_ms: u64) -> Vec<(Rank, u64)> {
         let due = self.regions.iter().filter(|(_, status)| status.cooldown_until <= now_ms);
         let mut ranked: Vec<_> =
             due.map(|(id, status)| (status.rank(views, self.replicas, now_ms), *id)).collect();
         // Everything depends on the control region, so it is repaired first.
         ranked.sort_by_cached_key(|(rank, id)| {
-            (*rank, Reverse(*id == crate::group::control::REGION), nokv_db::core::splitmix::nth(now_ms, *id))
+            (*rank, Reverse(*id == crate::group::control::REGION), nth(0, *id))
         });
         ranked
     }
@@ -156,8 +158,9 @@ impl Scheduler {
         let (primary, share) = (self.primary(&views), leader_share(&views, self.replicas));
         // Balancing waits for repairs and drains, because they upset any balance.
         let mut may_balance = !views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
-        let mut searches = [0; Rank::Bytes as usize + 1];
-        for (rank, id) in self.ranked(&views, now_ms) {
+        let (ranked, mut counts) = (self.ranked(&views, now_ms), [0; Rank::Bytes as usize + 1]);
+        ranked.iter().for_each(|(rank, _)| counts[*rank as usize] += 1);
+        for (rank, id) in ranked {
             let may_split = self.regions.len() < REGIONS_MAX && !healing.unsplit.contains(&id);
             let Some(status) = self.regions.get_mut(&id) else { continue };
             let Some(members) = &status.report.members else { continue };
@@ -182,10 +185,9 @@ impl Scheduler {
             let replicas =
                 if self.replicas == 0 { odd(members.voters.len()) } else { self.replicas as usize };
             let may_move = may_balance
-                && (searches[rank as usize] < SEARCHES_MAX || view.partner.is_some())
+                && (nth(now_ms, id) % counts[rank as usize] < SEARCHES || view.partner.is_some())
                 && status.can_send(&views)
                 && !self.split_size.may_split_soon(view.bytes, now_ms);
-            searches[rank as usize] += usize::from(may_move);
             let Some(action) = plan(&view, &views, replicas, may_move) else { continue };
             if !status.begin(&action, &mut views) {
                 may_balance &= rank > Rank::Drain;

@@ -18,7 +18,10 @@ fn messages(regions: u64) -> u64 {
     let cluster = lab.cluster.clone();
     lab.clients.spawn(async move {
         let span = Span { start: key("0"), end: key("1"), ..Span::default() };
-        let mut feed = cluster.changes_since(&span, Position::after(0)).await.expect("a feed");
+        let mut feed = cluster
+            .changes_since(&span, Position::after(cluster.timestamps(1).await.expect("a timestamp")))
+            .await
+            .expect("a feed");
         loop {
             feed.next().await.expect("changes");
             cluster.net().sleep(100).await;

@@ -87,8 +87,13 @@ fn a_feed_and_a_count_see_the_writes_of_the_successor_of_an_idle_leader() {
         };
         let opened = clients.wait(60_000, async move {
             let span = Span { start: key(0), end: key(ROWS), ..Span::default() };
-            let mut feed =
-                cluster.changes_since(&span, nokv_client::Position::after(0)).await.expect("a feed");
+            let mut feed = cluster
+                .changes_since(
+                    &span,
+                    nokv_client::Position::after(cluster.timestamps(1).await.expect("a timestamp")),
+                )
+                .await
+                .expect("a feed");
             for _ in 0..6 {
                 assert_eq!((feed.next().await, count(&cluster).await), (Ok(Vec::new()), 0));
                 cluster.net().sleep(5_000).await;
@@ -119,7 +124,12 @@ fn a_feed_delivers_writes_that_began_before_its_last_poll_also_across_splits() {
     let mut clients = regions(REGIONS, WorldOptions::default());
     let fed = with(&mut clients, async |cluster| {
         let span = Span { start: key(0), end: key(ROWS), ..Span::default() };
-        let mut feed = cluster.changes_since(&span, nokv_client::Position::after(0)).await?;
+        let mut feed = cluster
+            .changes_since(
+                &span,
+                nokv_client::Position::after(cluster.timestamps(1).await.expect("a timestamp")),
+            )
+            .await?;
         for number in REGIONS..REGIONS + 12 {
             let mut txn = cluster.begin().await?;
             txn.put(key(number), Bytes::new());
