@@ -38,9 +38,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             Ok(false)
         };
-        if !complete(&mut || self.trim_log().map(|()| true))? {
-            return Ok(false);
-        }
+        // A log that is busy is trimmed once it is quiet, and a full disk needs the compaction first.
+        self.trim_log()
+            .or_else(|error| if super::state::is_transient(&error) { Ok(()) } else { Err(error) })?;
         // Later writes are left alone, or a steady writer would keep this call from ending.
         let (up_to, first_new) = (self.flushed_seq(), self.directory.next_table_id());
         let is_compacted = complete(&mut || match self.claim_full_step(up_to, first_new)? {

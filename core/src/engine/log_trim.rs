@@ -58,7 +58,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.wal.log_floor(state, self.flush_floor(None)) > state.wal_floor {
             self.record_group(&mut install, Vec::new())?;
         }
-        Ok(())
+        drop(install);
+        self.wal.log().map_or(Ok(()), |log| log.drop_spares().map(drop))
     }
 
     /// Steps a and b. Returns false if a follower or Raft needs the segments, or the disk has no space for a new one.

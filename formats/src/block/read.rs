@@ -288,7 +288,20 @@ impl<'a> BlockRef<'a> {
     #[inline(always)]
     pub fn entry(&self, at: usize) -> Result<Entry, Malformed> {
         match self.short_entry(at) {
-            Some(entry) => Ok(entry),
+            Some(entry) => {
+                debug_assert!(self.any_entry(at).is_ok_and(|any| (
+                    any.flags,
+                    any.a,
+                    any.key_at,
+                    self.view(&any)
+                ) == (
+                    entry.flags,
+                    entry.a,
+                    entry.key_at,
+                    self.view(&entry)
+                )));
+                Ok(entry)
+            }
             None => self.any_entry(at),
         }
     }
