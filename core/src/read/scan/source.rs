@@ -16,6 +16,9 @@ use crate::sync::Arc;
 use crate::table::{CursorOptions, Table, TableCursor};
 use crate::vfs::Vfs;
 
+/// Further tables are likely to lie outside the range.
+const RUNS_RESERVED_MAX: usize = 8;
+
 /// A cursor over any source of a view.
 pub enum SourceCursor<V: Vfs, I: MemIndex> {
     /// A memtable.
@@ -115,7 +118,12 @@ pub(super) fn sources_in<V: Vfs, I: MemIndex>(
     let is_after = |table: &Arc<Table<V>>| {
         range.upper.as_ref().is_some_and(|upper| table.meta().props.smallest >= *upper)
     };
-    let mut sources: Vec<SourceCursor<V, I>> = Vec::with_capacity(view.sealed.len() + 2);
+    let runs = view
+        .tables
+        .occupied_levels()
+        .map(|(n, level)| if n == 0 { level.tables.len() } else { level.ingest.len() + 1 });
+    let mut sources: Vec<SourceCursor<V, I>> =
+        Vec::with_capacity(1 + view.sealed.len() + runs.sum::<usize>().min(RUNS_RESERVED_MAX));
     sources.extend(view.memtables().map(|m| SourceCursor::Mem(m.index().cursor())));
     if planted::is(Bug::IteratorSkipsSealed) {
         sources.truncate(1);
