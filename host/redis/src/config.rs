@@ -302,8 +302,7 @@ pub struct Config {
     pub debug: DebugAccess,
     /// Who may change protected settings.
     pub protected_settings: DebugAccess,
-    /// Settings without a field of their own that differ from their default: name and value. Except for `nokv-*` and
-    /// `maxmemory-policy`, they change nothing here.
+    /// Settings without a field of their own that differ from their default: name and value.
     pub noted: BTreeMap<&'static str, String>,
     /// Keys expire actively: `DEBUG SET-ACTIVE-EXPIRE`.
     pub active_expire: bool,
@@ -395,6 +394,16 @@ impl Config {
                 dump.display()
             )
         })
+    }
+
+    /// The value of a setting, as `CONFIG GET` shows it.
+    pub(crate) fn text_of(&self, name: &str) -> String {
+        crate::settings::find(name).map_or_else(String::new, |setting| setting.get(self))
+    }
+
+    /// Returns whether a setting is `yes`.
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.text_of(name) == "yes"
     }
 
     /// `io-threads`, which counts the connection thread.

@@ -242,9 +242,12 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         if let Some(address) = state.remote_statistics().and_then(|remote| remote.follower) {
             line(out, format_args!("nokv_following_gateway:{address}"));
         }
-        line(out, format_args!("slave_priority:100"));
+        // A cluster cannot have replicas, so Sentinel must never promote a gateway.
+        let priority =
+            if state.is_standalone() { state.config.text_of("replica-priority") } else { "0".to_owned() };
+        line(out, format_args!("slave_priority:{priority}"));
         line(out, format_args!("slave_read_only:{}", u8::from(settings.is_read_only || state.is_gateway())));
-        line(out, format_args!("replica_announced:1"));
+        line(out, format_args!("replica_announced:{}", u8::from(state.config.is_on("replica-announced"))));
     }
     let replicas = state.replicas_shown();
     line(out, format_args!("connected_slaves:{}", replicas.len()));

@@ -168,6 +168,7 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
             call.state.replication.promoted();
             call.state.replication.changed.notify_one();
             tracing::info!("this server is a master now");
+            call.state.warn_of_sentinels(call.client);
         }
         if call.keys.txn().get(Table::System, SYSTEM_MASTER)?.is_some() {
             call.keys.txn().delete(Table::System, SYSTEM_MASTER);

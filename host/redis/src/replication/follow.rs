@@ -219,12 +219,13 @@ pub async fn handshake(
     host: &str,
     port: u16,
 ) -> Followed<(Wire, Option<(String, u64)>)> {
-    let (timeout, own_port, user, password) = {
+    let (own_host, own_port) = shared.server.borrow().state.announced_address();
+    let (timeout, user, password) = {
         let state = &mut shared.server.borrow_mut().state;
         state.replication.link.state = LinkState::Connecting;
         state.replication.link.down_since.get_or_insert_with(Instant::now);
         let of = &state.config.replicated;
-        (Duration::from_secs(of.timeout_seconds), state.tcp_port, of.user.clone(), of.password.clone())
+        (Duration::from_secs(of.timeout_seconds), of.user.clone(), of.password.clone())
     };
     let stream = tokio::time::timeout(timeout, TcpStream::connect((host, port))).await;
     let stream = stream.map_err(|_| "the master does not answer".to_owned())?.map_err(|e| e.to_string())?;
@@ -252,6 +253,9 @@ pub async fn handshake(
         let link = &mut shared.server.borrow_mut().state.replication.link;
         let is_over = |failure: &mut String| LOGIN_ERRORS.iter().any(|error| failure.starts_with(error));
         link.failure.take_if(is_over);
+    }
+    if !own_host.is_empty() {
+        wire.call(&[b"REPLCONF", b"ip-address", own_host.as_bytes()]).await?;
     }
     wire.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
     // Without this, Valkey 9 sends RDB 11, and fails if hash fields expire. Redis refuses the option.

@@ -5,6 +5,7 @@
 //!   load      loads the RDB of a full sync, or a file at startup
 //!   apply     applies the command stream
 //!     times     converts the relative TTLs of old masters
+//! sentinels what Redis Sentinel learns of this server, and may do to it
 //! effects   rewrites commands into a deterministic form
 //!   replicas  feeds replicas and tracks their acknowledgements
 //!     master    REPLCONF, PSYNC and full syncs
@@ -23,6 +24,7 @@ pub mod load;
 pub mod master;
 pub mod pause;
 pub mod replicas;
+mod sentinels;
 pub mod unsupported;
 
 pub use nokv_redis_executor::replication::times;

@@ -8,6 +8,26 @@ use self::noted::{NOTED, Takes};
 pub use self::values::{memory, sync_name};
 use crate::config::Config;
 
+/// A setting without a field in [`Config`]. `$takes` validates it, and [`Config::text_of`] reads it.
+macro_rules! as_text {
+    ($kind:ident, $name:literal, $default:literal, $takes:expr, $help:literal) => {
+        $kind(
+            $name,
+            $help,
+            |c| c.noted.get($name).map_or($default, String::as_str).to_owned(),
+            |c, v| {
+                let value = $takes.read(v)?;
+                $crate::settings::values::keep_as_text(
+                    c,
+                    $name,
+                    Some(value.as_str()).filter(|v| *v != $default),
+                );
+                Ok(())
+            },
+        )
+    };
+}
+
 mod backup;
 mod clients;
 mod data;

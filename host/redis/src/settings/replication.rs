@@ -1,5 +1,6 @@
 //! The settings of replication, and of what Cluster and Sentinel clients are told.
 
+use super::noted::Takes;
 use super::values::{keep_as_text, memory, number, only, truth, yes_or_no};
 use super::{Setting, also, at_start, live, shared};
 use crate::config::{CLUSTER_ENABLED, SENTINEL_MASTER, SKIP_UNSUPPORTED};
@@ -145,6 +146,43 @@ pub(super) const SETTINGS: &[Setting] = &[
             c.replicated.timeout_seconds = number(v, 1, i64::from(i32::MAX))? as u64;
             Ok(())
         },
+    ),
+    also(
+        "slave-announce-ip",
+        as_text!(
+            live,
+            "replica-announce-ip",
+            "",
+            Takes::Text,
+            "The host under which the master lists this replica"
+        ),
+    ),
+    also(
+        "slave-announce-port",
+        as_text!(
+            live,
+            "replica-announce-port",
+            "0",
+            Takes::Number(0, 65_535),
+            "The port under which the master lists this replica; 0 for its own"
+        ),
+    ),
+    as_text!(
+        live,
+        "replica-announced",
+        "yes",
+        Takes::Truth,
+        "Whether Sentinel lists this replica to clients"
+    ),
+    also(
+        "slave-priority",
+        as_text!(
+            live,
+            "replica-priority",
+            "100",
+            Takes::Number(0, i64::from(i32::MAX)),
+            "Sentinel promotes the replica with the lowest number, and never one with 0; a gateway reports 0"
+        ),
     ),
     also(
         "slave-read-only",

@@ -97,6 +97,7 @@ impl Server {
                 .and_then(|()| self.check_storage(entry.command));
             allowed
                 .and_then(|()| self.state.check_role(client, entry.command, args))
+                .and_then(|()| self.state.check_demotion(client, entry.command))
                 .err()
                 .map(Objection::State)
         })
