@@ -406,6 +406,11 @@ impl Config {
         self.text_of(name) == "yes"
     }
 
+    /// Returns whether `MIGRATE` uses TLS. Redis decides that by `tls-cluster` alone.
+    pub(crate) fn has_outgoing_tls(&self) -> bool {
+        self.noted.contains_key("tls-replication") || self.noted.contains_key("tls-cluster")
+    }
+
     /// `io-threads`, which counts the connection thread.
     pub(crate) fn io_threads(&self) -> usize {
         self.noted.get(IO_THREADS).and_then(|count| count.parse().ok()).unwrap_or(1).max(1)

@@ -155,7 +155,7 @@ pub fn verifier(roots: Arc<RootCertStore>, are_optional: bool) -> io::Result<Arc
     Ok(verify::Verifier::new(roots, are_optional)?)
 }
 
-/// The configuration of a client that checks the server's name.
+/// The configuration of a client that checks the server's chain, name and revocation.
 #[doc(hidden)]
 pub fn client(
     roots: Arc<RootCertStore>,
@@ -163,7 +163,10 @@ pub fn client(
 ) -> io::Result<tokio_rustls::rustls::ClientConfig> {
     let builder = tokio_rustls::rustls::ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions();
-    let builder = builder.map_err(io::Error::other)?.with_root_certificates(roots);
+    let builder = builder
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(verify::Verifier::new(roots, false)?);
     Ok(match own {
         Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
         None => builder.with_no_client_auth(),

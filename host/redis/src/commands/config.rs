@@ -9,6 +9,7 @@ use crate::config::{Config, DebugAccess};
 use crate::glob::Matcher;
 use crate::server::remote::Change;
 use crate::server::state::{CommandCounters, State};
+use crate::server::tls_client::TlsClient;
 use crate::server::{descriptors, oom, room};
 use crate::settings::noted::HIDDEN;
 use crate::settings::{self, Setting};
@@ -184,8 +185,8 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Applies the changes that the OS may reject: the OOM score and the listeners. `old` is the previous
-/// configuration.
+/// Applies the changes that the OS may reject: TLS files, the OOM score and the listeners. `old` is the
+/// previous configuration.
 ///
 /// # Errors
 /// The failed setting's name and the reason. The changes are rolled back.
@@ -193,6 +194,9 @@ fn ask_system(state: &mut State, old: &Config) -> Result<(), (&'static str, Stri
     let config = &state.config;
     if config.bind != old.bind && config.tls.port != 0 {
         return Err(("bind", "tls-port keeps its addresses until a restart".to_owned()));
+    }
+    if config.has_outgoing_tls() && !old.has_outgoing_tls() {
+        TlsClient::new(config).load().map_err(|error| ("tls-replication", error.to_string()))?;
     }
     let is_changed = |name: &&str| config.noted.get(name) != old.noted.get(name);
     let has_score = ["oom-score-adj", "oom-score-adj-values"].iter().any(is_changed);

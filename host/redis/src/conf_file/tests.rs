@@ -13,7 +13,6 @@ fn lines_of_newer_servers_are_accepted_unless_a_protection_would_be_lost() {
     assert_eq!((config.replicated.password.as_deref(), config.slow_micros), (Some("secret"), 7));
     assert_eq!((config.rdb_target(), &config.tls.cert), (crate::rdb::Target::Valkey, &None));
     for (line, why) in [
-        ("tls-replication yes", "unencrypted"),
         ("tls-auth-clients-user CN", "default user"),
         ("tls-protocols TLSv1.3", "TLSv1.2"),
         ("import-mode yes", "expire"),

@@ -22,18 +22,18 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use nokv_db::internal::{WritePace, within_budget};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt;
 
 use super::LinkState;
 use super::apply::{Applied, Master};
 use super::backlog::Backlog;
 use super::load::{fill_from, keep};
 use super::pause::Pause;
-use super::replicas::push_command;
+pub use super::wire::Wire;
 use crate::config::SyncPolicy;
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
+use crate::server::tls_client::TlsClient;
 
 /// Maximum stream bytes buffered during `CLIENT PAUSE`.
 const PAUSED_BYTES_MAX: usize = 64 << 20;
@@ -43,20 +43,17 @@ pub const SYNC_FILE: &str = "replica.rdb";
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub const ACK_EVERY: Duration = Duration::from_secs(1);
 pub const READ_BYTES: usize = 64 << 10;
-/// Maximum stream bytes buffered while a full sync loads. The master buffers the rest.
-const AHEAD_BYTES: usize = 128 << 20;
 /// A larger buffer is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 /// The polling interval while waiting for a script to end.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
-const LINE_BYTES_MAX: usize = 4096;
 /// The length of a diskless transfer's EOF mark, and of a replication id.
 const MARK_BYTES: usize = 40;
 
 /// Prefixes of authentication errors: `masterauth` is wrong or missing.
 const LOGIN_ERRORS: [&str; 2] = ["the master refuses masterauth: ", "the master refuses: NOAUTH"];
 
-type Followed<T> = Result<T, String>;
+pub(super) type Followed<T> = Result<T, String>;
 
 /// Why a connection to the master ended.
 pub enum Ended {
@@ -136,75 +133,6 @@ pub(crate) async fn run(shared: Rc<Shared>) {
     }
 }
 
-/// The connection.
-pub struct Wire {
-    pub stream: TcpStream,
-    pub input: Vec<u8>,
-    pub timeout: Duration,
-}
-
-impl Wire {
-    pub async fn send(&mut self, args: &[&[u8]]) -> Followed<()> {
-        let mut out = Vec::new();
-        push_command(&mut out, args);
-        self.stream.write_all(&out).await.map_err(|error| error.to_string())
-    }
-
-    /// Reads some more bytes.
-    async fn read(&mut self) -> Followed<()> {
-        self.input.reserve(READ_BYTES);
-        match tokio::time::timeout(self.timeout, self.stream.read_buf(&mut self.input)).await {
-            Err(_) => Err("the master is silent".to_owned()),
-            Ok(Ok(0)) => Err("the master ended the connection".to_owned()),
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(error.to_string()),
-        }
-    }
-
-    /// Reads the next non-empty line. Empty lines are keepalives.
-    async fn line(&mut self) -> Followed<String> {
-        loop {
-            if let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.input.drain(..=end).collect();
-                let line = line.trim_ascii();
-                if !line.is_empty() {
-                    return Ok(String::from_utf8_lossy(line).into_owned());
-                }
-            } else if self.input.len() > LINE_BYTES_MAX {
-                return Err("the master sent no line".to_owned());
-            } else {
-                self.read().await?;
-            }
-        }
-    }
-
-    async fn call(&mut self, args: &[&[u8]]) -> Followed<String> {
-        self.send(args).await?;
-        self.line().await
-    }
-
-    /// Buffers the stream and sends keepalives until `work` completes.
-    pub async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
-        let mut work = std::pin::pin!(work);
-        let mut life = tokio::time::interval(ACK_EVERY);
-        loop {
-            let has_room = self.input.len() < within_budget(AHEAD_BYTES);
-            self.input.reserve(READ_BYTES);
-            tokio::select! {
-                done = &mut work => return Ok(done),
-                read = self.stream.read_buf(&mut self.input), if has_room => match read {
-                    Ok(0) => return Err("the master ended the connection".to_owned()),
-                    Ok(_) => {}
-                    Err(error) => return Err(error.to_string()),
-                },
-                _ = life.tick() => {
-                    self.stream.write_all(b"\n").await.map_err(|error| error.to_string())?;
-                }
-            }
-        }
-    }
-}
-
 async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Result<Infallible, Ended> {
     let (mut wire, full_sync) = handshake(shared, host, port).await?;
     if let Some((id, offset)) = full_sync {
@@ -220,22 +148,15 @@ pub async fn handshake(
     port: u16,
 ) -> Followed<(Wire, Option<(String, u64)>)> {
     let (own_host, own_port) = shared.server.borrow().state.announced_address();
-    let (timeout, user, password) = {
+    let (tls, timeout, user, password) = {
         let state = &mut shared.server.borrow_mut().state;
         state.replication.link.state = LinkState::Connecting;
         state.replication.link.down_since.get_or_insert_with(Instant::now);
         let of = &state.config.replicated;
-        (Duration::from_secs(of.timeout_seconds), of.user.clone(), of.password.clone())
+        let tls = state.config.is_on("tls-replication").then(|| TlsClient::new(&state.config));
+        (tls, Duration::from_secs(of.timeout_seconds), of.user.clone(), of.password.clone())
     };
-    let stream = tokio::time::timeout(timeout, TcpStream::connect((host, port))).await;
-    let stream = stream.map_err(|_| "the master does not answer".to_owned())?.map_err(|e| e.to_string())?;
-    // Acknowledgements are small.
-    let _ = stream.set_nodelay(true);
-    let mut wire = Wire { stream, input: Vec::new(), timeout };
-    let hello = wire.call(&[b"PING"]).await?;
-    if !(hello.starts_with('+') || hello.starts_with("-NOAUTH") || hello.starts_with("-NOPERM")) {
-        return Err(format!("the master refuses: {}", hello.trim_start_matches('-')));
-    }
+    let mut wire = Wire::open(host, port, tls, timeout).await?;
     if let Some(password) = password {
         let said = match &user {
             Some(user) => wire.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?,

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! follow    a replica's connection to its master: handshake, full or partial sync, command stream
+//!   wire      TCP or TLS
 //!   load      loads the RDB of a full sync, or a file at startup
 //!   apply     applies the command stream
 //!     times     converts the relative TTLs of old masters
@@ -26,6 +27,7 @@ pub mod pause;
 pub mod replicas;
 mod sentinels;
 pub mod unsupported;
+mod wire;
 
 pub use nokv_redis_executor::replication::times;
 

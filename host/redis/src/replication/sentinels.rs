@@ -23,6 +23,7 @@ impl State {
     pub(super) fn announced_address(&self) -> (String, u16) {
         let port = match self.config.text_of("replica-announce-port").parse::<u16>() {
             Ok(port @ 1..) => port,
+            _ if self.config.tls.port != 0 && self.config.is_on("tls-replication") => self.config.tls.port,
             _ => self.tcp_port,
         };
         (self.config.text_of("replica-announce-ip"), port)

@@ -21,6 +21,7 @@ use super::saturation::Saturation;
 use super::state::State;
 use super::syncer::Syncer;
 use super::tls::Tls;
+use super::tls_client::TlsClient;
 use super::unix_socket::UnixSocket;
 use super::{descriptors, remote, room};
 use crate::acl::Acl;
@@ -132,6 +133,9 @@ impl Bound {
         let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
         let acl = Acl::new(config).map_err(wrong)?;
         let tls = Tls::load(&config.tls)?;
+        if config.has_outgoing_tls() {
+            TlsClient::new(config).load()?;
+        }
         let has_plain = has_plain(config, tls.is_some());
         let is_known = tls.is_some() && config.tls.clients == TlsClients::Yes;
         let hosts = listeners::hosts(config)?;

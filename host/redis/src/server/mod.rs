@@ -65,6 +65,8 @@ pub mod steps;
 pub mod syncer;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
+#[cfg_attr(not(feature = "tls"), path = "no_tls_client.rs")]
+pub(crate) mod tls_client;
 pub mod tracking;
 #[cfg_attr(not(unix), path = "no_unix_socket.rs")]
 mod unix_socket;

@@ -1,5 +1,6 @@
 //! The settings of users, passwords, TLS and protected commands.
 
+use super::noted::Takes;
 use super::values::{access, access_name, number, one_of, optional, shown, truth, yes_or_no};
 use super::{Setting, at_start, live, shared};
 use crate::config::TlsClients;
@@ -86,7 +87,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     ),
     at_start(
         "tls-ca-cert-file",
-        "Certificates of the authorities that sign client certificates, PEM",
+        "Certificates of the authorities that sign the certificates of clients and masters, PEM",
         |c| shown(c.tls.ca_cert.as_deref()),
         |c, v| {
             c.tls.ca_cert = optional(v);
@@ -102,6 +103,16 @@ pub(super) const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
+    as_text!(
+        at_start,
+        "tls-client-cert-file",
+        "",
+        Takes::Text,
+        "Certificate chain for outgoing connections, if not that of the server"
+    ),
+    as_text!(at_start, "tls-client-key-file", "", Takes::Text, "Private key of `tls-client-cert-file`"),
+    as_text!(live, "tls-cluster", "no", Takes::Truth, "Whether MIGRATE uses TLS"),
+    as_text!(live, "tls-replication", "no", Takes::Truth, "Whether the link to a master and MIGRATE use TLS"),
     at_start(
         "tls-key-file",
         "Private key of the server, PEM",

@@ -232,3 +232,56 @@ fn what_is_missing_or_open_is_refused_at_the_start() {
     config.tls.ca_cert = None;
     assert!(Bound::check(&config).is_err_and(|error| error.to_string().contains("tls-ca-cert-file")));
 }
+
+fn wait_for_link(replica: &mut Client, wanted: &str) {
+    let end = std::time::Instant::now() + Duration::from_secs(120);
+    loop {
+        let info = replica.call("INFO replication").expect("a reply").parts().concat();
+        if info.contains(wanted) {
+            return;
+        }
+        assert!(std::time::Instant::now() < end, "no {wanted} in {info}");
+        std::thread::yield_now();
+    }
+}
+
+#[test]
+fn replicaof_and_migrate_use_tls_and_name_each_mismatch() {
+    let place = CertDir::new();
+    let (master, plain) = (OurRedis::start(place.config("")), OurRedis::start(Config::default()));
+    let mut there = place.connect(master.at(), &place.ours, Some(&place.server)).expect("a connection");
+    assert_eq!(there.ask("SET k 1"), "+OK");
+    let replica = OurRedis::start(Config { dir: place.dir.path().to_owned(), ..place.config("tls-port 0") });
+    let (mut here, port) = (Client::new(replica.at()), master.at().port());
+    assert_eq!(here.ask("SET own 1"), "+OK");
+    for (uses_tls, port, cause) in [
+        ("no", port, "speaks TLS"),
+        ("yes", plain.at().port(), "speaks plain text"),
+        ("yes", port, "name the host"),
+    ] {
+        assert_eq!(here.ask(&format!("CONFIG SET tls-replication {uses_tls}")), "+OK");
+        let refused = here.ask(&format!("MIGRATE 127.0.0.1 {port} own 0 20000"));
+        assert!(refused.contains(cause), "{refused}");
+        assert_eq!(here.ask(&format!("REPLICAOF 127.0.0.1 {port}")), "+OK");
+        wait_for_link(&mut here, cause);
+        assert_eq!(here.ask("REPLICAOF NO ONE"), "+OK");
+    }
+    assert_eq!(here.ask(&format!("MIGRATE localhost {port} own 0 60000")), "+OK");
+    assert_eq!(here.ask(&format!("REPLICAOF localhost {port}")), "+OK");
+    wait_for_link(&mut here, "master_link_status:up");
+    assert_eq!([there.ask("SET later 1"), there.ask("WAIT 1 0")], ["+OK", ":1"]);
+    assert_eq!(here.ask("EXISTS k own later"), ":3");
+}
+
+#[test]
+fn tls_replication_needs_the_authority_of_the_master() {
+    let place = CertDir::new();
+    let master = OurRedis::start(place.config(""));
+    let mut config =
+        place.config(&format!("tls-port 0\ntls-replication yes\nreplicaof localhost {}", master.at().port()));
+    config.tls.ca_cert = None;
+    assert!(Bound::check(&config).is_err_and(|error| error.to_string().contains("tls-ca-cert-file")));
+    config.tls.ca_cert = Some(place.other.cert.clone());
+    let replica = OurRedis::start(config);
+    wait_for_link(&mut Client::new(replica.at()), "invalid peer certificate");
+}

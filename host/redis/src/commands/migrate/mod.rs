@@ -3,7 +3,7 @@
 //! A background thread sends a copy of the keys, so other clients are not blocked. A key that is written
 //! meanwhile is not deleted here, and the reply reports that.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply, dump};
 use crate::replication::replicas::push_command;
 use crate::server::exec::Server;
+use crate::server::tls_client::TlsClient;
 use crate::store::backend::{Table, Unchanged};
 use crate::store::effects::Class;
 
@@ -73,6 +74,7 @@ impl Options {
 /// A transfer: the target, and each key with its encoded `RESTORE` command.
 struct Parcel {
     target: Target,
+    tls: Option<TlsClient>,
     timeout: Duration,
     /// The encoded `AUTH` and `SELECT` commands that precede the keys, and their number.
     greeting: Vec<u8>,
@@ -98,6 +100,7 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     let greetings = 1 + usize::from(!options.login.is_empty());
     let mut parcel = Parcel {
         target: Target { host: String::from_utf8_lossy(args[1]).into_owned(), port, login: options.login },
+        tls: call.state.config.has_outgoing_tls().then(|| TlsClient::new(&call.state.config)),
         timeout: Duration::from_millis(timeout),
         greeting,
         greetings,
@@ -146,41 +149,69 @@ fn send(parcel: &Parcel, connections: &Connections) -> (Vec<Vec<u8>>, Answer<()>
 }
 
 fn send_all(parcel: &Parcel, connections: &Connections, sent: &mut Vec<Vec<u8>>) -> Answer<()> {
-    let mut line = match connections.take(&parcel.target).map(|line| greeted(parcel, line)) {
+    // The pool holds only plain connections.
+    if let Some(tls) = &parcel.tls {
+        let stream = tls.connect_blocking(&parcel.target.host, connect(parcel)?);
+        let stream = stream.map_err(|error| Fail::text(format!("IOERR {error}")))?;
+        return restore(parcel, &mut greeted(parcel, BufReader::new(stream))?, sent)?;
+    }
+    let reuse = |line: Line| set_timeouts(parcel, line.get_ref()).and_then(|()| greeted(parcel, line));
+    let mut line = match connections.take(&parcel.target).map(reuse) {
         // The peer may have closed a pooled connection.
         None | Some(Err(_)) => greeted(parcel, BufReader::new(connect(parcel)?))?,
         Some(Ok(line)) => line,
     };
+    let result = restore(parcel, &mut line, sent)?;
+    connections.keep(parcel.target.clone(), Instant::now(), line);
+    result
+}
+
+/// Sends the keys. The outer error is a broken connection, and the inner one a refused key.
+fn restore<S: Read + Write>(
+    parcel: &Parcel,
+    line: &mut BufReader<S>,
+    sent: &mut Vec<Vec<u8>>,
+) -> Answer<Answer<()>> {
     let mut result = Ok(());
     for (key, command) in &parcel.keys {
         line.get_mut().write_all(command).map_err(not_written)?;
-        match reply(&mut line) {
+        match reply(line) {
             Ok(()) => sent.push(key.clone()),
             // The remaining keys may still succeed.
             Err(fail @ Fail::Said(_)) if !fail.line().starts_with("IOERR") => result = Err(fail),
             Err(fail) => return Err(fail),
         }
     }
-    connections.keep(parcel.target.clone(), Instant::now(), line);
-    result
+    Ok(result)
 }
 
 fn connect(parcel: &Parcel) -> Answer<TcpStream> {
-    let lost = |_| Fail::of("IOERR error or timeout connecting to the client");
+    const LOST: Fail = Fail::of("IOERR error or timeout connecting to the client");
     let Target { host, port, .. } = &parcel.target;
-    let mut addresses = (host.as_str(), *port).to_socket_addrs().map_err(lost)?;
-    let address = addresses.next().ok_or(Fail::of("IOERR error or timeout connecting to the client"))?;
-    TcpStream::connect_timeout(&address, parcel.timeout).map_err(lost)
+    let mut addresses = (host.as_str(), *port).to_socket_addrs().map_err(|_| LOST)?;
+    let socket = addresses.find_map(|at| TcpStream::connect_timeout(&at, parcel.timeout).ok()).ok_or(LOST)?;
+    set_timeouts(parcel, &socket)?;
+    Ok(socket)
 }
 
-/// Sets the timeouts, authenticates and selects the database.
-fn greeted(parcel: &Parcel, mut line: Line) -> Answer<Line> {
-    let stream = line.get_mut();
-    stream.set_read_timeout(Some(parcel.timeout)).map_err(not_written)?;
-    stream.set_write_timeout(Some(parcel.timeout)).map_err(not_written)?;
-    stream.write_all(&parcel.greeting).map_err(not_written)?;
+fn set_timeouts(parcel: &Parcel, socket: &TcpStream) -> Answer<()> {
+    socket.set_read_timeout(Some(parcel.timeout)).map_err(not_written)?;
+    socket.set_write_timeout(Some(parcel.timeout)).map_err(not_written)
+}
+
+/// Authenticates and selects the database.
+fn greeted<S: Read + Write>(parcel: &Parcel, mut line: BufReader<S>) -> Answer<BufReader<S>> {
+    let advice = if parcel.tls.is_some() {
+        "it may want another certificate: see tls-client-cert-file"
+    } else {
+        "if that port speaks TLS, set tls-replication yes"
+    };
+    line.get_mut().write_all(&parcel.greeting).map_err(not_written)?;
     for _ in 0..parcel.greetings {
-        reply(&mut line)?;
+        if let Err(fail) = reply(&mut line) {
+            let is_lost = fail.line().starts_with("IOERR");
+            return Err(if is_lost { Fail::text(format!("{} ({advice})", fail.line())) } else { fail });
+        }
     }
     Ok(line)
 }
@@ -192,7 +223,7 @@ fn not_written(_: std::io::Error) -> Fail {
 /// Reads a reply of one line.
 fn reply(from: &mut impl BufRead) -> Answer<()> {
     let mut line = Vec::new();
-    let read = std::io::Read::take(from, LINE_BYTES_MAX).read_until(b'\n', &mut line);
+    let read = Read::take(from, LINE_BYTES_MAX).read_until(b'\n', &mut line);
     if read.is_err() || !line.ends_with(b"\n") {
         return Err(Fail::of("IOERR error or timeout reading from target instance"));
     }

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use nokv_core::formats::redis::{Followed, SPACES};
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::replication::LinkState;
@@ -370,7 +371,7 @@ fn read_ready(wire: &mut Wire) {
     }
     while wire.input.len() < BATCH_BYTES {
         wire.input.reserve(READ_BYTES);
-        if !matches!(wire.stream.try_read_buf(&mut wire.input), Ok(1..)) {
+        if !matches!(wire.stream.read_buf(&mut wire.input).now_or_never(), Some(Ok(1..))) {
             return;
         }
     }
