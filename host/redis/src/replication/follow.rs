@@ -1,7 +1,7 @@
 //! A replica's connection to its master.
 //!
 //! ```text
-//! PING, AUTH, REPLCONF, PSYNC id offset
+//! PING, AUTH, REPLCONF, INFO cluster, PSYNC id offset
 //!   +CONTINUE     the stream resumes
 //!   +FULLRESYNC   a dump, then the stream
 //! ```
@@ -181,6 +181,8 @@ pub async fn handshake(
     wire.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
     // Without this, Valkey 9 sends RDB 11, and fails if hash fields expire. Redis refuses the option.
     wire.call(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
+    let shard = wire.is_shard().await?.then(|| (host.to_owned(), port));
+    shared.server.borrow_mut().state.health.shard = shard;
     let (id, from) = {
         let of = &shared.server.borrow().state.replication;
         if of.is_anchored {

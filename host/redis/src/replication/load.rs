@@ -195,6 +195,8 @@ impl Server {
         self.begin();
         self.keys.effects().swapped.extend((0..SPACES as u8).map(|db| (db, db)));
         self.commit_deletions()?;
+        // ORDER: report an excess before eviction can start.
+        self.state.report_with_size(self.keys.size());
         self.state.loading = None;
         Ok(())
     }

@@ -103,6 +103,21 @@ impl Wire {
         self.line().await
     }
 
+    /// Asks whether the master is a node of a Redis Cluster. One that refuses `INFO` counts as a single server.
+    pub(super) async fn is_shard(&mut self) -> Followed<bool> {
+        let header = self.call(&[b"INFO", b"cluster"]).await?;
+        let Some(Ok(length)) = header.strip_prefix('$').map(str::parse::<usize>) else { return Ok(false) };
+        if length > READ_BYTES {
+            return Err("the master's reply to INFO cluster is too long".to_owned());
+        }
+        while self.input.len() < length {
+            self.read().await?;
+        }
+        // The line break that follows reads as a keepalive.
+        let text: Vec<u8> = self.input.drain(..length).collect();
+        Ok(String::from_utf8_lossy(&text).contains("cluster_enabled:1"))
+    }
+
     /// Buffers the stream and sends keepalives until `work` completes.
     pub async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
         let mut work = std::pin::pin!(work);

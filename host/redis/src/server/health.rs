@@ -13,6 +13,9 @@ pub(crate) struct Health {
     reporter: Reporter,
     /// The deleted collections that the running cleanup has taken over.
     pub swept_collections: usize,
+    /// The master of the last handshake, if it is a node of a Redis Cluster.
+    pub shard: Option<(String, u16)>,
+    pub(super) excess: super::excess::Excess,
     pub(super) backup: Option<std::sync::Arc<std::sync::Mutex<String>>>,
     /// As of the start: a dump that is saved later is no sign that an operator relies on `save`.
     save_warning: std::cell::OnceCell<Option<String>>,
@@ -56,6 +59,15 @@ impl State {
         })
     }
 
+    fn shard_condition(&self) -> Option<Condition> {
+        let (host, port) = self.health.shard.as_ref()?;
+        (self.health.shard == self.config.replicated.master).then(|| {
+            let cause =
+                format!("{host}:{port} is a node of a Redis Cluster: only the keys of its shard arrive");
+            Condition::new("one_shard", Severity::Warning, cause, "import a dump of each shard instead")
+        })
+    }
+
     pub(super) fn report_conditions(&self) {
         let warning = |name, cause: &str, action| Condition::new(name, Severity::Warning, cause, action);
         let save = self.health.save_warning.get_or_init(|| self.config.save_warning());
@@ -63,6 +75,8 @@ impl State {
         let all = [
             self.contact_condition(),
             self.replication_condition(),
+            self.shard_condition(),
+            self.health.excess.condition(),
             self.ignores_backup()
                 .then(|| warning("backup", NO_BACKUP, "use nokv redis, or take checkpoints")),
             save.map(|cause| warning("save", cause, "set up a backup")),

@@ -400,7 +400,8 @@ impl Server {
         self.state.watch_requests();
         self.state.resume_tasks();
         self.tick_remote();
-        self.state.report_conditions();
+        let size = self.limited_size();
+        self.state.report_with_size(size);
         self.serve_waiting();
         self.serve_counted();
         self.poll_threads();

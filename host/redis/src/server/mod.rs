@@ -36,6 +36,7 @@ pub(crate) mod dispatch;
 #[doc(hidden)]
 pub mod driven;
 pub(crate) mod erasure;
+mod excess;
 pub mod exec;
 mod expiring;
 mod health;

@@ -318,8 +318,14 @@ fn a_first_copy_that_is_cut_leaves_the_data() {
         let (stream, _) = listener.accept().expect("a replica");
         let mut replica = Client::over(stream).bare();
         let mut asked = Vec::new();
-        for answer in ["+PONG", "+OK", "+OK", "+OK", "+FULLRESYNC 0123456789012345678901234567890123456789 7"]
-        {
+        for answer in [
+            "+PONG",
+            "+OK",
+            "+OK",
+            "+OK",
+            "$19\r\ncluster_enabled:1\r\n",
+            "+FULLRESYNC 0123456789012345678901234567890123456789 7",
+        ] {
             asked.push(replica.reply());
             replica.send_raw(format!("{answer}\r\n").as_bytes()).expect("an answer");
         }
@@ -328,7 +334,7 @@ fn a_first_copy_that_is_cut_leaves_the_data() {
     });
     client.ask(&format!("REPLICAOF 127.0.0.1 {port}"));
     let asked = master.join().expect("a master");
-    assert_eq!((&*asked[0], &*asked[4]), ("PING", "PSYNC ? -1"));
+    assert_eq!((&*asked[0], &*asked[5]), ("PING", "PSYNC ? -1"));
     client.until("INFO replication", "nokv_master_link_error:");
     assert_eq!(client.parts("GET before"), ["1"]);
     assert_eq!(client.ask("REPLICAOF NO ONE"), "+OK");
