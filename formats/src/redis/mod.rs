@@ -27,7 +27,7 @@
 //! building := space u8         system "building" + collection u64: elements of a collection that has no head yet
 //! stale  := space u8, key      system "stale" + collection u64: a key whose popped elements may still have rows
 //! load   := file name          system "load": a load from this file is incomplete
-//! started := nothing           system "started": never load a file automatically
+//! started := [32 x u8]         system "started": never load a file automatically; the fingerprint of the last dump
 //! master := offset u64, db u8, history 40 x u8    system "master": replication id and applied offset of the master,
 //!                              and the database that its stream has selected
 //! function := bytes            system "function" + name: the text of a library of functions

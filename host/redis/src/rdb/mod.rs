@@ -4,6 +4,7 @@
 pub mod dump;
 pub mod file;
 pub mod functions;
+mod known;
 pub mod load;
 mod rules;
 pub mod save;

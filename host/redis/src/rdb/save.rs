@@ -5,6 +5,7 @@
 //! a. `dump.rdb.tmp` written and synced     crash: the next save overwrites it
 //! b. renamed to `dump.rdb`                 crash: the old file or the new one, each complete
 //! c. the directory synced
+//! d. its fingerprint stored                crash before: the next start warns of an unknown dump
 //! ```
 //! Durability comes from the database itself, which is synced before a. The file is only an export.
 
@@ -21,6 +22,7 @@ use nokv_core::vfs::Vfs;
 use nokv_db::StdFs;
 
 use super::dump::{Source, Written, not_written, write};
+use super::known::fingerprint;
 use super::start::note_started;
 use crate::commands::Call;
 use crate::commands::args::is;
@@ -37,7 +39,8 @@ const RUNNING: Fail = Fail::of("ERR Background save already in progress");
 /// A save in progress.
 struct Running {
     thread: JoinHandle<()>,
-    result: Receiver<Answer<Written>>,
+    /// The statistics and the fingerprint of the file.
+    result: Receiver<Answer<(Written, Vec<u8>)>>,
     stop: Arc<AtomicBool>,
     since: Instant,
     /// The seq of the last write in the snapshot.
@@ -54,6 +57,8 @@ pub struct Saver {
     waiting: Vec<u64>,
     /// A save is scheduled.
     is_wanted: bool,
+    /// The fingerprint of the last dump, until it is stored.
+    unrecorded: Option<Vec<u8>>,
     /// The error of the last save, if it failed.
     pub failure: Option<String>,
     /// When the last successful save ended, in Unix seconds; 0 if none.
@@ -173,6 +178,7 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let run = move || {
         let written =
             backend.sync().map_err(Fail::from).and_then(|_| write_via(&source, &path, &suffix, &stop_flag));
+        let written = written.and_then(|written| fingerprint(&path).map(|known| (written, known)));
         // Release the snapshot and the backend before reporting completion.
         drop((source, backend));
         let _ = sender.send(written);
@@ -252,7 +258,8 @@ impl Server {
             saver.seconds = Some(seconds);
             saver.failure = result.as_ref().err().map(|fail| fail.line().into_owned());
             match &result {
-                Ok(written) => {
+                Ok((written, known)) => {
+                    saver.unrecorded = (!self.keys.is_shared()).then(|| known.clone());
                     (saver.at_unix, saver.seq) = (now_ms() / 1000, seq);
                     saver.changes -= running.changes;
                     saver.saves += 1;
@@ -273,6 +280,13 @@ impl Server {
         }
         // A dump of a half-loaded database must not replace the last good one.
         let may_start = self.state.saver.running.is_none() && self.state.loading.is_none();
+        if may_start
+            && self.state.saver.unrecorded.is_some()
+            && !self.are_writes_stopped()
+            && let Some(known) = self.state.saver.unrecorded.take()
+        {
+            self.record_dump(known);
+        }
         if may_start && std::mem::take(&mut self.state.saver.is_wanted) {
             self.begin();
             let started = start(&mut self.keys, &mut self.state).and_then(|_| self.commit_deletions());

@@ -294,7 +294,12 @@ impl Bound {
         state.scripts.libraries.restore(backend.as_ref())?;
         state.remote_status.host.clone_from(&self.host);
         let clock = Clock::of(&*backend);
-        let server = Server { keys, state, clock };
+        let mut server = Server { keys, state, clock };
+        if to_load.is_none()
+            && let Some(warning) = server.ignore_dump()?
+        {
+            tracing::warn!("{warning}");
+        }
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));
         let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
         let start_worker = |work| drop(tokio::task::spawn_blocking(work));

@@ -24,8 +24,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use nokv_core::formats::redis::{SPACES, SYSTEM_FUNCTION, SYSTEM_LOAD, SYSTEM_MASTER, SYSTEM_STARTED};
 
 use super::file::{Checked, check};
+use super::known::fingerprint;
 use super::load::{Expired, Loaded, load};
 use crate::fail::{Answer, Fail};
+use crate::replication::follow::SYNC_FILE;
 use crate::store::backend::{Backend, CommitError, Table};
 use crate::store::keyspace::Keyspace;
 
@@ -142,6 +144,7 @@ pub fn fill(
     clear(&mut keys)?;
     keys.txn().set(Table::System, SYSTEM_LOAD, name.as_bytes().to_vec());
     committed(keys.commit())?;
+    let known = (name != SYNC_FILE).then(|| fingerprint(&path)).transpose()?;
     let mut loaded = Loaded::default();
     let mut look = |loaded: &Loaded| {
         progress.bytes.store(loaded.bytes, Ordering::Relaxed);
@@ -156,7 +159,10 @@ pub fn fill(
         .map_err(|trouble| Fail::text(format!("ERR {}: {trouble}", path.display())))?;
     keys.begin(now);
     keys.txn().delete(Table::System, SYSTEM_LOAD);
-    keys.txn().set(Table::System, SYSTEM_STARTED, Vec::new());
+    note_started(&mut keys)?;
+    if let Some(known) = known {
+        keys.txn().set(Table::System, SYSTEM_STARTED, known);
+    }
     note(&mut keys, &loaded);
     committed(keys.commit())?;
     // ORDER: sync before the caller may delete the file.
