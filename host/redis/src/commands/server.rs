@@ -3,7 +3,6 @@
 //! Every acknowledged write is in the WAL. `SAVE` and `BGSAVE` sync it regardless of `appendfsync`, and
 //! export an RDB file.
 
-use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply, connection};
 use crate::rdb::save;
 
@@ -67,7 +66,7 @@ pub const COMMANDS: &[Command] = &[
             .and(Flags::STALE)
             .and(Flags::ALLOW_BUSY)
             .and(Flags::KEYLESS),
-        handler: shutdown,
+        handler: crate::server::shutdown::shutdown,
         summary: "Stops the server cleanly.",
         usage: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
         ..SERVER
@@ -179,26 +178,6 @@ fn lastsave(call: &mut Call<'_>) -> Answer<Reply> {
     let started =
         (call.keys.wall_time(call.keys.now()) / 1000).saturating_sub(call.state.started.elapsed().as_secs());
     Ok(Reply::count(if saved == 0 { started } else { saved }))
-}
-
-fn shutdown(call: &mut Call<'_>) -> Answer<Reply> {
-    let mut aborts = false;
-    for word in &call.args[1..] {
-        if is(word, "abort") && call.args.len() == 2 {
-            aborts = true;
-        } else if !["nosave", "save", "now", "force"].iter().any(|known| is(word, known)) {
-            return Err(Fail::SYNTAX);
-        }
-    }
-    let has = |name| call.args[1..].iter().any(|word| is(word, name));
-    if has("save") && has("nosave") {
-        return Err(Fail::SYNTAX);
-    }
-    if aborts {
-        return Err(Fail::of("ERR No shutdown in progress."));
-    }
-    call.state.shutdown = true;
-    Ok(Reply::None)
 }
 
 fn monitor(call: &mut Call<'_>) -> Answer<Reply> {

@@ -87,6 +87,11 @@ impl Saver {
         self.running.is_some() || self.is_wanted
     }
 
+    /// Asks for a save that starts after any running one.
+    pub(crate) const fn schedule(&mut self) {
+        self.is_wanted = true;
+    }
+
     /// Cancels any running or scheduled save and joins its thread.
     pub fn stop(&mut self) {
         self.is_wanted = false;

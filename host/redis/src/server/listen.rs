@@ -324,14 +324,17 @@ impl Bound {
         }
         accepting.extend(self.tls.map(|tls| tokio::task::spawn_local(tls.watch())));
         accepting.extend(self.unix.map(|unix| tokio::task::spawn_local(unix.accept(shared.clone()))));
-        let mut stop = stop;
+        let (mut stop, mut is_signalled) = (stop, false);
         let mut ticks = tokio::time::interval(TICK);
         // After a pause of the process, a burst of ticks would count as a long silence of the cluster.
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let done = shared.server.borrow().state.jobs.done.clone();
         loop {
             tokio::select! {
-                _ = &mut stop => break,
+                _ = &mut stop, if !is_signalled => {
+                    is_signalled = true;
+                    shared.server.borrow_mut().state.stop_for_signal();
+                }
                 () = done.notified() => shared.server.borrow_mut().poll_threads(),
                 _ = ticks.tick() => {
                     shared.server.borrow_mut().tick();
@@ -340,6 +343,7 @@ impl Bound {
                     expire(&shared).await;
                 }
             }
+            shared.server.borrow_mut().state.advance_shutdown();
             if shared.server.borrow().state.shutdown {
                 break;
             }

@@ -60,6 +60,7 @@ pub(crate) mod remote;
 pub(crate) mod request;
 pub mod room;
 mod saturation;
+pub(crate) mod shutdown;
 pub mod socket;
 pub mod state;
 pub mod steps;

@@ -114,6 +114,7 @@ pub struct State {
     pub pause: Option<Pause>,
     /// Shutdown was requested.
     pub shutdown: bool,
+    pub(super) stopping: Option<super::shutdown::Stopping>,
     /// Background jobs.
     pub jobs: Jobs,
     /// Connections of MIGRATE.
@@ -208,6 +209,7 @@ impl State {
             files_kept: 0,
             pause: None,
             shutdown: false,
+            stopping: None,
             jobs: Jobs::default(),
             migrations: Arc::default(),
             saver: Saver::default(),
@@ -399,9 +401,9 @@ impl State {
         }
     }
 
-    /// Ends `CLIENT PAUSE` and wakes all clients.
+    /// Ends `CLIENT PAUSE` and wakes all clients. During a shutdown, writes stay paused.
     pub fn end_pause(&mut self) {
-        self.pause = None;
+        self.pause = self.stopping.is_some().then(|| Pause { until: Instant::now(), is_for_all: false });
         self.resume_tasks();
         self.clients.values().for_each(|client| client.borrow().wake.notify_one());
     }

@@ -119,7 +119,7 @@ use Takes::{Memory, Number, Numbers, OneOf, Only, Some as SomeOf, Text, Title, T
 const INT: i64 = i32::MAX as i64;
 const LONG: i64 = i64::MAX;
 const SIZE: u64 = i64::MAX as u64;
-const SIGNALS: &[&str] = &["default", "save", "nosave", "now", "force", "safe", "failover"];
+pub(super) const SIGNALS: &[&str] = &["default", "save", "nosave", "now", "force", "safe", "failover"];
 
 /// The compatibility settings.
 pub const NOTED: &[Setting] = &[
@@ -277,8 +277,6 @@ pub const NOTED: &[Setting] = &[
     also("server-cpulist", at_start("server_cpulist", "", Text)),
     at_start("set-proc-title", "yes", Truth),
     noted("shutdown-on-sigint", "default", SomeOf(SIGNALS)),
-    noted("shutdown-on-sigterm", "default", SomeOf(SIGNALS)),
-    noted("shutdown-timeout", "10", Number(0, INT)),
     noted("slot-migration-max-failover-repl-bytes", "0", Text),
     noted("slowlog-entry-max-argc", "32", Number(2, INT)),
     noted("slowlog-entry-max-string-len", "128", Memory(1, SIZE)),

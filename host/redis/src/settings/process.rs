@@ -1,5 +1,6 @@
 //! The settings of files, durability, logs and diagnostics.
 
+use super::noted::{SIGNALS, Takes};
 use super::values::{LONG, keep_as_text, number, one_of, optional, path, shown, sync_name, truth, yes_or_no};
 use super::{Setting, also, at_start, live, shared};
 use crate::config::{IO_THREADS, LogLevel, RDB_TARGET, Supervised, SyncPolicy};
@@ -197,6 +198,23 @@ pub(super) const SETTINGS: &[Setting] = &[
             },
         )
     },
+    Setting {
+        is_list: true,
+        ..as_text!(
+            live,
+            "shutdown-on-sigterm",
+            "default",
+            Takes::Some(SIGNALS),
+            "Options of SHUTDOWN that apply to SIGTERM and SIGINT: `save`, `now`, `force`"
+        )
+    },
+    as_text!(
+        live,
+        "shutdown-timeout",
+        "10",
+        Takes::Number(0, i64::from(i32::MAX)),
+        "Seconds for which a shutdown waits for replicas to catch up"
+    ),
     also(
         "commandlog-execution-slower-than",
         live(

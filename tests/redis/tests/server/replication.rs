@@ -617,3 +617,49 @@ fn a_snapshot_waits_for_a_running_script() {
     client.until("INFO replication", "master_link_status:up");
     assert_eq!(client.ask("GET before"), "nil");
 }
+
+#[test]
+fn shutdown_save_and_a_signal_with_save_dump_the_last_write() {
+    for conf in ["", "shutdown-on-sigterm save"] {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let mut ours = Ours::start(dirs[0].path(), conf);
+        let mut client = Client::new(ours.at);
+        assert_eq!(["SET k old", "SAVE", "SET k new"].map(|command| client.ask(command)), ["+OK"; 3]);
+        if conf.is_empty() {
+            assert!(client.call("SHUTDOWN SAVE").is_err(), "the connection ends without a reply");
+        } else {
+            ours.end();
+        }
+        std::fs::copy(dirs[0].path().join("dump.rdb"), dirs[1].path().join("dump.rdb")).expect("a dump");
+        let copy = Ours::start(dirs[1].path(), "");
+        Client::new(copy.at).until("GET k", "new");
+    }
+}
+
+#[test]
+fn shutdown_save_that_cannot_write_fails_unless_it_is_forced() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ours = Ours::start(dir.path(), "");
+    let mut client = Client::new(ours.at);
+    std::fs::create_dir(dir.path().join("dump.rdb.tmp")).expect("a directory");
+    assert!(client.ask("SHUTDOWN SAVE").starts_with("-ERR Errors trying to SHUTDOWN"));
+    assert_eq!(client.ask("SET k v"), "+OK");
+    assert!(client.call("SHUTDOWN SAVE FORCE").is_err());
+}
+
+#[test]
+fn shutdown_waits_for_a_lagging_replica_and_can_be_aborted() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let master = Ours::start(dirs[0].path(), "shutdown-timeout 120");
+    let replica = Ours::start(dirs[1].path(), &format!("replicaof 127.0.0.1 {}", master.at.port()));
+    let (mut there, mut here) = (Client::new(master.at), Client::new(replica.at));
+    here.until("INFO replication", "master_link_status:up");
+    assert_eq!([here.ask("CLIENT PAUSE 600000 WRITE"), there.ask("SET k last")], ["+OK"; 2]);
+    there.send("SHUTDOWN");
+    Client::new(master.at).until("SHUTDOWN ABORT", "+OK");
+    assert!(there.reply().starts_with("-ERR Errors trying to SHUTDOWN"));
+    there.send("SHUTDOWN");
+    assert_eq!(here.ask("CLIENT UNPAUSE"), "+OK");
+    assert!(there.read().is_err());
+    assert_eq!(here.parts("GET k"), ["last"]);
+}

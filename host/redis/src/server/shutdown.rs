@@ -1,0 +1,147 @@
+//! What precedes the end of the server, after `SHUTDOWN` or a signal.
+//!
+//! ```text
+//! a. pause writes
+//! b. wait until the replicas have them all      not with NOW; at most shutdown-timeout
+//! c. write a dump                               only with SAVE
+//! ```
+//! If c fails without `FORCE`, the command fails and the server goes on. After a signal it ends with an error instead:
+//! its data is durable without the dump.
+
+use std::time::{Duration, Instant};
+
+use super::state::{Pause, State};
+use crate::commands::Call;
+use crate::commands::args::is;
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
+
+const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
+
+/// A shutdown in progress. Writes stay paused while it exists.
+#[derive(Default)]
+pub(super) struct Stopping {
+    /// The clients that are blocked in `SHUTDOWN`.
+    clients: Vec<u64>,
+    /// The deadline of step b, until that step ends.
+    replicas_until: Option<Instant>,
+    saves: bool,
+    is_save_scheduled: bool,
+    is_forced: bool,
+    is_signalled: bool,
+}
+
+/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`.
+pub(crate) fn shutdown(call: &mut Call<'_>) -> Answer<Reply> {
+    let args = call.args;
+    let has = |name: &'static str| args[1..].iter().any(|word| is(word, name));
+    if args.len() == 2 && has("abort") {
+        if call.state.stopping.as_ref().is_none_or(|stopping| stopping.is_signalled) {
+            return Err(Fail::of("ERR No shutdown in progress."));
+        }
+        call.state.cancel_shutdown();
+        return Ok(Reply::Ok);
+    }
+    let is_known = |word: &&[u8]| ["nosave", "save", "now", "force"].iter().any(|known| is(word, known));
+    if !args[1..].iter().all(is_known) || (has("save") && has("nosave")) {
+        return Err(Fail::SYNTAX);
+    }
+    if call.state.can_stop_at_once(has) {
+        call.state.shutdown = true;
+        return Ok(Reply::None);
+    }
+    let id = call.client.borrow().id;
+    call.state.begin_shutdown(has).clients.push(id);
+    Ok(call.wait_for(&[], 0.0, Reply::Error(FAILED.into())))
+}
+
+impl State {
+    /// `has` says whether the request has an option. A script that does not end must not delay the stop.
+    fn can_stop_at_once(&self, has: impl Fn(&'static str) -> bool) -> bool {
+        let saves =
+            has("save") || (!has("nosave") && self.stopping.as_ref().is_some_and(|stopping| stopping.saves));
+        !saves && (has("now") || self.replicas().next().is_none() || self.slow_script().is_some())
+    }
+
+    fn begin_shutdown(&mut self, has: impl Fn(&'static str) -> bool) -> &mut Stopping {
+        let seconds = self.config.text_of("shutdown-timeout").parse::<u64>().unwrap_or(0);
+        self.pause.get_or_insert(Pause { until: Instant::now(), is_for_all: false });
+        let stopping = self.stopping.get_or_insert_default();
+        stopping.replicas_until = (!has("now")).then(|| Instant::now() + Duration::from_secs(seconds));
+        stopping.saves = has("save") || (stopping.saves && !has("nosave"));
+        stopping.is_forced |= has("force");
+        stopping
+    }
+
+    pub(super) fn stop_for_signal(&mut self) {
+        let options = self.config.text_of("shutdown-on-sigterm");
+        let has = |name: &'static str| options.split(' ').any(|word| word == name);
+        if has("safe") || has("failover") {
+            tracing::warn!("shutdown-on-sigterm: safe and failover apply only to a Valkey cluster");
+        }
+        if self.can_stop_at_once(has) {
+            self.shutdown = true;
+        } else {
+            self.begin_shutdown(has).is_signalled = true;
+        }
+    }
+
+    /// Takes the next step of a shutdown in progress, and sets `shutdown` after the last.
+    pub(super) fn advance_shutdown(&mut self) {
+        if self.stopping.is_none() {
+            return;
+        }
+        let is_behind = self.is_committing()
+            || self.replicas_shown().iter().any(|replica| replica.offset < self.replication.offset);
+        let cannot_save = self.loading.is_some() || self.slow_script().is_some();
+        let Some(stopping) = &mut self.stopping else { return };
+        if is_behind && stopping.replicas_until.is_some_and(|until| Instant::now() < until) {
+            return;
+        }
+        if stopping.replicas_until.take().is_some() && is_behind {
+            tracing::warn!("shutdown-timeout has passed, and a replica may lack the last writes");
+        }
+        let failure = if !stopping.saves {
+            None
+        } else if cannot_save {
+            Some("a load or a script is running".to_owned())
+        } else {
+            if !std::mem::replace(&mut stopping.is_save_scheduled, true) {
+                self.saver.schedule();
+            }
+            if self.saver.is_busy() {
+                return;
+            }
+            self.saver.failure.clone()
+        };
+        if let Some(error) = failure {
+            let error = format!("no dump was written for the shutdown: {error}");
+            tracing::error!("{error}");
+            match (stopping.is_forced, stopping.is_signalled) {
+                (true, _) => {}
+                // A failure during a load would mean that the load has ended.
+                (false, true) if self.loading.is_some() => {}
+                (false, true) => self.failure = Some(error),
+                (false, false) => return self.cancel_shutdown(),
+            }
+        }
+        let clients = std::mem::take(&mut stopping.clients);
+        self.answer_shutdown(&clients, || Reply::None);
+        self.shutdown = true;
+    }
+
+    /// The next tick ends the pause, unless `CLIENT PAUSE` has asked for a longer one.
+    fn cancel_shutdown(&mut self) {
+        if let Some(stopping) = self.stopping.take() {
+            self.answer_shutdown(&stopping.clients, || Reply::Error(FAILED.into()));
+        }
+    }
+
+    fn answer_shutdown(&mut self, clients: &[u64], reply: fn() -> Reply) {
+        for id in clients {
+            if let Some(client) = self.clients.get(id).cloned() {
+                self.stop_waiting(&client, Some(reply()));
+            }
+        }
+    }
+}
