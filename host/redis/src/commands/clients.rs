@@ -389,7 +389,15 @@ pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: boo
             _ => return Err(Fail::SYNTAX),
         }
     }
-    let mut killed = 0;
+    // The link to a master is not among the clients. The signal makes the replica connect again.
+    let ends_link = of_kind == Some(Kind::Master)
+        && pairs.len() == 1
+        && state.is_standalone()
+        && state.replication.link.state == crate::replication::LinkState::Up;
+    if ends_link && acts {
+        state.replication.changed.notify_one();
+    }
+    let mut killed = usize::from(ends_link);
     for client in state.clients.values() {
         let mut client = client.borrow_mut();
         let is_meant = id.is_none_or(|id| id == client.id)

@@ -663,3 +663,16 @@ fn shutdown_waits_for_a_lagging_replica_and_can_be_aborted() {
     assert!(there.read().is_err());
     assert_eq!(here.parts("GET k"), ["last"]);
 }
+
+#[test]
+fn client_kill_type_master_makes_the_replica_reconnect() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let ours = Ours::start(dir.path(), &format!("replicaof 127.0.0.1 {port}"));
+    let (mut link, mut client) = (accept_replica(&listener).0, Client::new(ours.at));
+    link.send_raw(&full_sync(b"")).expect("a snapshot");
+    client.until("INFO replication", "master_link_status:up");
+    assert_eq!(client.ask("CLIENT KILL TYPE master"), ":1");
+    assert_eq!(accept_replica(&listener).1, format!("PSYNC {HISTORY} 1"));
+}
