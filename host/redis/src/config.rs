@@ -375,15 +375,6 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Logs the configured settings that have no effect.
-    pub(crate) fn log_ignored_settings(&self) {
-        let is_noted = |name: &&str| crate::settings::find(name).is_some_and(|setting| setting.is_noted());
-        let names: Vec<&str> = self.noted.keys().copied().filter(is_noted).collect();
-        if !names.is_empty() {
-            tracing::info!(settings = names.join(" "), "these settings change nothing here");
-        }
-    }
-
     /// A warning for an operator who may rely on the periodic dumps of Redis.
     pub(crate) fn save_warning(&self) -> Option<String> {
         let dump = self.dir.join(&self.dump_file);

@@ -161,6 +161,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         )));
     }
     apply(call.state, &old);
+    done.iter().for_each(|name| call.state.config.warn_if_ignored(name));
     if is_shared {
         let stored =
             done.iter().filter(|name| **name != "requirepass").filter_map(|name| settings::find(name));

@@ -1,13 +1,21 @@
 //! The settings of encodings, eviction and keyspace events.
 
-use super::values::{count, keep_as_text, memory, number, one_of, only, truth, yes_or_no};
-use super::{Setting, also, at_start, fixed, live, shared};
+use super::values::{count, keep_as_text, memory, number, one_of, truth, yes_or_no};
+use super::{Setting, also, at_start, live, shared};
 use crate::config::{CHUNK_ALL_DATABASES, OPTIMIZED_FORMAT};
 use crate::eviction::Policy;
 use crate::notify;
 
 pub(super) const SETTINGS: &[Setting] = &[
-    fixed("databases", "Only `16`", |_| "16".into(), |_, v| only(v, "16")),
+    live(
+        "databases",
+        "Always `16`; a lower number is accepted with a warning",
+        |_| "16".into(),
+        |c, v| {
+            keep_as_text(c, "databases", (number(v, 1, 16)? < 16).then_some(v));
+            Ok(())
+        },
+    ),
     also(
         "hash-max-ziplist-entries",
         shared(

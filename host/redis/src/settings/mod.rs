@@ -1,6 +1,6 @@
 //! The table of settings: parsing, formatting and whether each can change at runtime.
 //!
-//! 1. A fixed setting accepts only its one supported value, such as `databases 16`. Other
+//! 1. A fixed setting accepts only its one supported value, such as `cluster-enabled no`. Other
 //!    values and unknown names are rejected. Settings that affect no reply are in [`noted`].
 //! 2. A value is validated before it is stored.
 
@@ -31,6 +31,7 @@ macro_rules! as_text {
 mod backup;
 mod clients;
 mod data;
+mod ignored;
 pub mod noted;
 mod process;
 mod replication;
@@ -136,15 +137,6 @@ const fn setting(name: &'static str, is_mutable: bool, help: &'static str, how: 
 
 const fn also(alias: &'static str, setting: Setting) -> Setting {
     Setting { alias, ..setting }
-}
-
-const fn fixed(
-    name: &'static str,
-    help: &'static str,
-    get: fn(&Config) -> String,
-    set: fn(&mut Config, &str) -> Result<(), String>,
-) -> Setting {
-    setting(name, true, help, How::Field { get, set })
 }
 
 const fn at_start(

@@ -1,5 +1,5 @@
 //! Redis settings accepted only for compatibility: snapshots, defragmentation, memory tuning. They
-//! affect no reply, but are validated as in Redis and returned by `CONFIG GET`.
+//! are validated as in Redis and returned by `CONFIG GET`. The module `ignored` warns of those that matter.
 //!
 //! An entry of the same name in [`super::SETTINGS`] takes precedence.
 
@@ -286,7 +286,7 @@ pub const NOTED: &[Setting] = &[
     noted("stream-idmp-maxsize", "100", Only("100", "use XCFGSET on each stream")),
     Setting { is_shared: true, ..noted("stream-node-max-bytes", "4096", Memory(0, SIZE)) },
     noted("stream-node-max-entries", "100", Number(0, LONG)),
-    at_start("syslog-enabled", "no", Only("no", "the log goes to logfile or standard error")),
+    at_start("syslog-enabled", "no", Truth),
     at_start("syslog-facility", "local0", Text),
     at_start("syslog-ident", "redis", Text),
     at_start(
@@ -358,7 +358,7 @@ mod tests {
             ("proc-title-template", "{title} {port}", Some("{title} {port}")),
             ("proc-title-template", "{nonsense}", None),
             ("proc-title-template", "{title", None),
-            ("syslog-enabled", "yes", None),
+            ("syslog-enabled", "yes", Some("yes")),
             ("slave-priority", "3", Some("3")),
         ] {
             let setting = super::super::find(name).expect("a setting");
