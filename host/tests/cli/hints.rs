@@ -217,3 +217,16 @@ fn commands_refuse_a_database_that_is_loaded_in_part() {
         assert!(said.contains("has loaded only a part of dump.rdb"), "{said}");
     }
 }
+
+#[test]
+fn commands_find_the_database_in_the_subdirectory_of_a_server() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = dir.path();
+    fs::create_dir(dir.join("data")).expect("a writable directory");
+    fs::write(dir.join("data/users.acl"), "").expect("a writable directory");
+    ok(dir, &["set", "--workdir", "data/nokv", "k", "v"]);
+    assert_eq!(ok(dir, &["get", "--workdir", "data", "k"]), "v\n");
+    for args in [&["check"][..], &["stats"], &["backup", "copies"], &["del", "k"]] {
+        assert!(nokv(dir, &[args, &["--workdir", "data"]].concat()).status.success(), "{args:?}");
+    }
+}

@@ -6,7 +6,7 @@ use nokv_db::Options;
 
 use crate::args::{Cli, Command, help};
 use crate::session::Session;
-use crate::store::{Backend, Failure, Result, Store, location};
+use crate::store::{Backend, Failure, Result, Store, db, location};
 
 pub(crate) mod cluster;
 pub(crate) mod data;
@@ -34,7 +34,13 @@ impl<B: Backend> Session<'_, B> {
             _ => {}
         }
         let from_config = self.load_config(cli)?;
-        let workdir = cli.workdir.clone().or(from_config);
+        let workdir = cli.workdir.clone().or(from_config).map(|dir| match &cli.command {
+            Command::Serve(_) | Command::Cluster(_) => dir,
+            // The server also needs the outer directory, for its dumps.
+            #[cfg(feature = "redis")]
+            Command::Redis(_) => dir,
+            _ => db::locate(&dir),
+        });
         let workdir = workdir.as_deref();
         match &cli.command {
             Command::Options(args) => self.options(workdir, args),

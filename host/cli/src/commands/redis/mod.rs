@@ -332,6 +332,8 @@ impl<B: Backend> Session<'_, B> {
             false => dir.to_owned(),
         };
         config.dir = std::path::absolute(&home).unwrap_or(home);
+        let located = crate::store::db::locate(dir);
+        let dir = if self.is_gateway { dir } else { located.as_path() };
         if process::should_daemonize(config.daemonize) {
             let said = process::start_background()?;
             return self.out.write_all(&said).map_err(|error| Failure::output(&error));

@@ -76,6 +76,15 @@ pub(crate) fn beside_others(dir: &Path, has_others: bool) -> std::path::PathBuf 
     if is_free { dir.to_owned() } else { dir.join("nokv") }
 }
 
+/// Returns the subdirectory `nokv` if a Redis server has put the database of `dir` there, and otherwise `dir`.
+pub(crate) fn locate(dir: &Path) -> std::path::PathBuf {
+    let below = dir.join("nokv");
+    // A database that has lost its manifest still has its log.
+    let is_taken =
+        |dir: &Path| is_database(dir) || dir.join("wal").is_dir() || dir.join("cluster.json").exists();
+    if is_taken(&below) && !is_taken(dir) { below } else { dir.to_owned() }
+}
+
 /// Returns whether the database belongs to a Redis replica. Its master then controls expiry and may extend a TTL.
 fn follows_a_master(db: &Db) -> std::result::Result<bool, Error> {
     let Some(system) = db.cf(redis::FAMILY_SYSTEM) else { return Ok(false) };

@@ -39,7 +39,9 @@ impl<B: Backend> Session<'_, B> {
             }
         }
         match command {
-            Flash::Build(args) => self.build_image(workdir.ok_or_else(unnamed)?, args),
+            Flash::Build(args) => {
+                self.build_image(&crate::store::db::locate(workdir.ok_or_else(unnamed)?), args)
+            }
             Flash::Info { image } => self.answer(&describe(&files::read(image)?, image)?),
             Flash::Check(source) => self.check_image(source),
             Flash::Get { source, key } => in_copy(source, &mut |dir, _| self.get(dir, key)),
