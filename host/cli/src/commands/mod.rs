@@ -85,7 +85,7 @@ impl<B: Backend> Session<'_, B> {
             Command::Set(args) => self.set(dir, args),
             Command::Del(args) => self.del(dir, args),
             Command::Manifest => self.inspect(dir, B::Store::manifest),
-            Command::Vlog => self.inspect(dir, B::Store::vlog),
+            Command::Vlog => self.vlog(dir),
             Command::Regions => self.regions(dir),
             Command::Workload(args) => self.workload(dir, args),
             #[cfg(feature = "redis")]

@@ -60,6 +60,7 @@ impl<B: Backend> Session<'_, B> {
             None => {
                 let dir = self.named(dir)?;
                 let stats = self.backend.look(dir, &B::Store::stats)?;
+                self.note_running_node(dir, "entries and sizes omit them")?;
                 (stats, Json::Null, format!("{} (files only: counters are 0)", dir.display()))
             }
         };
@@ -78,6 +79,19 @@ impl<B: Backend> Session<'_, B> {
             lines.extend(screen::lines(&json!({ "health": without_lists(health) }), now()));
         }
         self.print(&lines)
+    }
+
+    pub(crate) fn vlog(&mut self, dir: &Path) -> Result<()> {
+        self.note_running_node(dir, "every value counts as live")?;
+        self.inspect(dir, B::Store::vlog)
+    }
+
+    fn note_running_node(&mut self, dir: &Path, effect: &str) -> Result<()> {
+        if !dir.to_str().is_some_and(crate::store::db::is_running_node) {
+            return Ok(());
+        }
+        let next = "nokv stats --expvar URL has current figures";
+        self.note(&format!("this node is running and has not flushed its latest writes, so {effect}: {next}"))
     }
 
     pub(crate) fn inspect(&mut self, dir: &Path, ask: fn(&B::Store) -> Result<Json>) -> Result<()> {

@@ -110,6 +110,13 @@ pub(super) fn in_use(dir: &str) -> Option<Error> {
     }
 }
 
+/// Returns whether a cluster node has the database open. Its latest writes are then only in memory and in its Raft log,
+/// which a read-only open does not apply.
+pub(crate) fn is_running_node(dir: &str) -> bool {
+    in_use(dir).is_some()
+        && StdFs::new().lock_note(&join(dir, LOCK)).unwrap_or_default().starts_with("nokv://")
+}
+
 /// Records in the lock file the URL at which this process serves the database in `dir`.
 pub(crate) fn announce(dir: &str, url: &str) {
     // Best effort: the URL only improves the error messages of other processes.
@@ -295,6 +302,7 @@ mod tests {
             ("nokv://127.0.0.1:20160", "use --pd-addr 127.0.0.1:20160 instead of --workdir,"),
         ] {
             announce(dir, url);
+            assert_eq!(is_running_node(dir), url.starts_with("nokv"));
             assert!(said().next.contains(call), "{url}: {}", said().next);
             assert!(said().next.contains(&format!("(kill {id})")), "{}", said().next);
         }

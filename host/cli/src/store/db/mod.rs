@@ -32,7 +32,7 @@ use crate::output::progress::Progress;
 #[cfg(feature = "cluster")]
 pub(crate) use failures::announce;
 use failures::{cut_note, finding, in_use, no_database, not_a_database, notes_of};
-pub(crate) use failures::{failure, is_database, node_failure, text_of};
+pub(crate) use failures::{failure, is_database, is_running_node, node_failure, text_of};
 #[cfg(feature = "cluster")]
 pub(crate) use key_names::{is_internal_value, key_text};
 #[cfg(feature = "cluster")]

@@ -17,7 +17,7 @@ use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
-use super::failures::{NODE_FAMILY, announce, failure, notes_of, text_of};
+use super::failures::{NODE_FAMILY, announce, failure, is_running_node, notes_of, text_of};
 use crate::output::progress::Progress;
 use crate::process::service::serve_source;
 use crate::store::{Failure, Result, Store, Visit, Walk};
@@ -218,7 +218,12 @@ impl Store for FileStore {
     fn stats(&self) -> Result<Json> {
         let stats = self.db.stats();
         // In a read-only open, counters would describe this command instead of the database's owner, so omit them.
-        let stats = if self.db.options().read_only { stats.of_files() } else { stats };
+        let mut stats = if self.db.options().read_only { stats.of_files() } else { stats };
+        if self.is_cluster_node() {
+            // A node's log is meant to consist of Raft records.
+            stats.wal.typed_record_warning = false;
+            stats.wal.typed_record_reason.clear();
+        }
         let mut stats = serde_json::to_value(stats)
             .map_err(|e| Failure::new(format!("statistics cannot be shown ({e})"), &self.dir, ""))?;
         self.add_format(&mut stats).map_err(|e| self.fail(&e))?;
@@ -311,6 +316,8 @@ impl Store for FileStore {
 
     fn vlog(&self) -> Result<Json> {
         let live = self.db.engine().value_log_live();
+        // Entries that a node has not flushed may refer to any value.
+        let is_unknown = is_running_node(&self.dir);
         let segments: Vec<Json> = self
             .db
             .engine()
@@ -319,6 +326,7 @@ impl Store for FileStore {
             .iter()
             .map(|s| {
                 let live = live.get(&(s.bucket, s.segment)).copied().unwrap_or(0);
+                let live = if is_unknown { s.size.saturating_sub(SEGMENT_HEADER_BYTES) } else { live };
                 json!({
                     "bucket": s.bucket,
                     "segment": s.segment,
