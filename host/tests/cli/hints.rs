@@ -156,6 +156,7 @@ fn beside_a_redis_server_commands_say_how_to_ask_it() {
         assert!(said.starts_with(&format!("nokv: process {id} has the database open: ")), "{args:?}: {said}");
         assert!(said.contains(&format!("use redis-cli -p {port} get KEY")), "{args:?}: {said}");
     }
+    assert!(refused(dir, &["backup", "copies", "--workdir", "db"]).contains("set nokv-backup"));
 
     stop(&server, &greeting);
     let ended = server.wait_with_output().expect("it runs");
@@ -228,5 +229,21 @@ fn commands_find_the_database_in_the_subdirectory_of_a_server() {
     assert_eq!(ok(dir, &["get", "--workdir", "data", "k"]), "v\n");
     for args in [&["check"][..], &["stats"], &["backup", "copies"], &["del", "k"]] {
         assert!(nokv(dir, &[args, &["--workdir", "data"]].concat()).status.success(), "{args:?}");
+    }
+}
+
+#[test]
+fn habits_from_redis_get_the_right_hint() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    fs::write(dir.path().join("more.conf"), "hz 10\nnonsense 1\n").expect("a writable directory");
+    for (line, hint) in [
+        ("redis redis.conf", "--config redis.conf"),
+        ("redis -p 1", "--port"),
+        ("redis --maxmemroy 1", "'--maxmemory'"),
+        ("redis --include more.conf", "more.conf line 2"),
+        ("version", "--version"),
+    ] {
+        let said = refused(dir.path(), &Vec::from_iter(line.split(' ')));
+        assert!(said.contains(hint), "{line}: {said}");
     }
 }

@@ -44,7 +44,7 @@ fn directories_of_nodes_and_clusters_that_are_down_lead_to_the_cluster() {
         String::from_utf8(output.stderr).expect("UTF-8")
     };
     let (first, _) = cluster.nodes().remove(0);
-    let use_address = format!("use --pd-addr {first} instead of --workdir");
+    let use_address = format!("use --cluster {first} instead of --workdir");
     let beside = refusal(&["get", "--workdir", node, "a"]);
     assert!(beside.contains("has the database open") && beside.contains(&use_address), "{beside}");
     assert_eq!(cluster.stop(), Some(0));

@@ -74,8 +74,26 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("completion", "completions"),
 ];
 
+/// Returns advice for a mistake where the most similar name would mislead.
+fn tip(error: &clap::Error) -> Option<String> {
+    let text = |kind: ContextKind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    #[cfg(feature = "redis")]
+    if error.kind() == clap::error::ErrorKind::UnknownArgument && text(ContextKind::Usage).contains(" redis")
+    {
+        return crate::commands::redis::settings::tip(&text(ContextKind::InvalidArg));
+    }
+    (text(ContextKind::InvalidSubcommand) == "version").then(|| "use 'nokv --version'".to_owned())
+}
+
 /// Adds a suggestion to an unknown-command error for synonyms and transposed letters, which clap does not find.
 pub(crate) fn suggest(mut error: clap::Error) -> clap::Error {
+    if let Some(tip) = tip(&error) {
+        for kind in [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand, ContextKind::Usage] {
+            error.remove(kind);
+        }
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        return error;
+    }
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let letters = |word: &str| {
         let mut letters: Vec<char> = word.chars().collect();

@@ -91,9 +91,11 @@ impl<B: Backend> Session<'_, B> {
             #[cfg(feature = "redis")]
             Command::Redis(args) => self.redis(dir, args),
             Command::Compact(args) => self.compact(dir, args),
-            Command::Checkpoint(args) if location::is_url(&args.to) => self.upload_checkpoint(dir, &args.to),
-            Command::Checkpoint(args) => self.checkpoint(dir, args),
-            Command::Backup(args) => self.back_up(dir, args),
+            Command::Checkpoint(args) if location::is_url(&args.to) => {
+                self.upload_checkpoint(dir, &args.to).map_err(db::advise_live_copy)
+            }
+            Command::Checkpoint(args) => self.checkpoint(dir, args).map_err(db::advise_live_copy),
+            Command::Backup(args) => self.back_up(dir, args).map_err(db::advise_live_copy),
             Command::Check => self.check(dir),
             Command::Repair(args) => self.repair(dir, args),
             // These commands need no directory and are dispatched in `run`.

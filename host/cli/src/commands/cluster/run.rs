@@ -36,16 +36,16 @@ pub(crate) fn run(
 ) -> Result<()> {
     if matches!(cli.command, Command::Hot(_) | Command::Pins(_)) {
         let next = "pass a node's metrics address with --expvar instead";
-        return Err(Failure::new("this command asks one process, not a cluster", "--pd-addr", next));
+        return Err(Failure::new("this command asks one process, not a cluster", "--cluster", next));
     }
     if !takes_cluster(&cli.command) {
         let next = "pass a directory with --workdir instead";
-        return Err(Failure::new("this command works on files, not on a cluster", "--pd-addr", next));
+        return Err(Failure::new("this command works on files, not on a cluster", "--cluster", next));
     }
     if cli.workdir.is_some() {
         let next = "use only one of them";
         return Err(Failure::new(
-            "--workdir and --pd-addr name two different databases",
+            "--workdir and --cluster name two different databases",
             "command line",
             next,
         ));
@@ -168,7 +168,7 @@ impl<B: Backend> Session<'_, B> {
             text += &format!("  redis-cli -h {host} -p {port} set hello world\n");
             local.set_redis(at.clone()).map_err(system)?;
         }
-        text += &format!("  nokv get --pd-addr {first} hello\n");
+        text += &format!("  nokv get --cluster {first} hello\n");
         text += &format!("  {} lists all addresses\n", dir.join(FILE).display());
         #[cfg(feature = "redis")]
         let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(client.clone());

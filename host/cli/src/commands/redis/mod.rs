@@ -177,7 +177,11 @@ pub(crate) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Confi
         let name = line.split(' ').next().unwrap_or_default().to_lowercase();
         let is_secret = name == "user" || name.ends_with("pass") || name.ends_with("auth");
         let shown = if is_secret { &name } else { line };
-        read.map_err(|error| wrong(&format!("--{shown}"), conf_file::ConfError { line: 0, ..error }))?;
+        read.map_err(|error| {
+            // An argument has no line number, but a file that it includes has.
+            let line = if error.file.is_some() { error.line } else { 0 };
+            wrong(&format!("--{shown}"), conf_file::ConfError { line, ..error })
+        })?;
     }
     Ok(Some(config))
 }
@@ -235,7 +239,7 @@ impl RedisArgs {
         all.extend(file.stores.iter().map(|store| store.address(scope)));
         all.retain(|address| !address.is_empty());
         if all.is_empty() {
-            let next = "add pd.addr, or pass the address of a node with --pd-addr";
+            let next = "add pd.addr, or pass the address of a node with --cluster";
             return Err(Failure::new("the file has no address", path.display().to_string(), next));
         }
         Ok(Some(all.join(",")))

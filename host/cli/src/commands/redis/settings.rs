@@ -99,6 +99,25 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
     out
 }
 
+/// Returns advice for an argument that `nokv redis` does not take.
+pub(crate) fn tip(arg: &str) -> Option<String> {
+    let Some(typed) = arg.strip_prefix("--") else {
+        return match arg {
+            "-p" => Some("use '--port PORT'".to_owned()),
+            _ if arg.starts_with('-') => None,
+            _ => Some(format!("pass a configuration file as '--config {arg}'")),
+        };
+    };
+    // The length of the part between the common prefix and the common suffix.
+    let distance = |name: &str| {
+        let prefix = name.bytes().zip(typed.bytes()).take_while(|(a, b)| a == b).count();
+        let suffix = name.bytes().rev().zip(typed.bytes().rev()).take_while(|(a, b)| a == b).count();
+        name.len().max(typed.len()).saturating_sub(prefix + suffix)
+    };
+    let (differing, name) = settings::all().map(|setting| (distance(setting.name), setting.name)).min()?;
+    (differing <= 2 && typed.len() > 3).then(|| format!("a similar setting exists: '--{name}'"))
+}
+
 fn is_named(arg: &OsStr) -> bool {
     arg.to_str().and_then(|arg| arg.strip_prefix("--")).is_some_and(is_setting)
 }

@@ -58,7 +58,7 @@ fn address_in(dir: &Path) -> Option<String> {
 fn ask_cluster(dir: &Path) -> String {
     let address = address_in(dir).unwrap_or_else(|| "HOST:PORT".to_owned());
     format!(
-        "use --pd-addr {address} instead of --workdir; nokv cluster --workdir {} starts it",
+        "use --cluster {address} instead of --workdir; nokv cluster --workdir {} starts it",
         dir.display()
     )
 }
@@ -91,7 +91,7 @@ pub(super) fn not_a_database(dir: &str) -> Option<Failure> {
 pub(crate) fn node_failure(dir: &Path) -> Failure {
     let next = match dir.parent().filter(|parent| address_in(parent).is_some()) {
         Some(parent) => ask_cluster(parent),
-        None => "use --pd-addr with the address of a running node instead of --workdir".to_owned(),
+        None => "use --cluster with the address of a running node instead of --workdir".to_owned(),
     };
     let what = "this is the directory of one node of a cluster, and the records belong to the cluster";
     Failure::new(what, dir.display().to_string(), next)
@@ -131,11 +131,20 @@ fn beside_holder(file: &str, pid: Option<u32>) -> String {
         Some(("redis", at)) => format!("it is a Redis server, so use {} get KEY,", redis_cli(at, "")),
         Some(("rediss", at)) => format!("it is a Redis server, so use {} get KEY,", redis_cli(at, " --tls")),
         Some(("nokv", at)) => {
-            format!("it is a node of a cluster, so use --pd-addr {at} instead of --workdir,")
+            format!("it is a node of a cluster, so use --cluster {at} instead of --workdir,")
         }
         _ => "if it is a Redis server, ask it with redis-cli; otherwise wait until it ends,".to_owned(),
     };
     format!("{ask} or stop it{kill}; stats, manifest, vlog and regions work while it runs")
+}
+
+/// Adapts the hint about a running Redis server to a command that copies the database.
+pub(crate) fn advise_live_copy(mut failure: Failure) -> Failure {
+    if failure.next.starts_with("it is a Redis server") {
+        failure.next =
+            "it is a Redis server: set nokv-backup, use nokv checkpoint --redis-addr, or stop it".into();
+    }
+    failure
 }
 
 /// Returns the `redis-cli` command line for a server at `HOST:PORT`.
@@ -299,7 +308,7 @@ mod tests {
             ("redis://0.0.0.0:6380", "use redis-cli -p 6380 get KEY,"),
             ("redis://[::1]:7", "use redis-cli -h ::1 -p 7 get KEY,"),
             ("rediss://10.0.0.1:7", "use redis-cli -h 10.0.0.1 -p 7 --tls get KEY,"),
-            ("nokv://127.0.0.1:20160", "use --pd-addr 127.0.0.1:20160 instead of --workdir,"),
+            ("nokv://127.0.0.1:20160", "use --cluster 127.0.0.1:20160 instead of --workdir,"),
         ] {
             announce(dir, url);
             assert_eq!(is_running_node(dir), url.starts_with("nokv"));
@@ -324,12 +333,12 @@ mod tests {
     fn directories_of_clusters_lead_to_the_cluster() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let node = dir.path().join("node-1");
-        assert!(node_failure(&node).next.starts_with("use --pd-addr with the address"));
+        assert!(node_failure(&node).next.starts_with("use --cluster with the address"));
         let file = r#"{"pd": ["127.0.0.1:20160", "127.0.0.1:20161"]}"#;
         std::fs::write(dir.path().join("cluster.json"), file).expect("a writable directory");
         let cluster = not_a_database(dir.path().to_str().expect("text")).expect("it is none");
         for said in [node_failure(&node), cluster] {
-            assert!(said.next.starts_with("use --pd-addr 127.0.0.1:20160 instead of --workdir"), "{said}");
+            assert!(said.next.starts_with("use --cluster 127.0.0.1:20160 instead of --workdir"), "{said}");
         }
     }
 

@@ -31,8 +31,8 @@ use super::{Access, Backend, CheckReport, RepairReport, RepairStep, Result, Stor
 use crate::output::progress::Progress;
 #[cfg(feature = "cluster")]
 pub(crate) use failures::announce;
+pub(crate) use failures::{advise_live_copy, failure, is_database, is_running_node, node_failure, text_of};
 use failures::{cut_note, finding, in_use, no_database, not_a_database, notes_of};
-pub(crate) use failures::{failure, is_database, is_running_node, node_failure, text_of};
 #[cfg(feature = "cluster")]
 pub(crate) use key_names::{is_internal_value, key_text};
 #[cfg(feature = "cluster")]

@@ -1,4 +1,4 @@
-//! Implements [`Backend`] and [`Store`] on a cluster, so that commands accept `--pd-addr` in place of `--workdir`.
+//! Implements [`Backend`] and [`Store`] on a cluster, so that commands accept `--cluster` in place of `--workdir`.
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -79,7 +79,7 @@ pub(crate) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: 
     while is_refused(addresses) {
         if Instant::now() >= end {
             let next =
-                "start the cluster (nokv cluster), or check --pd-addr; cluster.json lists the addresses";
+                "start the cluster (nokv cluster), or check --cluster; cluster.json lists the addresses";
             return Err(Failure::new("no node listens there", addresses.join(","), next));
         }
         std::thread::sleep(RETRY_INTERVAL);
@@ -91,9 +91,11 @@ pub(crate) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: 
 pub(crate) fn next_step(error: &ClusterError) -> &'static str {
     match error {
         ClusterError::NoCluster(_) => "bootstrap the cluster first with nokv cluster init",
-        ClusterError::Unreachable { .. } | ClusterError::Failed { .. } => {
-            "check that the node runs and that --pd-addr is its address"
+        ClusterError::Unreachable { .. } if error.to_string().contains("h2 protocol error") => {
+            "this may be a Redis, metrics or TLS port: --cluster takes the --addr of a running node"
         }
+        ClusterError::Unreachable { .. } => "check that the node runs and that --cluster is its address",
+        ClusterError::Failed { .. } => "see nokv cluster status and the log of that node",
         ClusterError::NoTime(why) if matches!(**why, ClusterError::Busy(_)) => {
             "try again, or see nokv cluster status"
         }
@@ -147,7 +149,7 @@ impl Backend for Clusters {
         let list: Vec<&str> = addresses.split(',').map(str::trim).filter(|addr| !addr.is_empty()).collect();
         let options = ClusterOptions { deadline_ms: self.deadline_ms, ..ClusterOptions::default() };
         let client = Client::new(&list, options)
-            .map_err(|error| Failure::new(error.to_string(), "--pd-addr", "use HOST:PORT of a node"))?;
+            .map_err(|error| Failure::new(error.to_string(), "--cluster", "use HOST:PORT of a node"))?;
         let waiting = Waiting::new(addresses.clone());
         if !self.is_server {
             wait_for_listener(&list, self.refused_for, &waiting)?;

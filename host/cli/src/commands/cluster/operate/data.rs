@@ -116,7 +116,7 @@ impl<B: Backend> Session<'_, B> {
             DataCommand::ConvertTtl => self.convert_ttl(&open()?),
             DataCommand::Promote => {
                 let next = "pass the database directory with --workdir instead";
-                Err(Failure::new("this command works on files, not on a cluster", "--pd-addr", next))
+                Err(Failure::new("this command works on files, not on a cluster", "--cluster", next))
             }
         }
     }

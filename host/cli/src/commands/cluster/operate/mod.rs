@@ -66,7 +66,7 @@ impl Admin {
         let deadline_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let options = ClusterOptions { deadline_ms, ..ClusterOptions::default() };
         let client = Client::new(addresses, options)
-            .map_err(|error| Failure::new(error.to_string(), "--pd-addr", "use HOST:PORT of a node"))?;
+            .map_err(|error| Failure::new(error.to_string(), "--cluster", "use HOST:PORT of a node"))?;
         let waiting = Waiting::new(addresses.join(","));
         let list: Vec<&str> = addresses.iter().map(String::as_str).collect();
         wait_for_listener(&list, REFUSED_TIMEOUT.min(timeout), &waiting)?;
@@ -109,7 +109,7 @@ impl Admin {
         match error {
             ClusterError::Busy(_) => self.timed_out("the operation has not completed"),
             ClusterError::NoCluster(_) => {
-                let next = "bootstrap one from the new nodes: nokv cluster init --pd-addr HOST:PORT,...";
+                let next = "bootstrap one from the new nodes: nokv cluster init --cluster HOST:PORT,...";
                 Failure::new(error.to_string(), self.addresses.join(","), next)
             }
             ClusterError::Invalid(_) => {
