@@ -36,7 +36,7 @@ fn a_file_reads_and_a_mistake_is_named_with_its_line() {
     for (text, line) in [
         ("port 1\nrename-command a b\n", 2),
         ("port x", 1),
-        ("maxmemory 1tb", 1),
+        ("maxmemory 1xb", 1),
         ("timeout 1 2", 1),
         ("save 60", 1),
         ("port", 1),

@@ -349,6 +349,10 @@ mod tests {
         for (name, value, shown) in [
             ("hz", "100", Some("100")),
             ("hz", "-1", None),
+            ("maxmemory", "1Gi", Some("1073741824")),
+            ("maxmemory", "1.5GiB", Some("1610612736")),
+            ("maxmemory", "1TiB", Some("1099511627776")),
+            ("maxmemory", "1.5", None),
             ("oom-score-adj-values", "1 1 1", Some("1 1 1")),
             ("oom-score-adj-values", "1 1", None),
             ("auto-aof-rewrite-min-size", "1KB", Some("1024")),

@@ -86,7 +86,8 @@ pub(super) fn number(text: &str, min: i64, max: i64) -> Result<i64, String> {
     Err(format!("argument must be between {min} and {max} inclusive"))
 }
 
-/// Parses a size: `1k` is 1000 bytes and `1kb` or `1kib` is 1024; likewise `m` and `g`.
+/// Parses a size: `1k` is 1000 bytes and `1kb`, `1ki` or `1kib` is 1024; likewise `m`, `g` and `t`. The binary units
+/// take fractions.
 ///
 /// # Errors
 /// The size is malformed or out of range.
@@ -96,14 +97,20 @@ pub fn memory(text: &str, min: u64, max: u64) -> Result<u64, String> {
     let unit: u64 = match &lower[digits.len()..] {
         "" | "b" => 1,
         "k" => 1000,
-        "kb" | "kib" => 1 << 10,
+        "kb" | "ki" | "kib" => 1 << 10,
         "m" => 1_000_000,
-        "mb" | "mib" => 1 << 20,
+        "mb" | "mi" | "mib" => 1 << 20,
         "g" => 1_000_000_000,
-        "gb" | "gib" => 1 << 30,
+        "gb" | "gi" | "gib" => 1 << 30,
+        "t" => 1_000_000_000_000,
+        "tb" | "ti" | "tib" => 1 << 40,
         _ => return Err("argument must be a memory value".to_owned()),
     };
-    let bytes = digits.parse::<u64>().ok().and_then(|n| n.checked_mul(unit));
+    let bytes = if digits.contains('.') && unit.is_power_of_two() {
+        nokv_db::internal::parse_size(text).ok()
+    } else {
+        digits.parse::<u64>().ok().and_then(|n| n.checked_mul(unit))
+    };
     let bytes = bytes.ok_or_else(|| "argument must be a memory value".to_owned())?;
     if (min..=max).contains(&bytes) {
         return Ok(bytes);

@@ -59,6 +59,14 @@ const fn kind_of(error: &Error) -> Option<IoErrorKind> {
     if let Error::Io { source, .. } = error { Some(source.kind) } else { None }
 }
 
+/// Expands `~/`, which no shell does in a configuration file. A backup that is already in a directory named `~` stays.
+fn expand_home(path: String) -> String {
+    match path.strip_prefix("~/").zip(std::env::home_dir()) {
+        Some((rest, home)) if !Path::new(&path).exists() => home.join(rest).display().to_string(),
+        _ => path,
+    }
+}
+
 impl Settings {
     /// Returns `None` if the server has no backup.
     pub(crate) fn of(config: &Config, is_gateway: bool) -> Result<Option<Self>> {
@@ -67,7 +75,7 @@ impl Settings {
                 .map(|setting| setting.get(config))
                 .filter(|text| !text.is_empty())
         };
-        let Some(address) = text(ADDRESS) else {
+        let Some(address) = text(ADDRESS).map(expand_home) else {
             let other = config.noted.keys().find(|name| name.starts_with(ADDRESS));
             return other.map_or(Ok(None), |name| {
                 Err(Failure::new("there is no backup", *name, "set nokv-backup too"))
@@ -85,7 +93,11 @@ impl Settings {
             base_interval_ms: ms("nokv-backup-base-interval")?.unwrap_or(u64::MAX),
             retention_ms: ms("nokv-backup-retention")?,
         };
-        Ok(Some(Self { address, key_file: text("nokv-backup-encryption-key").map(PathBuf::from), policy }))
+        Ok(Some(Self {
+            address,
+            key_file: text("nokv-backup-encryption-key").map(expand_home).map(PathBuf::from),
+            policy,
+        }))
     }
 
     /// A file that cannot be read is reported when the address is opened.

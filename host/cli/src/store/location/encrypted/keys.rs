@@ -46,6 +46,9 @@ impl Keys {
             .map_err(|error| fail(&format!("cannot read the encryption key ({error})")))?;
         let invalid =
             || fail("the file must hold only secret age keys (AGE-SECRET-KEY-...), without a passphrase");
+        // A pasted key often has spaces around it, which `age` refuses.
+        let lines: Vec<&[u8]> = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect();
+        let text: Vec<u8> = lines.join(&b'\n');
         let file = IdentityFile::from_buffer(text.as_slice()).map_err(|_| invalid())?;
         let recipients = file.to_recipients().map_err(|_| invalid())?;
         let identities = file.into_identities().map_err(|_| invalid())?;

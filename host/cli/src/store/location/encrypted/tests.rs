@@ -105,3 +105,8 @@ fn an_invalid_key_file_is_refused_without_quoting_it() {
     let failure = Keys::load(Path::new(key.lines().last().unwrap())).err().unwrap();
     assert_eq!(failure.place, "--encryption-key");
 }
+
+#[test]
+fn key_file_with_spaces_around_its_lines_is_accepted() {
+    assert!(with_keys(&new_key().replace('\n', " \n  \n")).1.is_ok());
+}
