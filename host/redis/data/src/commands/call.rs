@@ -100,11 +100,18 @@ impl Call<'_> {
 
     /// Counts a keyspace hit or miss. A miss also emits a `keymiss` event.
     pub fn note_read(&mut self, key: &[u8], is_hit: bool) {
+        self.count_lookup(is_hit);
+        if !is_hit {
+            self.event(Class::KEY_MISS, "keymiss", key);
+        }
+    }
+
+    /// Counts a keyspace hit or miss, without an event.
+    pub(super) fn count_lookup(&mut self, is_hit: bool) {
         if is_hit {
             self.session.hits += 1;
         } else {
             self.session.misses += 1;
-            self.event(Class::KEY_MISS, "keymiss", key);
         }
     }
 

@@ -131,6 +131,7 @@ fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
 fn pfmerge(call: &mut Call<'_>) -> Answer<Reply> {
     let (to, from) = (call.args[1], &call.args[2..]);
     let mut slot = call.keys.string(call.db, to)?;
+    call.note_read(to, slot.found.is_some());
     let mut hll = taken(&mut slot)?.unwrap_or_default();
     let mut all = [0; REGISTERS];
     hll.merge_into(&mut all)?;

@@ -208,6 +208,7 @@ fn copy(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(SAME);
     }
     let slot = call.keys.slot(call.db, from)?;
+    call.note_read(from, slot.found.is_some());
     let Some(found) = slot.found else { return Ok(Reply::Int(0)) };
     let target = call.keys.metadata_slot(db, to)?;
     if target.found.is_some() {

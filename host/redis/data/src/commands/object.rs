@@ -122,9 +122,11 @@ fn is_small_list(head: &Head, limit: i64) -> bool {
     }
 }
 
-/// Looks up the key without counting a hit or a miss, since only metadata is requested.
+/// Looks up the key. As in Redis, this counts a hit or a miss, but emits no `keymiss` event.
 fn found(call: &mut Call<'_>) -> Answer<Option<Found>> {
-    call.keys.find_metadata(call.db, call.args[2])
+    let found = call.keys.find_metadata(call.db, call.args[2])?;
+    call.count_lookup(found.is_some());
+    Ok(found)
 }
 
 /// Returns whether the value is a string modified in place, which Redis keeps as `raw`.

@@ -93,6 +93,7 @@ fn xdelex(call: &mut Call<'_>) -> Answer<Reply> {
 fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let of = call.keys.collection(call.db, args[1], Kind::Stream)?;
+    call.note_read(args[1], of.is_some());
     let (policy, wanted) = policy_and_ids(&args[3..])?;
     let none_found = || Ok(Reply::Array(vec![NOT_FOUND; wanted.len()]));
     let Some(mut of) = of else { return none_found() };

@@ -169,7 +169,9 @@ pub fn with_group<'k>(
     key: &'k [u8],
     group: &[u8],
 ) -> Answer<Option<(Collection<'k>, Group)>> {
-    let Some(of) = call.keys.collection(call.db, key, Kind::Stream)? else { return Ok(None) };
+    let of = call.keys.collection(call.db, key, Kind::Stream)?;
+    call.note_read(key, of.is_some());
+    let Some(of) = of else { return Ok(None) };
     Ok(groups::find(call.keys, &of, group)?.map(|group| (of, group)))
 }
 

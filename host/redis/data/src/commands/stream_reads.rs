@@ -160,6 +160,8 @@ fn xread(call: &mut Call<'_>) -> Answer<Reply> {
     let mut streams = Vec::new();
     for (key, id) in request.streams.iter().zip(request.ids) {
         let of = read(call, key, Kind::Stream)?;
+        // Redis looks each stream up twice.
+        call.count_lookup(of.is_some());
         let after = match *id {
             b"$" => of.as_ref().map_or(Id::MIN, |of| of.stream.last),
             b"+" => of.as_ref().map_or(Ok(Id::MIN), |of| before_last_entry(call, of))?,
@@ -202,6 +204,8 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     let mut streams = Vec::new();
     for (key, id) in request.streams.iter().zip(request.ids) {
         let of = read(call, key, Kind::Stream)?;
+        // Redis looks each stream up twice.
+        call.count_lookup(of.is_some());
         let found = match &of {
             Some(of) => groups::find(call.keys, of, group)?,
             None => None,

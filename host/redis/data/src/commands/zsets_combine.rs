@@ -121,6 +121,9 @@ impl<'c> Query<'c> {
         let mut sources = Vec::with_capacity(names.len());
         for name in names {
             let found = if purpose == Use::Store { call.keys.find(call.db, name)? } else { call.read(name)? };
+            if purpose == Use::Store {
+                call.note_read(name, found.is_some());
+            }
             let set = match found {
                 Some(found) if !matches!(found.kind, Kind::Set | Kind::SortedSet) => {
                     return Err(Fail::WRONG_TYPE);

@@ -53,3 +53,27 @@ fn keys_change_their_names_and_databases() {
         "#,
     );
 }
+
+#[test]
+fn lookups_count_the_hits_and_misses_of_redis() {
+    let mut bench = Bench::new();
+    for command in ["SET s 1", "ZADD z 1 a", "PFADD p a", "XGROUP CREATE x g 0 MKSTREAM"] {
+        bench.run(command);
+    }
+    for (command, expected) in [
+        ("OBJECT ENCODING s", (1, 0)),
+        ("COPY s copy", (1, 0)),
+        ("ZUNIONSTORE union 2 z none", (1, 1)),
+        ("PFMERGE merged p", (1, 1)),
+        ("XREAD STREAMS x none 0 0", (2, 2)),
+        ("XREADGROUP GROUP g c STREAMS x >", (2, 0)),
+        ("XACK none g 1-1", (0, 1)),
+        ("XAUTOCLAIM x g c 0 0", (1, 0)),
+        ("XACKDEL x g IDS 1 1-1", (1, 0)),
+    ] {
+        bench.run("CONFIG RESETSTAT");
+        bench.run(command);
+        let counters = &bench.server.state.counters;
+        assert_eq!((counters.hits, counters.misses), expected, "{command}");
+    }
+}
