@@ -162,11 +162,11 @@ def functions(client: Client) -> list[bytes]:
     return sorted(library[-1] for library in client.must("FUNCTION", "LIST", "WITHCODE"))
 
 
-def contents(port: int) -> Contents:
+def contents(port: int, databases: int = 16) -> Contents:
     """The type, expiry time and value of every key, and the function libraries."""
     found: Contents = {}
     with Client(port) as client:
-        for db in range(16):
+        for db in range(databases):
             client.must("SELECT", db)
             names = client.must("KEYS", "*")
             for start in range(0, len(names), 200):
