@@ -56,6 +56,11 @@ pub(crate) fn shutdown(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 impl State {
+    /// The pause that remains when that of `CLIENT PAUSE` ends.
+    pub(crate) fn shutdown_pause(&self) -> Option<Pause> {
+        self.stopping.is_some().then(|| Pause { until: Instant::now(), is_for_all: false })
+    }
+
     /// `has` says whether the request has an option. A script that does not end must not delay the stop.
     fn can_stop_at_once(&self, has: impl Fn(&'static str) -> bool) -> bool {
         let saves =

@@ -403,7 +403,7 @@ impl State {
 
     /// Ends `CLIENT PAUSE` and wakes all clients. During a shutdown, writes stay paused.
     pub fn end_pause(&mut self) {
-        self.pause = self.stopping.is_some().then(|| Pause { until: Instant::now(), is_for_all: false });
+        self.pause = self.shutdown_pause();
         self.resume_tasks();
         self.clients.values().for_each(|client| client.borrow().wake.notify_one());
     }
