@@ -119,8 +119,8 @@ pub(crate) fn millis_of(time: Duration) -> u64 {
 
 /// Parses a retention period, or the interval of base backups.
 pub(crate) fn period(text: &str) -> Result<Duration, String> {
-    // Case matters only between `m` for minutes and `M` for months.
-    let text: String = text.chars().map(|c| if c == 'M' { c } else { c.to_ascii_lowercase() }).collect();
+    // Case matters only between `m` for minutes and `M` for months. `1D30M` must not become 30 months.
+    let text = if text.contains('M') { text.to_owned() } else { text.to_ascii_lowercase() };
     let text = if text.ends_with("mo") { text + "nths" } else { text };
     let time = humantime::parse_duration(&text).ok().filter(|time| time.as_secs() > 0);
     time.ok_or_else(|| "write a time of at least 1s with its unit, such as 12h or 7d".to_owned())
@@ -151,6 +151,7 @@ mod tests {
         let echoed = ["6m", "6M", "36h", "1s"].map(|text| in_words(millis_of(period(text).unwrap())));
         assert_eq!(echoed, ["6 minutes", "182 days", "36 hours", "1 second"]);
         assert_eq!(["6mo", "7D"].map(period), ["6M", "7d"].map(period));
+        assert!(period("1D30M").is_err());
     }
 
     #[test]
