@@ -36,7 +36,9 @@ const WARNED: &[(&[&str], &str)] = &[
         &["cluster-announce-client-port", "cluster-announce-client-tls-port"],
         "clients are told cluster-announce-port or cluster-announce-tls-port",
     ),
+    (&["cluster-compatibility-sample-ratio"], "commands that Redis Cluster would refuse are not counted"),
     (&["cluster-databases", "databases"], "clients can always select 16 databases"),
+    (&["cluster-replica-no-failover"], "Raft can elect any voter as the leader of a region"),
     (&["enable-module-command"], "modules cannot be loaded"),
     (&["hide-user-data-from-log"], "errors and audit records can name keys and users"),
     (
@@ -55,6 +57,10 @@ const WARNED: &[(&[&str], &str)] = &[
     (&["repl-diskless-load"], "a full sync goes through a file, and clients get LOADING while it is stored"),
     (&["replica-ignore-maxmemory"], "a replica never evicts keys"),
     (&["shutdown-on-sigint"], "shutdown-on-sigterm applies to SIGINT too"),
+    (
+        &["slowlog-entry-max-argc", "slowlog-entry-max-string-len"],
+        "SLOWLOG shows up to 32 arguments of 128 bytes each",
+    ),
     (&["stream-node-max-bytes"], "approximate trimming follows only stream-node-max-entries"),
     (&["syslog-enabled"], "the log goes to logfile or standard error"),
     (
