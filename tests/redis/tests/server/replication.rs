@@ -665,6 +665,25 @@ fn shutdown_waits_for_a_lagging_replica_and_can_be_aborted() {
 }
 
 #[test]
+fn shutdown_save_dumps_every_write_that_a_concurrent_client_had_acknowledged() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let ours = Ours::start(dirs[0].path(), "");
+    let (mut admin, mut writer) = (Client::new(ours.at), Client::new(ours.at));
+    assert_eq!(writer.ask("INCR n"), ":1");
+    admin.send("SHUTDOWN SAVE");
+    let (mut count, end) = (1, Instant::now() + TIMEOUT);
+    while writer.call("INCR n").is_ok() {
+        count += 1;
+        assert!(Instant::now() < end, "the server does not stop");
+    }
+    std::fs::copy(dirs[0].path().join("dump.rdb"), dirs[1].path().join("dump.rdb")).expect("a dump");
+    let copy = Ours::start(dirs[1].path(), "");
+    let mut client = Client::new(copy.at);
+    client.until("EXISTS n", "1");
+    assert_eq!(client.parts("GET n"), [count.to_string()]);
+}
+
+#[test]
 fn client_kill_type_master_makes_the_replica_reconnect() {
     let dir = tempfile::tempdir().expect("a directory");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
