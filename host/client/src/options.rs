@@ -53,6 +53,9 @@ pub(crate) const REQUEST_BYTES: usize = 1 << 20;
 /// Maximum number of requests that one operation has in flight.
 pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
+/// The same for the requests of a transaction of at most [`REQUEST_BYTES`].
+pub(crate) const SMALL_REQUESTS_MAX: usize = 256;
+
 /// Size limit for one-phase commit, in bytes. A larger write to one region uses two-phase commit with several requests.
 /// A store accepts commands of twice this size.
 pub(crate) const ONE_PHASE_BYTES: usize = 4 << 20;

@@ -347,7 +347,12 @@ fn transfer_ms(request: &Request) -> u64 {
 }
 
 /// Runs all futures, at most [`CONCURRENT_REQUESTS_MAX`] at a time. Returns their results in completion order.
-pub(super) async fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> Vec<T> {
+pub(super) fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> impl Future<Output = Vec<T>> {
+    run_at_most(CONCURRENT_REQUESTS_MAX, tries)
+}
+
+/// Like [`run_all`], with `width` at a time.
+pub(super) async fn run_at_most<T, F: Future<Output = T>>(width: usize, tries: Vec<F>) -> Vec<T> {
     let mut results = Vec::with_capacity(tries.len());
     let mut waiting = tries.into_iter();
     // A single future needs no task set, which costs allocations and an extra wake-up. The box keeps the
@@ -358,7 +363,7 @@ pub(super) async fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> Vec<T> {
         }
         return results;
     }
-    let mut running: FuturesUnordered<F> = waiting.by_ref().take(CONCURRENT_REQUESTS_MAX).collect();
+    let mut running: FuturesUnordered<F> = waiting.by_ref().take(width).collect();
     while let Some(result) = running.next().await {
         results.push(result);
         running.extend(waiting.next());

@@ -20,12 +20,15 @@ use super::Cluster;
 use super::finished::Resolution;
 use super::group::{Group, Item};
 use super::lock_resolver::locked;
-use super::send::{AttemptError, TxnRefusal, protocol, run_all};
+use super::send::{AttemptError, TxnRefusal, protocol, run_at_most};
 use super::write::PendingWrite;
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::{Net, within};
-use crate::options::{DEADLOCK_WAIT_MS, ONE_PHASE_BYTES, REQUEST_KEYS_MAX};
+use crate::options::{
+    CONCURRENT_REQUESTS_MAX, DEADLOCK_WAIT_MS, ONE_PHASE_BYTES, REQUEST_BYTES, REQUEST_KEYS_MAX,
+    SMALL_REQUESTS_MAX,
+};
 
 /// A key that the transaction has locked, with the size in bytes of the write that commits it.
 #[derive(Debug, Clone)]
@@ -48,6 +51,13 @@ impl Item for LockedKey {
     fn bytes(&self) -> usize {
         self.bytes
     }
+}
+
+/// How many of these requests may be in flight. Those of a small transaction leave together, so that each node gets
+/// them in one message, and replicates them with one batch and one sync.
+fn width_for<T: Item>(groups: &[Group<T>]) -> usize {
+    let bytes: usize = groups.iter().flat_map(|group| &group.items).map(Item::bytes).sum();
+    if bytes <= REQUEST_BYTES { SMALL_REQUESTS_MAX } else { CONCURRENT_REQUESTS_MAX }
 }
 
 /// The progress of committing the primary key.
@@ -193,12 +203,13 @@ impl<N: Net> Cluster<N> {
         ttl_ms: u64,
         backoff: &Backoff,
     ) -> Vec<(Vec<Mutation>, std::result::Result<Answer, AttemptError>)> {
+        let width = width_for(&groups);
         let tries = groups.into_iter().map(|Group { route, items }| async move {
             let (start, primary) = (pending.start, pending.primary().clone());
             let prewrite = Command::Prewrite(Prewrite { start, primary, mutations: items.clone(), ttl_ms });
             (items, self.try_request(&route, pending.request(prewrite, self.under), backoff).await)
         });
-        run_all(tries.collect()).await
+        run_at_most(width, tries.collect()).await
     }
 
     /// Commits the primary key together with other keys in its region, at or above `commit`. Returns the commit
@@ -333,13 +344,14 @@ impl<N: Net> Cluster<N> {
             keys.sort_unstable_by(|a, b| a.key.cmp(&b.key));
             let groups = self.group(keys, 0, backoff).await?;
             let now: &Backoff = backoff;
+            let width = width_for(&groups);
             let tries = groups.into_iter().map(|Group { route, items }| async move {
                 let command = resolution.command(items.iter().map(|locked| locked.key.clone()).collect());
                 (items, self.try_command(&route, command, 0, now).await)
             });
             let mut retry = None;
             keys = Vec::new();
-            for (group, answer) in run_all(tries.collect()).await {
+            for (group, answer) in run_at_most(width, tries.collect()).await {
                 match answer {
                     Err(AttemptError::Retry(other)) => {
                         retry = Some(other.max_delay(retry));

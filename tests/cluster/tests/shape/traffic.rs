@@ -95,3 +95,19 @@ fn appends_replace_heartbeats_and_the_last_commit_still_arrives() {
         clients.world.running().flat_map(|store| store.groups()).filter(|group| group.region().id != 1);
     assert_eq!(groups.map(|group| group.applied_position()).collect::<BTreeSet<_>>().len(), 1);
 }
+
+#[test]
+fn a_small_write_to_ten_times_the_regions_takes_no_more_rounds() {
+    let [few, many] = [8, 80].map(|count| {
+        let mut clients = regions(count, WorldOptions::default());
+        clients.world.delay_messages(20);
+        let took_ms = with(&mut clients, async move |cluster| {
+            let rows = Vec::from_iter((0..count).map(|number| put(key(number), "")));
+            cluster.get_many(&Vec::from_iter((0..count).map(key))).await?;
+            let began_ms = cluster.net().now_ms();
+            cluster.write(rows).await.map(|_| cluster.net().now_ms() - began_ms)
+        });
+        took_ms.expect("written")
+    });
+    assert!(many < few + 40, "{few} and {many} simulated ms");
+}
