@@ -80,7 +80,15 @@ impl Waiters {
 
     /// Returns whether a member may be in a mixed group now.
     pub(super) fn may_mix(&self, member: &Member, now_ms: u64) -> bool {
-        let is_stalled = |region: &u64| self.begun_ms.get(region).is_some_and(|ms| ms + STALL_MS <= now_ms);
+        let is_old = |ms: &u64| ms + STALL_MS <= now_ms;
+        // A region that keeps failing leaves the region cache, so an unknown one may be any.
+        let is_stalled = |region: &u64| {
+            if *region == 0 {
+                self.begun_ms.values().any(is_old)
+            } else {
+                self.begun_ms.get(region).is_some_and(is_old)
+            }
+        };
         member.regions.as_ref().is_some_and(|regions| !regions.iter().any(is_stalled))
     }
 
