@@ -40,6 +40,10 @@ pub(super) const BOUND: &[u8] = &[CONTROL_BYTE, b't'];
 const WINDOW_MS: u64 = 250;
 /// A timestamp window that is in use is renewed this many milliseconds before it ends.
 const RENEW_MS: u64 = 150;
+/// If the last two windows took longer than [`WINDOW_MS`] to commit, both times above grow, by at most this much.
+/// Otherwise every request would wait for several slow syncs.
+const STRETCH_MS_MAX: u64 = 2500;
+const _: () = assert!(WINDOW_MS + STRETCH_MS_MAX < BOUND_MS);
 /// An idle TSO still persists a timestamp window at this interval, in milliseconds. The downtime of the whole cluster
 /// is measured from the last window.
 const IDLE_MS: u64 = 1000;
@@ -91,6 +95,9 @@ pub(crate) struct Oracle {
     last: u64,
     window: TimeWindow,
     proposed: Option<TimeWindow>,
+    /// When the last window was proposed, until its duration is among those of the last two.
+    proposed_ms: Option<u64>,
+    commit_ms: [u64; 2],
     /// Whether a request has arrived since the last window was proposed.
     is_used: bool,
     /// Whether a request is blocked only by the end of the current window.
@@ -110,6 +117,8 @@ impl Oracle {
             last: if planted::is(Bug::TimeLimitIsForgotten) { 0 } else { window.limit },
             window,
             proposed: None,
+            proposed_ms: None,
+            commit_ms: [0; 2],
             is_used: false,
             is_exhausted: false,
             offset_wrong_since: None,
@@ -206,14 +215,25 @@ impl Oracle {
     pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
         let (time_ms, old) = (self.time_ms(now), self.window);
         let clock_offset_ms = self.offset(time_ms, now.unix_ms);
+        if let Some(since_ms) = self.proposed_ms.take_if(|_| self.proposed.is_none()) {
+            self.commit_ms = [self.commit_ms[1], time_ms.saturating_sub(since_ms)];
+        }
+        let commit_ms = self.commit_ms[0].min(self.commit_ms[1]);
+        let stretch_ms = if commit_ms > WINDOW_MS { STRETCH_MS_MAX.min(2 * commit_ms) } else { 0 };
         let is_due = self.is_exhausted
-            || self.is_used && time_ms + RENEW_MS > unix_ms(old.limit)
+            || self.is_used && time_ms + RENEW_MS + stretch_ms > unix_ms(old.limit)
             || time_ms >= old.time_ms + IDLE_MS
             || (self.term, clock_offset_ms) != (old.term, old.clock_offset_ms);
         if !is_due || self.proposed.is_some() {
             return;
         }
-        self.propose(old.limit.max((time_ms + WINDOW_MS) << COUNTER_BITS), clock_offset_ms, now, ops);
+        self.proposed_ms = Some(time_ms);
+        self.propose(
+            old.limit.max((time_ms + WINDOW_MS + stretch_ms) << COUNTER_BITS),
+            clock_offset_ms,
+            now,
+            ops,
+        );
     }
 
     /// Ends the current window at the last issued timestamp, and appends the writes that record this to `ops`. They
