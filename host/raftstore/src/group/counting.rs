@@ -249,6 +249,7 @@ impl Group {
         self.timestamps.on_read(count.at);
         let answer = KeyTotals { totals, is_snapshot, tombstones, mark: None };
         if self.refuse_if_selection_locked(Selection::ALL_KEYS, |_| true, ctx)?.is_none() {
+            self.proposals.discard_if_empty();
             let is_final = is_snapshot && newest.max(last_flush(self.state(), u32::MAX)) <= count.at;
             let mark = self.quiet_index().filter(|_| is_final).and_then(|index| {
                 mark(self.region(), self.raft.members(), self.peer(), self.raft.term(), index)

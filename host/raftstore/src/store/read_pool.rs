@@ -37,7 +37,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.log_read_ended(id.region);
         } else if let Some(group) = self.groups.get_mut(&id.region) {
             group.cold_read_ended(id);
-            self.wake(id.region);
+            // A hibernating leader has parked only reads.
+            if self.run_queue.idle().contains_key(&id.region) {
+                self.run_queue.schedule(id.region);
+            } else {
+                self.wake(id.region);
+            }
         }
     }
 }

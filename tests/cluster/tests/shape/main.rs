@@ -44,7 +44,8 @@ fn value(number: u64) -> Vec<u8> {
 /// Lets time pass until `look` is content.
 fn until(clients: &mut Clients, seconds: u64, mut look: impl FnMut(&World) -> Result<(), String>) {
     for second in 1..=seconds {
-        clients.run(1000);
+        // The control region writes once a second. A long wait must not always look at that moment.
+        clients.run(if second > 30 { 993 } else { 1000 });
         assert_eq!(clients.world.ended(), [""; 0]);
         match look(&clients.world) {
             Ok(()) => return,

@@ -109,5 +109,6 @@ fn a_small_write_to_ten_times_the_regions_takes_no_more_rounds() {
         });
         took_ms.expect("written")
     });
-    assert!(many < few + 40, "{few} and {many} simulated ms");
+    // A round of prewrites takes three delays: the request, and the entry there and back.
+    assert!(many < few + 60, "{few} and {many} simulated ms");
 }
