@@ -51,7 +51,10 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
 
 fn setting_line(setting: &settings::Setting, config: &Config) -> String {
     let value = setting.get(config);
-    let value = if setting.is_list && !value.is_empty() {
+    let value = if setting.name == "replicaof" && value.is_empty() {
+        // Redis refuses an empty value.
+        "no one".to_owned()
+    } else if setting.is_list && !value.is_empty() {
         value.split_whitespace().map(|word| quoted(word.as_bytes())).collect::<Vec<_>>().join(" ")
     } else {
         quoted(value.as_bytes())

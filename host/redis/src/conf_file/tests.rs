@@ -53,6 +53,11 @@ fn a_file_reads_and_a_mistake_is_named_with_its_line() {
 }
 
 #[test]
+fn rewriting_after_a_promotion_gives_a_line_that_redis_reads() {
+    assert_eq!(rewritten(b"replicaof old 6379\n", &Config::default(), &[]), b"replicaof no one\n");
+}
+
+#[test]
 fn rewriting_keeps_remarks_and_reads_back() {
     let mut config = Config::default();
     let text = "# mine\ntimeout 5\nuser old on\n";

@@ -67,7 +67,9 @@ impl Server {
         };
         let next =
             "start in a directory that has only the dump, or add its keys with nokv import and remove it";
-        Ok(Some(format!("{shown} is not loaded ({why}): only a new database loads a dump; {next}")))
+        Ok(Some(format!(
+            "{shown} is not loaded ({why}): only a new database loads a dump, and the next save replaces it; {next}"
+        )))
     }
 }
 

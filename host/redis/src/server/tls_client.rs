@@ -87,6 +87,8 @@ fn server_name(host: &str) -> io::Result<ServerName<'static>> {
 
 /// Adds the likely cause to the error of a handshake.
 fn explain(error: io::Error) -> io::Error {
+    let error =
+        if error.kind() == io::ErrorKind::WouldBlock { io::ErrorKind::TimedOut.into() } else { error };
     let advice = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(_)) => {
             "the peer's certificate must be from a CA in tls-ca-cert-file, and name the host"
