@@ -359,7 +359,7 @@ fn a_login_that_works_ends_the_error_of_the_one_before() {
         }
         (replica, asked)
     };
-    let refused = ["-NOAUTH Authentication required."; 5];
+    let refused = ["-NOAUTH Authentication required."; 6];
     talk(&refused);
     client.until("INFO replication", "nokv_master_link_error:the master refuses: NOAUTH");
     client.ask("CONFIG SET masterauth secret");
@@ -374,7 +374,7 @@ fn a_login_that_works_ends_the_error_of_the_one_before() {
         while !replica.reply().starts_with("PSYNC") {}
     };
     assert_eq!(asked, "AUTH secret");
-    replica.send_raw(b"+OK\r\n+OK\r\n+OK\r\n+OK\r\n").expect("answers");
+    replica.send_raw(b"+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n").expect("answers");
     while !replica.reply().starts_with("PSYNC") {}
     let said = client.parts("INFO replication").join(" ");
     assert!(said.contains("master_link_status:down") && !said.contains("nokv_master_link_error"), "{said}");
