@@ -48,3 +48,12 @@ pub const RESTORE_MARK: &[u8] = b"\xffrestore";
 /// The bytes of `Commit::secondaries` that a store keeps. Each key counts with two more bytes.
 #[doc(hidden)]
 pub const SECONDARIES_BYTES_MAX: usize = 96 << 10;
+
+// Released with these traits, which prost does not derive for a message that leads to a list of messages.
+impl Eq for v1::KeyTotals {}
+
+impl std::hash::Hash for v1::KeyTotals {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        (&self.totals, self.is_snapshot, self.tombstones).hash(state);
+    }
+}
