@@ -43,7 +43,9 @@ class Subject:
                 keys = [f"k{part * KEYS >> level:012}" for part in range(1, 1 << level, 2)]
                 list(pool.map(lambda key: self.cluster.admin("split", key), keys))
         before = None
-        while before != (places := [(one["stores"], one["leader"]) for one in self.cluster.admin("regions")["regions"]]):
+        while before != (
+            places := [(one["stores"], one["leader"]) for one in self.cluster.admin("regions")["regions"]]
+        ):
             before = places
             time.sleep(CALM_SECONDS)
 
