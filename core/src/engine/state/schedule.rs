@@ -5,8 +5,12 @@
 
 use nokv_formats::Seq;
 
+use crate::engine::log_trim::QUIET_CHECKS;
 use crate::sync::{AtomicBool, AtomicU64, Ordering};
 use crate::write::publish::Publisher;
+
+/// A pause of this many idle checks is always quiet.
+const QUIET_CHECKS_MAX: u64 = 600;
 
 /// Marks a kind of step as running.
 pub(crate) struct RunFlag(AtomicBool);
@@ -52,6 +56,8 @@ pub(crate) struct Schedule {
     idle_at: AtomicU64,
     /// The checks in a row that have found that seq.
     idle_checks: AtomicU64,
+    /// How many of them make the database quiet.
+    quiet_checks: AtomicU64,
     /// The count of written bytes at the last idle check, and the number of checks in a row that found much written.
     written_at_check: AtomicU64,
     busy_checks: AtomicU64,
@@ -71,6 +77,7 @@ impl Schedule {
             flushing: RunFlag::new(),
             flush_waits_for: AtomicU64::new(0),
             idle_checks: AtomicU64::new(0),
+            quiet_checks: AtomicU64::new(QUIET_CHECKS),
             idle_at: AtomicU64::new(0),
             written_at_check: AtomicU64::new(0),
             busy_checks: AtomicU64::new(0),
@@ -126,14 +133,17 @@ impl Schedule {
     /// Whether the published seq is the same as at the previous call.
     pub(crate) fn check_idle(&self, published: u64) -> bool {
         let is_idle = self.idle_at.swap(published, Ordering::Relaxed) == published;
-        self.idle_checks
-            .store(if is_idle { self.idle_checks.load(Ordering::Relaxed) + 1 } else { 0 }, Ordering::Relaxed);
+        if is_idle {
+            self.idle_checks.fetch_add(1, Ordering::Relaxed);
+        } else if let pause @ QUIET_CHECKS.. = self.idle_checks.swap(0, Ordering::Relaxed) {
+            self.quiet_checks.store((2 * pause).min(QUIET_CHECKS_MAX), Ordering::Relaxed);
+        }
         is_idle
     }
 
-    /// Whether nothing was written for several idle checks, or since.
+    /// Whether nothing was written for twice as long as in the previous pause, so that regular bursts never count.
     pub(crate) fn is_quiet(&self, published: u64) -> bool {
-        self.idle_checks.load(Ordering::Relaxed) >= crate::engine::log_trim::QUIET_CHECKS
+        self.idle_checks.load(Ordering::Relaxed) >= self.quiet_checks.load(Ordering::Relaxed)
             && self.idle_at.load(Ordering::Relaxed) == published
     }
 }

@@ -71,10 +71,18 @@ fn a_scan_does_not_open_tables_outside_its_range() {
 
 #[test]
 fn scans_merge_runs_sooner_after_a_pause_in_writes_but_not_between_bursts() {
-    for (idle_checks, writes, merges) in [(6, false, true), (2, false, false), (6, true, false)] {
+    for (earlier_pause, idle_checks, writes, merges) in [
+        (0, 6, false, true),
+        (0, 2, false, false),
+        (0, 6, true, false),
+        (30, 40, false, false),
+        (30, 61, false, true),
+        (900, 601, false, true),
+    ] {
         let db = open();
         write(&db, 0);
         db.compact_range(CfId::DEFAULT, None, None).unwrap();
+        (0..earlier_pause).for_each(|_| db.engine().look_when_idle());
         for first in [1, 2] {
             write(&db, first);
             db.flush().unwrap();
@@ -86,7 +94,7 @@ fn scans_merge_runs_sooner_after_a_pause_in_writes_but_not_between_bursts() {
             db.set(b"other", b"").unwrap();
         }
         scan(&db, 9000);
-        assert_eq!(shape(&db).1 < 3, merges, "{idle_checks} {writes}");
+        assert_eq!(shape(&db).1 < 3, merges, "{earlier_pause} {idle_checks} {writes}");
     }
 }
 
