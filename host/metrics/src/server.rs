@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -23,6 +22,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nokv_net::conditions::{self, Condition, Severity};
+use nokv_net::internal::ShutdownOnDrop;
 use nokv_net::internal::audit::{Actor, Port};
 use serde_json::{Map, Value as Json};
 use tokio::sync::oneshot;
@@ -145,24 +145,24 @@ struct State {
 }
 
 async fn accept_until(stopped: oneshot::Receiver<()>, listener: TcpListener, state: Arc<State>) {
-    let accepting = tokio::spawn(async move {
-        let error = accept(listener, state).await;
-        tracing::error!(target: LOG_TARGET, %error, "the metrics server has stopped");
-    });
+    let listener = match tokio::net::TcpListener::from_std(listener) {
+        Ok(listener) => ShutdownOnDrop(listener),
+        Err(error) => {
+            tracing::error!(target: LOG_TARGET, %error, "the metrics server has stopped");
+            return;
+        }
+    };
+    let accepting = tokio::spawn(accept(listener, state));
     // Resolves when the [`MetricsServer`] is dropped.
     let _ = stopped.await;
     accepting.abort();
 }
 
-/// Accepts and serves connections. Returns only if the listener is unusable.
-async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
-    let listener = match tokio::net::TcpListener::from_std(listener) {
-        Ok(listener) => listener,
-        Err(error) => return error,
-    };
+/// Accepts and serves connections until its task is aborted.
+async fn accept(listener: ShutdownOnDrop<tokio::net::TcpListener>, state: Arc<State>) {
     let mut open = VecDeque::<tokio::task::JoinHandle<()>>::new();
     loop {
-        let (stream, from) = match listener.accept().await {
+        let (stream, from) = match listener.0.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "cannot accept a metrics connection");

@@ -5,6 +5,7 @@ pub use crate::audit;
 pub use crate::grpc::listen::{Connections, LocalConnection, serve_within};
 #[cfg(feature = "grpc")]
 pub use crate::grpc::quota::{StoreLimits, UNAUTHENTICATED_MIN};
+pub use crate::listener::ShutdownOnDrop;
 #[cfg(feature = "tls")]
 pub use crate::pem::crl::RevocationList;
 #[cfg(feature = "tls")]

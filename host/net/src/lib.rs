@@ -16,6 +16,7 @@ pub mod expiry;
 mod grpc;
 #[doc(hidden)]
 pub mod internal;
+mod listener;
 #[cfg(feature = "tls")]
 pub mod pem;
 #[cfg(any(feature = "grpc", feature = "tls"))]

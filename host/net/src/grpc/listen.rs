@@ -19,6 +19,7 @@ use super::connection::Server;
 use super::quota::{Class, ConnectionQuota, Slot, StoreLimits};
 use super::{Account, Authenticator, ConnectionLimits, Io, PeerIdentity, Service};
 use crate::audit::{Actor, Port};
+use crate::listener::ShutdownOnDrop;
 
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed `accept`, for example when the process has too many open files.
@@ -45,7 +46,7 @@ pub async fn serve_within(
     limits: ConnectionLimits,
     stores: StoreLimits,
 ) {
-    Connections::new(limits, stores).serve(listener, authenticator, services).await;
+    Connections::new(limits, stores).accept(&listener, authenticator, services).await;
 }
 
 /// The connections of one store, which share its limits.
@@ -87,10 +88,24 @@ impl Connections {
         LocalConnection { slot, evicted }
     }
 
-    /// See [`serve`].
-    pub async fn serve(
+    /// Like [`serve`], for a listener that nobody shares: dropping the future shuts it down.
+    pub fn serve(
         self,
         listener: TcpListener,
+        authenticator: Authenticator,
+        services: Vec<Box<dyn Service>>,
+    ) -> impl Future<Output = ()> {
+        // Outside the future, which may never be polled.
+        let listener = ShutdownOnDrop(listener);
+        async move {
+            self.accept(&listener.0, authenticator, services).await;
+            drop(listener);
+        }
+    }
+
+    async fn accept(
+        self,
+        listener: &TcpListener,
         authenticator: Authenticator,
         services: Vec<Box<dyn Service>>,
     ) {

@@ -7,6 +7,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::rc::Rc;
 use std::task::Poll;
 
+use nokv_net::internal::ShutdownOnDrop;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
@@ -101,17 +102,17 @@ fn listen_at(addresses: &[SocketAddr], port: u16, backlog: i32) -> io::Result<st
 
 /// A listener that can be closed during a pending accept.
 #[derive(Clone)]
-pub(super) struct Listening(Rc<RefCell<Option<TcpListener>>>);
+pub(super) struct Listening(Rc<RefCell<Option<ShutdownOnDrop<TcpListener>>>>);
 
 impl Listening {
     /// Must be called inside the Tokio runtime.
     pub(super) fn new(listener: std::net::TcpListener) -> io::Result<Self> {
-        Ok(Self(Rc::new(RefCell::new(Some(TcpListener::from_std(listener)?)))))
+        Ok(Self(Rc::new(RefCell::new(Some(ShutdownOnDrop(TcpListener::from_std(listener)?))))))
     }
 
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|cx| match &*self.0.borrow() {
-            Some(listener) => listener.poll_accept(cx),
+            Some(listener) => listener.0.poll_accept(cx),
             // `Listeners::close` also aborts this task.
             None => Poll::Pending,
         })
@@ -157,7 +158,7 @@ impl Listeners {
             *listening.0.borrow_mut() = None;
             task.abort();
         }
-        self.fresh.clear();
+        self.fresh.drain(..).map(ShutdownOnDrop).for_each(drop);
     }
 
     /// Rebinds to the addresses in `config` and closes the old listeners.
@@ -189,7 +190,7 @@ impl Listeners {
 
     fn addresses(&self) -> Vec<SocketAddr> {
         let open =
-            self.open.iter().filter_map(|(listening, _)| listening.0.borrow().as_ref()?.local_addr().ok());
+            self.open.iter().filter_map(|(listening, _)| listening.0.borrow().as_ref()?.0.local_addr().ok());
         open.chain(self.fresh.iter().filter_map(|listener| listener.local_addr().ok())).collect()
     }
 
