@@ -34,7 +34,7 @@ pub struct Survivors {
     /// Whether the cluster had reached a version that writes [links](nokv_raftstore::internal::links).
     pub(super) has_links: bool,
     /// Shared locks that keep nodes from starting in the directories.
-    _locks: Vec<File>,
+    _locks: Vec<SharedLock>,
 }
 
 /// A key range and its best copy, if any.
@@ -190,8 +190,18 @@ impl Survivors {
     }
 }
 
+/// A lock file, held in shared mode.
+struct SharedLock(File);
+
+impl Drop for SharedLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process holds a copy of the file, and so the lock, until its `exec`.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
 /// Takes a shared lock on the lock file of a database, if it has one. That writes nothing.
-fn share_lock(dir: &str) -> nokv_db::Result<Option<File>> {
+fn share_lock(dir: &str) -> nokv_db::Result<Option<SharedLock>> {
     let path = join(dir, "LOCK");
     StdFs::new().probe_lock(&path).map_err(|error| match error.kind {
         IoErrorKind::WouldBlock => {
@@ -207,7 +217,7 @@ fn share_lock(dir: &str) -> nokv_db::Result<Option<File>> {
         file => file.map_err(|error| failed("open", error))?,
     };
     match flock(&file, FlockOperation::NonBlockingLockShared) {
-        Ok(()) => Ok(Some(file)),
+        Ok(()) => Ok(Some(SharedLock(file))),
         Err(Errno::WOULDBLOCK) => Err(Error::Locked { file: path, pid: None }),
         Err(error) => Err(failed("lock", error.into())),
     }
