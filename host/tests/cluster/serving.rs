@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
@@ -26,7 +26,8 @@ pub fn run(dir: &Path, cluster: &str, line: &str) -> Result<String, String> {
 
 /// A free address on `host`, a loopback address that no other test uses.
 pub fn free(host: &str) -> String {
-    TcpListener::bind((host, 0)).and_then(|port| port.local_addr()).expect("a port").to_string()
+    let [address] = nokv_testkit::reserve_addresses(host);
+    address.to_string()
 }
 
 /// A server process, killed on drop.

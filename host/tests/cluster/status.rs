@@ -121,7 +121,7 @@ fn a_gateway_follows_its_cluster_when_every_node_is_replaced() {
 
 #[test]
 fn sizes_include_an_import_that_fills_no_memtable() {
-    let mut nodes = Nodes::new("127.0.0.113");
+    let mut nodes = Nodes::new("127.0.0.114");
     nodes.start(1, "");
     nodes.ok("cluster init --replicas 1 --pd-addr @1");
     let file = nodes.workdir(1).with_extension("tsv");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
@@ -64,9 +64,7 @@ impl Site {
     /// On a loopback address of its own, so that no other test takes the port of a node that is down.
     fn new(host: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let free = [(); 4].map(|()| TcpListener::bind((host, 0)).expect("a port"));
-        let addresses: Vec<String> =
-            free.iter().map(|port| port.local_addr().expect("an address").to_string()).collect();
+        let addresses = nokv_testkit::reserve_addresses::<4>(host).map(|at| at.to_string()).to_vec();
         let mut text = fs::read_to_string(format!("{FILES}/raft_config.example.json")).expect("the example");
         for (port, address) in [2379, 20170, 20171, 20172].iter().zip(&addresses) {
             text = text.replace(&format!("127.0.0.1:{port}"), address);

@@ -252,12 +252,7 @@ mod tests {
         assert!(
             listeners.listen_again(&config).expect_err("taken").starts_with("Unable to listen on this port")
         );
-        // An accepted connection keeps the port from being assigned to another test once the listener is closed.
-        let _reserved = cfg!(target_os = "linux").then(|| {
-            let near = std::net::TcpStream::connect(("127.0.0.1", config.port)).expect("a connection");
-            (near, taken.accept().expect("a connection"))
-        });
-        drop(taken);
+        nokv_testkit::close_and_reserve(taken);
         assert_eq!((listeners.listen_again(&config), listeners.port()), (Ok(()), Some(config.port)));
         config.port = 0;
         assert_eq!((listeners.listen_again(&config), listeners.port()), (Ok(()), None));

@@ -2,7 +2,7 @@
 #![allow(missing_docs)]
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,13 +73,7 @@ impl CertDir {
 
     /// Settings with a reserved port.
     fn config(&self, more: &str) -> Config {
-        let free = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
-        let port = free.local_addr().expect("it has one").port();
-        // Linux assigns a port in `TIME_WAIT` to no other socket, but the server can bind it by number.
-        if cfg!(target_os = "linux") {
-            let _client = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a connection");
-            drop(free.accept().expect("a connection"));
-        }
+        let port = nokv_testkit::reserve_address().port();
         let mut config = Config { port: 0, ..Config::default() };
         let text = format!(
             "tls-port {port}\ntls-cert-file \"{}\"\ntls-key-file \"{}\"\ntls-ca-cert-file \"{}\"\n{more}",

@@ -300,16 +300,11 @@ fn the_port_changes_while_the_server_runs() {
     let server = server("");
     let mut client = server.client();
     let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    // An accepted connection keeps the port from being assigned to another test once the listener is closed.
-    let _reserved = cfg!(target_os = "linux").then(|| {
-        let near = TcpStream::connect(free.local_addr().expect("an address")).expect("a connection");
-        (near, free.accept().expect("a connection"))
-    });
     let new = free.local_addr().expect("an address");
     let refused = client.ask(&format!("config set port {}", new.port()));
     assert!(refused.contains("Unable to listen on this port"), "{refused}");
     assert_eq!(server.client().ask("ping"), "PONG");
-    drop(free);
+    nokv_testkit::close_and_reserve(free);
     assert_eq!(client.ask(&format!("config set port {}", new.port())), "OK");
     let mut other = Client::new(new).bare();
     assert_eq!((other.ask("ping"), client.ask("ping")), ("PONG".into(), "PONG".into()));

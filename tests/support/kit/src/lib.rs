@@ -22,7 +22,7 @@ pub mod serializable;
 pub use any_fs::{AnyFile, AnyFs};
 pub use cold_fs::{ColdFile, ColdFs};
 #[doc(hidden)]
-pub use ports::reserve_address;
+pub use ports::{close_and_reserve, reserve_address, reserve_addresses};
 pub use rng::Rng;
 
 /// A database on any file system.
