@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::names::parse_table as parse_table_name;
 use nokv_formats::walfs::Position;
-use nokv_formats::{Seq, TableId, TableMeta};
+use nokv_formats::{Seq, TableId};
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
@@ -36,17 +36,17 @@ use crate::error::{Error, IoContext, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
 use crate::level::Version as TableVersion;
-use crate::manifest::{Manifest, ManifestState, probe};
+use crate::manifest::{CleanClose, Manifest, ManifestState, Opened, probe};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::faults::ReadFaults;
-use crate::read::view::View;
+use crate::read::view::{Tables, View};
 use crate::sync::Arc;
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
 use crate::wal::batch_log::SEGMENT_EXT;
-use crate::wal::{Cut, Tally, remove_temporaries};
+use crate::wal::{BatchLog, Cut, remove_temporaries};
 use crate::write::publish::Publisher;
 
 /// A higher table number can only come from corruption, and incrementing it could overflow.
@@ -128,14 +128,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let (mut last_failure, mut retries) = (None, 0);
         loop {
             let mut manifest_end = None;
-            let opened = Self::try_open(
-                &fs,
-                dir,
-                options.clone(),
-                environment.clone(),
-                shared.clone(),
-                &mut manifest_end,
-            );
+            let opened =
+                Self::try_open(&fs, dir, &options, environment.clone(), shared.clone(), &mut manifest_end);
             let Err(error) = opened else { return opened };
             // A writer makes the files look inconsistent, but only damage fails in the same way twice.
             let may_be_race = match &error {
@@ -160,122 +154,200 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn try_open(
         fs: &V,
         dir: &str,
-        options: EngineOptions<I::Config>,
+        options: &EngineOptions<I::Config>,
         environment: Environment,
         shared: Arc<TableShared>,
         manifest_end: &mut Option<(String, u64)>,
     ) -> Result<Arc<Self>> {
         let started_ns = environment.clock.monotonic_ns();
-        let (fs, anchor) = open_dir(fs, dir, options.create_if_missing && !options.read_only)?;
+        let mut recovery = Recovery::<V, I>::begin(fs, dir, options, &environment, shared, manifest_end)?;
+        recovery.replay_log()?;
+        let backed_up = if options.read_only { None } else { recovery.begin_writes()? };
+        if options.read_only && planted::is(Bug::ReadOnlySweeps) {
+            recovery.report.swept_files = recovery.sweep_tables()?;
+        }
+        let lacks_receipt = recovery.lacks_receipt();
+        let engine = recovery.into_engine(environment, started_ns);
+        if !options.read_only {
+            backed_up.inspect(|stored| engine.await_backup(*stored));
+            engine.check_tree();
+            engine.measure_free_bytes();
+            if lacks_receipt {
+                engine.append_receipt(&engine.appending.lock())?;
+            }
+        }
+        Ok(Arc::new(engine))
+    }
+
+    /// The database id.
+    pub const fn database_id(&self) -> u64 {
+        self.directory.database_id()
+    }
+}
+
+/// A database that is being opened. If a step fails, the fields drop in this order, so the lock outlasts the files.
+struct Recovery<'o, V: Vfs, I: MemIndex> {
+    options: &'o EngineOptions<I::Config>,
+    report: OpenReport,
+    /// The manifest's state before this open appended to it.
+    state: ManifestState,
+    clean: Option<CleanClose>,
+    retired: Retired<V, I>,
+    /// `None` before the replay, and when read-only.
+    batch_log: Option<BatchLog<V>>,
+    replay: Replay<'o, I>,
+    tables: Tables<V>,
+    vlog: ValueLog<V>,
+    manifest: Manifest<V>,
+    directory: Directory<V>,
+}
+
+impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
+    /// Locks the directory, reads the manifest and finds the files that it lists.
+    fn begin(
+        fs: &V,
+        dir: &str,
+        options: &'o EngineOptions<I::Config>,
+        environment: &Environment,
+        shared: Arc<TableShared>,
+        manifest_end: &mut Option<(String, u64)>,
+    ) -> Result<Self> {
+        let may_create = options.create_if_missing && !options.read_only;
+        let (fs, anchor) = open_dir(fs, dir, may_create)?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, dir)?) };
-        let mut report = OpenReport::default();
-        if !probe(&fs, dir)? {
-            if options.read_only || !options.create_if_missing {
+        let created = !probe(&fs, dir)?;
+        if created {
+            if !may_create {
                 return Err(Error::io("open", dir, crate::vfs::IoError::new(IoErrorKind::NotFound)));
             }
             // ORDER: the directory's own entry is durable before any write is acknowledged, even if an earlier
             // process created it and crashed.
             sync_parents(&fs, dir)?;
             Manifest::create(fs.clone(), dir, options.database_id)?;
-            report.created = true;
         }
-        let opened = Manifest::open(fs.clone(), dir, options.read_only)?;
-        let mut manifest = opened.manifest;
+        let Opened { mut manifest, clean, torn_at } = Manifest::open(fs.clone(), dir, options.read_only)?;
         *manifest_end = Some((manifest.path(), manifest.len_bytes()));
         manifest.set_rewrite_threshold(match options.manifest_rewrite_bytes {
             0 => u64::MAX / 2,
             bytes => bytes,
         });
-        report.clean = opened.clean.is_some();
-        report.manifest_torn_at = opened.torn_at;
-        let state = manifest.state().clone();
-        let next_table = state.next_file_id.max(check_tables(&fs, dir, &state)?.saturating_add(1));
-        if next_table > TABLE_NUMBER_MAX {
-            let what = "table numbers are exhausted";
-            return Err(Error::corrupt(join(dir, TABLE_DIR), 0, what));
-        }
-        let vlog_options = ValueLogOptions {
-            segment_bytes: options.value_log_segment_bytes,
-            max_entries: options.value_log_max_entries,
-            buckets: options.value_log_buckets,
-            hot_buckets: options.value_log_hot_buckets,
-            ..ValueLogOptions::default()
+        let report = OpenReport {
+            created,
+            clean: clean.is_some(),
+            manifest_torn_at: torn_at,
+            ..OpenReport::default()
         };
+        let state = manifest.state().clone();
+        let next_table = next_table_number(&fs, dir, &state)?;
+        let vlog_options = value_log_options(options);
         let vlog = ValueLog::open(fs.clone(), dir, vlog_options, options.read_only, &state, report.clean)?;
         let read_faults = Arc::new(ReadFaults::new(environment.clock.clone()));
-        let tables = TableVersion::new(state.tables().map(|(level, ingest, meta)| {
-            let path = join(&join(dir, TABLE_DIR), &table_name(meta.id));
-            let table = Table::new(fs.clone(), &path, TableMeta::clone(meta), shared.clone())
-                .reporting_to(&read_faults);
-            table.set_level(u32::from(level));
-            (level, ingest, Arc::new(table))
-        }));
-        let mut replay = Replay::<I> {
-            options: &options,
-            flushed: state.flushed_seq,
-            next_family: state.next_family(),
-            manifest: manifest.path(),
-            before: state.last_seq.max(state.flushed_seq),
-            last: state.last_seq.max(state.flushed_seq),
-            done: Vec::new(),
-            filling: None,
-            last_intent: None,
-            batches: 0,
-            ops: 0,
-            tally: Tally::default(),
-            end: Position::default(),
-        };
-        let batch_log = recover_log(
-            &fs,
-            dir,
-            &options,
-            &mut manifest,
-            &state,
-            opened.clean.as_ref(),
-            (&vlog, &tables),
-            &mut replay,
-            &mut report,
+        let directory = Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared, read_faults);
+        let tables = listed_tables(&directory, &state);
+        let replay = Replay::new(options, &state, manifest.path());
+        Ok(Self {
+            options,
+            report,
+            state,
+            clean,
+            retired: Retired::new(),
+            batch_log: None,
+            replay,
+            tables,
+            vlog,
+            manifest,
+            directory,
+        })
+    }
+
+    /// Replays the WAL into memtables, or creates it: steps b to d.
+    fn replay_log(&mut self) -> Result<()> {
+        self.batch_log = recover_log(
+            self.directory.fs(),
+            self.directory.root(),
+            self.options,
+            &mut self.manifest,
+            &self.state,
+            self.clean.as_ref(),
+            (&self.vlog, &self.tables),
+            &mut self.replay,
+            &mut self.report,
         )?;
-        let (mut backed_up, retired) = (None, Retired::new());
-        if !options.read_only {
-            backed_up = super::backup_notes::recover(
-                &fs,
-                dir,
-                opened.clean.as_ref().map_or(replay.last, |clean| replay.last.max(clean.last_seq)),
-            )?;
-            manifest.begin_writes()?;
-            make_table_dir(&fs, dir)?;
-            let cut_any = report.cut.is_some() || opened.torn_at.is_some();
-            if cut_any {
-                rename_void_tables(&fs, dir, &state, replay.last)?;
-            } else {
-                report.swept_files = sweep_tables(&fs, dir, &state, next_table)? + manifest.sweep()? as u64;
-                let kept = backed_up.map(|_| (&retired, replay.last));
-                report.swept_files += sweep_value_log(&state, &vlog, kept)? + sweep_unfinished_log(&fs, dir)?;
-                if let Some(batch_log) = &batch_log {
-                    batch_log.release_below(state.wal_floor)?;
-                }
-            }
+        self.report.replayed_batches = self.replay.batches;
+        self.report.replayed_ops = self.replay.ops;
+        Ok(())
+    }
+
+    /// The highest seq in use, according to the replay and the clean mark.
+    fn last_seq(&self) -> Seq {
+        self.clean.as_ref().map_or(self.replay.last, |clean| self.replay.last.max(clean.last_seq))
+    }
+
+    /// Whether everything is flushed, but the WAL ends in an intent without its receipt.
+    fn lacks_receipt(&self) -> bool {
+        let last = self.last_seq();
+        last == self.state.flushed_seq && self.replay.last_intent.is_some_and(|seq| seq <= last)
+    }
+
+    /// Prepares the files for writes: steps e and f. Returns the last seq that a backup has stored, if any.
+    fn begin_writes(&mut self) -> Result<Option<Seq>> {
+        let (fs, dir) = (self.directory.fs(), self.directory.root());
+        let backed_up = super::backup_notes::recover(fs, dir, self.last_seq())?;
+        self.manifest.begin_writes()?;
+        make_table_dir(fs, dir)?;
+        if self.report.cut.is_some() || self.report.manifest_torn_at.is_some() {
+            rename_void_tables(fs, dir, &self.state, self.replay.last)?;
+        } else {
+            self.report.swept_files = self.sweep(backed_up.is_some())?;
         }
-        if options.read_only && planted::is(Bug::ReadOnlySweeps) {
-            report.swept_files = sweep_tables(&fs, dir, &state, next_table)?;
+        Ok(backed_up)
+    }
+
+    /// Deletes obsolete files. Returns the number of orphans among them.
+    fn sweep(&mut self, has_backup: bool) -> Result<u64> {
+        let kept = has_backup.then_some((&self.retired, self.replay.last));
+        let mut swept = self.sweep_tables()?;
+        swept += self.manifest.sweep()? as u64;
+        swept += sweep_value_log(&self.state, &self.vlog, kept)?;
+        swept += sweep_unfinished_log(self.directory.fs(), self.directory.root())?;
+        if let Some(batch_log) = &self.batch_log {
+            batch_log.release_below(self.state.wal_floor)?;
         }
-        report.replayed_batches = replay.batches;
-        report.replayed_ops = replay.ops;
-        if let Some(clean) = &opened.clean {
-            replay.last = replay.last.max(clean.last_seq);
-        }
-        let last = replay.last;
-        let lacks_receipt = last == state.flushed_seq && replay.last_intent.is_some_and(|seq| seq <= last);
-        let wal_segment = batch_log.as_ref().map_or(0, |j| j.end().segment);
-        let (active, sealed) = match replay.filling.take() {
-            Some(filling) => (Arc::new(filling), replay.done),
-            None => {
-                let fresh =
-                    Memtable::new(&options.index, options.memtable_bytes, wal_segment, Seq(last.0 + 1));
-                (Arc::new(fresh), replay.done)
-            }
-        };
+        Ok(swept)
+    }
+
+    fn sweep_tables(&self) -> Result<u64> {
+        sweep_tables(self.directory.fs(), self.directory.root(), &self.state, self.directory.first_table)
+    }
+
+    /// Takes the memtable that the replay was filling, or makes an empty one.
+    fn take_active_memtable(&mut self) -> Memtable<I> {
+        let wal_segment = self.batch_log.as_ref().map_or(0, |log| log.end().segment);
+        let (options, next_seq) = (self.options, Seq(self.last_seq().0 + 1));
+        self.replay
+            .filling
+            .take()
+            .unwrap_or_else(|| Memtable::new(&options.index, options.memtable_bytes, wal_segment, next_seq))
+    }
+
+    /// Assembles the engine, without I/O.
+    fn into_engine(mut self, environment: Environment, started_ns: u64) -> Engine<V, I> {
+        let last = self.last_seq();
+        let active = Arc::new(self.take_active_memtable());
+        let Self {
+            options,
+            mut report,
+            state,
+            retired,
+            batch_log,
+            replay,
+            tables,
+            vlog,
+            manifest,
+            directory,
+            ..
+        } = self;
+        let sealed = replay.done;
         let opened_ns = environment.clock.monotonic_ns();
         report.open_ns = opened_ns.saturating_sub(started_ns);
         sealed.iter().for_each(|memtable| memtable.note_sealed_at(opened_ns));
@@ -288,7 +360,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             tables: Arc::new(tables),
         };
         let health = Health::new(options.read_only);
-        let engine = Self {
+        Engine {
             clock: environment.clock.clone(),
             heat: environment.heat,
             signals: environment.signals,
@@ -326,24 +398,38 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             pins: stats::PinList::default(),
             scan_buffers: ScanBuffers::default(),
             open_report: report,
-            directory: Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared, read_faults),
-            options,
-        };
-        if !engine.options.read_only {
-            backed_up.inspect(|stored| engine.await_backup(*stored));
-            engine.check_tree();
-            engine.measure_free_bytes();
-            if lacks_receipt {
-                engine.append_receipt(&engine.appending.lock())?;
-            }
+            directory,
+            options: options.clone(),
         }
-        Ok(Arc::new(engine))
     }
+}
 
-    /// The database id.
-    pub const fn database_id(&self) -> u64 {
-        self.directory.database_id()
+fn value_log_options<C>(options: &EngineOptions<C>) -> ValueLogOptions {
+    ValueLogOptions {
+        segment_bytes: options.value_log_segment_bytes,
+        max_entries: options.value_log_max_entries,
+        buckets: options.value_log_buckets,
+        hot_buckets: options.value_log_hot_buckets,
+        ..ValueLogOptions::default()
     }
+}
+
+/// Makes a handle for each table in the manifest. The files are opened on first use.
+fn listed_tables<V: Vfs>(directory: &Directory<V>, state: &ManifestState) -> Tables<V> {
+    TableVersion::new(state.tables().map(|(level, ingest, meta)| {
+        let table = directory.table(meta.clone());
+        table.set_level(u32::from(level));
+        (level, ingest, table)
+    }))
+}
+
+/// Checks the table files, and returns the first number that neither they nor the manifest have used.
+fn next_table_number<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64> {
+    let next = state.next_file_id.max(check_tables(fs, dir, state)?.saturating_add(1));
+    if next > TABLE_NUMBER_MAX {
+        return Err(Error::corrupt(join(dir, TABLE_DIR), 0, "table numbers are exhausted"));
+    }
+    Ok(next)
 }
 
 /// Anchors a database's directory. With `create`, a missing one is created first.

@@ -33,14 +33,14 @@ use crate::wal::{
 
 /// Replay state, with the rebuilt memtables oldest first.
 pub(super) struct Replay<'o, I: MemIndex> {
-    pub(super) options: &'o EngineOptions<I::Config>,
-    pub(super) flushed: Seq,
+    options: &'o EngineOptions<I::Config>,
+    flushed: Seq,
     /// The next unused column family id.
-    pub(super) next_family: CfId,
+    next_family: CfId,
     /// Path of the manifest.
-    pub(super) manifest: String,
+    manifest: String,
     /// Seq before the first record.
-    pub(super) before: Seq,
+    before: Seq,
     pub(super) last: Seq,
     /// The seq of the last record, if that is a [`Marker::Intent`].
     pub(super) last_intent: Option<Seq>,
@@ -54,7 +54,30 @@ pub(super) struct Replay<'o, I: MemIndex> {
     pub(super) end: Position,
 }
 
-impl<I: MemIndex> Replay<'_, I> {
+impl<'o, I: MemIndex> Replay<'o, I> {
+    /// Starts from the `state` that was read from the file `manifest`.
+    pub(super) fn new(
+        options: &'o EngineOptions<I::Config>,
+        state: &ManifestState,
+        manifest: String,
+    ) -> Self {
+        Self {
+            options,
+            flushed: state.flushed_seq,
+            next_family: state.next_family(),
+            manifest,
+            before: state.last_seq.max(state.flushed_seq),
+            last: state.last_seq.max(state.flushed_seq),
+            done: Vec::new(),
+            filling: None,
+            last_intent: None,
+            batches: 0,
+            ops: 0,
+            tally: Tally::default(),
+            end: Position::default(),
+        }
+    }
+
     fn take(&mut self, record: &BatchLogRecord<'_>) -> Result<()> {
         let marker = Marker::check(record, self.flushed, &self.manifest)?;
         self.last_intent = (marker == Some(Marker::Intent)).then_some(record.first_seq);
