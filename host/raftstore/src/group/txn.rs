@@ -13,11 +13,15 @@ use nokv_proto::v1::{self, Prewritten, TxnStatus, txn_status};
 use super::call::RequestOptions;
 use super::evaluate::{Evaluation, Writing};
 use super::linking::Linking;
+use super::timestamps::Timestamps;
 use super::validate::timestamp_of;
 use super::{Group, StoreContext, leases};
 use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::{refusal_of, refused};
+
+type Refusal = rules::Refusal<nokv_db::Error>;
+type TxnResult = std::result::Result<Answer, Refusal>;
 
 impl Group {
     pub(super) fn data_command(
@@ -47,19 +51,44 @@ impl Group {
             Command::Commit(commit) => self.prepare_counters(Vec::new(), commit.keys.iter(), ctx)?,
             _ => {}
         }
+        if let Some(answer) = self.answer_early(command, options, ctx)? {
+            return Ok(answer);
+        }
+        self.gc.written = self.gc.written.max(Some(ctx.time_limit));
+        self.run_txn_rules(command, options.deadline_ms, token, ctx)
+            .or_else(|refusal| self.on_txn_refusal(command, refusal, ctx))
+    }
+
+    /// Answers a command that the GC safe point, a flush or a range lease decides.
+    fn answer_early(
+        &mut self,
+        command: &Command,
+        options: RequestOptions,
+        ctx: &StoreContext<'_>,
+    ) -> Result<Option<Answer>> {
         if let Some(why) = self.too_old(command, ctx)? {
-            return Ok(refused(why));
+            return Ok(Some(refused(why)));
         }
         if let Some(answer) = self.meet_flush(command, ctx)? {
-            return Ok(answer);
+            return Ok(Some(answer));
         }
         if let Command::Write(v1::Write { start, mutations, .. })
         | Command::Prewrite(v1::Prewrite { start, mutations, .. }) = command
             && let Some(range) = self.leased_range(mutations, *start, options.lease, ctx.now.mono_ms)
         {
-            return Ok(leases::refusal(range, matches!(command, Command::Prewrite(_))));
+            return Ok(Some(leases::refusal(range, matches!(command, Command::Prewrite(_)))));
         }
-        self.gc.written = self.gc.written.max(Some(ctx.time_limit));
+        Ok(None)
+    }
+
+    /// Evaluates the command, and adds its writes to the pending Raft entry. `token` is [`Group::time_token`].
+    fn run_txn_rules(
+        &mut self,
+        command: &Command,
+        deadline_ms: u64,
+        token: u64,
+        ctx: &StoreContext<'_>,
+    ) -> TxnResult {
         let index = self.next_index();
         let rows = &mut Evaluation {
             overlay: &mut self.leader.overlay,
@@ -68,100 +97,123 @@ impl Group {
             index,
             reply: Bytes::new(),
         };
-        let invalid = |what: &str| Ok(refused(Why::Invalid(what.to_owned())));
-        let result = match command {
-            Command::Write(write) => {
-                let list = match mutations(&write.mutations) {
-                    Ok(list) => list,
-                    Err(what) => return invalid(what),
-                };
-                // A new leader does not know which reads earlier leaders served. Its first write carries a fresh start
-                // timestamp, which is above all of them, so raise `max_read_ts` to that timestamp.
-                self.timestamps.refresh(token, write.start);
-                let max_read_ts =
-                    if planted::is(Bug::CommitsBelowReads) { 0 } else { self.timestamps.max_read_ts() };
-                let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
-                let above = if blind { write.start.max(max_read_ts) } else { write.start };
-                let writing = &mut Writing::new(rows, (write.start, &write.mutations), above);
-                rules::write_before(writing, write.start, &list, blind, (max_read_ts, options.deadline_ms))
-                    .and_then(|written| {
-                        let Some(rules::Written { commit, .. }) = written else {
-                            return expire(rows, write.start, list[0].key);
-                        };
-                        if !write.blind && list.iter().any(|m| m.kind == MutationKind::Check) {
-                            self.timestamps.count_as_read(commit);
-                        }
-                        let is_new =
-                            commit > self.timestamps.max_issued_ts() && !planted::is(Bug::NobodyPasses);
-                        Ok(Answer::Written(v1::Written { commit, pass: if is_new { commit } else { 0 } }))
-                    })
-            }
-            Command::Prewrite(prewrite) => {
-                let list = match mutations(&prewrite.mutations) {
-                    Ok(list) => list,
-                    Err(what) => return invalid(what),
-                };
-                let writing = &mut Writing::new(rows, (prewrite.start, &prewrite.mutations), prewrite.start);
-                rules::prewrite(writing, prewrite.start, &prewrite.primary, &list, prewrite.ttl_ms)
-                    .map(|()| Answer::Prewritten(Prewritten {}))
-            }
-            Command::Commit(commit) => {
-                let keys: Vec<&[u8]> = commit.keys.iter().map(|key| &key[..]).collect();
-                if keys.len() > 1 && locked_bytes(rows, &keys)? > limits::COMMAND_BYTES_MAX {
-                    return Ok(refused(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64)));
-                }
-                let (start, primary) = (commit.start, &commit.primary[..]);
-                let linking = &mut Linking::new(rows, commit, ctx.level);
-                if commit.at_least {
-                    let bounds = (commit.commit, options.deadline_ms);
-                    rules::commit_primary_before(linking, start, primary, &keys, bounds).and_then(|at| {
-                        let Some(at) = at else { return expire(rows, start, primary) };
-                        self.timestamps.count_as_read(at);
-                        Ok(txn_answer(txn_status::Status::Committed(at)))
-                    })
-                } else {
-                    self.timestamps.count_as_read(commit.commit);
-                    rules::commit(linking, start, primary, &keys, commit.commit)
-                        .map(|()| Answer::Done(v1::Done {}))
-                }
-            }
+        let timestamps = &mut self.timestamps;
+        match command {
+            Command::Write(write) => write_in_one_phase(rows, timestamps, write, deadline_ms, token),
+            Command::Prewrite(prewrite) => prewrite_keys(rows, prewrite),
+            Command::Commit(commit) => commit_keys(rows, timestamps, commit, deadline_ms, ctx.level),
             Command::Rollback(rollback) => {
                 let keys: Vec<&[u8]> = rollback.keys.iter().map(|key| &key[..]).collect();
                 rules::rollback(rows, rollback.start, &keys).map(|()| Answer::Done(v1::Done {}))
             }
             Command::CheckTxn(check) => {
-                if self.leader.leases.defers_pushes(check.start, &check.primary, ctx.now.mono_ms)
-                    && rules::Rows::lock(rows, &check.primary)?
-                        .is_some_and(|lock| lock.start == check.start && check.push >= lock.commit_min)
-                {
-                    return Ok(refused(Why::Busy(leases::RETRY_MS)));
-                }
-                let txn = (check.start, check.ttl_ms);
-                rules::check_lock(rows, &check.primary, txn, check.now, check.push).map(|status| {
-                    txn_answer(match status {
-                        None => txn_status::Status::NotLockedYet(true),
-                        Some(Status::Committed(commit)) => txn_status::Status::Committed(commit),
-                        Some(Status::RolledBack) => txn_status::Status::RolledBack(true),
-                        Some(Status::Alive { left_ms }) => txn_status::Status::AliveMs(left_ms),
-                    })
-                })
+                let defers_pushes =
+                    self.leader.leases.defers_pushes(check.start, &check.primary, ctx.now.mono_ms);
+                check_txn(rows, check, defers_pushes)
             }
-            _ => return invalid("this region does not accept this kind of command"),
-        };
+            _ => Err(Refusal::Invalid("this region does not accept this kind of command")),
+        }
+    }
+
+    /// Converts a refusal by the rules to an answer, and records a write conflict as contention.
+    fn on_txn_refusal(
+        &mut self,
+        command: &Command,
+        refusal: Refusal,
+        ctx: &StoreContext<'_>,
+    ) -> Result<Answer> {
         // A flush waits for this transaction's locks in other regions, and would conflict with it anyway.
-        if let (Command::Prewrite(prewrite), Err(rules::Refusal::Locked { key, lock })) = (command, &result)
+        if let (Command::Prewrite(prewrite), Refusal::Locked { key, lock }) = (command, &refusal)
             && prewrite.start < lock.start
             && self.leader.overlay.flush_locks.iter().any(|flush| flush.start == lock.start)
         {
             return Ok(refused(Why::Conflict(v1::Conflict { key: key.clone().into(), version: lock.start })));
         }
-        if let Err(rules::Refusal::Conflict { key, version }) = &result {
+        if let Refusal::Conflict { key, version } = &refusal {
             let age_ms =
                 rules::unix_ms(self.timestamps.max_issued_ts().saturating_sub(timestamp_of(command)));
             self.leader.contended.note(key, *version, age_ms, ctx.now.mono_ms);
         }
-        result.or_else(refusal_of)
+        refusal_of(refusal)
     }
+}
+
+fn write_in_one_phase(
+    rows: &mut Evaluation<'_>,
+    timestamps: &mut Timestamps,
+    write: &v1::Write,
+    deadline_ms: u64,
+    token: u64,
+) -> TxnResult {
+    let list = mutations(&write.mutations).map_err(Refusal::Invalid)?;
+    // A new leader does not know which reads earlier leaders served. Its first write carries a fresh start
+    // timestamp, which is above all of them, so raise `max_read_ts` to that timestamp.
+    timestamps.refresh(token, write.start);
+    let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { timestamps.max_read_ts() };
+    let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
+    let above = if blind { write.start.max(max_read_ts) } else { write.start };
+    let writing = &mut Writing::new(rows, (write.start, &write.mutations), above);
+    let written = rules::write_before(writing, write.start, &list, blind, (max_read_ts, deadline_ms))?;
+    let Some(rules::Written { commit, .. }) = written else {
+        return expire(rows, write.start, list[0].key);
+    };
+    if !write.blind && list.iter().any(|m| m.kind == MutationKind::Check) {
+        timestamps.count_as_read(commit);
+    }
+    let is_new = commit > timestamps.max_issued_ts() && !planted::is(Bug::NobodyPasses);
+    Ok(Answer::Written(v1::Written { commit, pass: if is_new { commit } else { 0 } }))
+}
+
+fn prewrite_keys(rows: &mut Evaluation<'_>, prewrite: &v1::Prewrite) -> TxnResult {
+    let list = mutations(&prewrite.mutations).map_err(Refusal::Invalid)?;
+    let writing = &mut Writing::new(rows, (prewrite.start, &prewrite.mutations), prewrite.start);
+    rules::prewrite(writing, prewrite.start, &prewrite.primary, &list, prewrite.ttl_ms)?;
+    Ok(Answer::Prewritten(Prewritten {}))
+}
+
+fn commit_keys(
+    rows: &mut Evaluation<'_>,
+    timestamps: &mut Timestamps,
+    commit: &v1::Commit,
+    deadline_ms: u64,
+    cluster_version: u32,
+) -> TxnResult {
+    let keys: Vec<&[u8]> = commit.keys.iter().map(|key| &key[..]).collect();
+    if keys.len() > 1 && locked_bytes(rows, &keys)? > limits::COMMAND_BYTES_MAX {
+        return Ok(refused(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64)));
+    }
+    let (start, primary) = (commit.start, &commit.primary[..]);
+    let linking = &mut Linking::new(rows, commit, cluster_version);
+    if commit.at_least {
+        let bounds = (commit.commit, deadline_ms);
+        let Some(at) = rules::commit_primary_before(linking, start, primary, &keys, bounds)? else {
+            return expire(rows, start, primary);
+        };
+        timestamps.count_as_read(at);
+        Ok(txn_answer(txn_status::Status::Committed(at)))
+    } else {
+        timestamps.count_as_read(commit.commit);
+        rules::commit(linking, start, primary, &keys, commit.commit)?;
+        Ok(Answer::Done(v1::Done {}))
+    }
+}
+
+/// Reports a transaction's status. With `defers_pushes`, a check that would push its commit timestamp must retry.
+fn check_txn(rows: &mut Evaluation<'_>, check: &v1::CheckTxn, defers_pushes: bool) -> TxnResult {
+    if defers_pushes
+        && rules::Rows::lock(rows, &check.primary)?
+            .is_some_and(|lock| lock.start == check.start && check.push >= lock.commit_min)
+    {
+        return Ok(refused(Why::Busy(leases::RETRY_MS)));
+    }
+    let txn = (check.start, check.ttl_ms);
+    let status = rules::check_lock(rows, &check.primary, txn, check.now, check.push)?;
+    Ok(txn_answer(match status {
+        None => txn_status::Status::NotLockedYet(true),
+        Some(Status::Committed(commit)) => txn_status::Status::Committed(commit),
+        Some(Status::RolledBack) => txn_status::Status::RolledBack(true),
+        Some(Status::Alive { left_ms }) => txn_status::Status::AliveMs(left_ms),
+    }))
 }
 
 pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutation<'_>>, &'static str> {
@@ -183,13 +235,9 @@ pub(super) fn mutations(list: &[v1::Mutation]) -> std::result::Result<Vec<Mutati
 }
 
 /// Rolls back a transaction that missed its deadline, so that a duplicate of the request cannot commit it.
-fn expire(
-    rows: &mut Evaluation<'_>,
-    start: u64,
-    primary: &[u8],
-) -> std::result::Result<Answer, rules::Refusal<nokv_db::Error>> {
+fn expire(rows: &mut Evaluation<'_>, start: u64, primary: &[u8]) -> TxnResult {
     rules::rollback(rows, start, &[primary])?;
-    Err(rules::Refusal::RolledBack)
+    Err(Refusal::RolledBack)
 }
 
 /// Returns the total size in bytes of the prewritten values in the locks on `keys`, which a commit would write. Stops
