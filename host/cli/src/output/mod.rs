@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use nokv_core::wal::{Position, own_record};
+pub use nokv_net::internal::units::plural;
 use serde_json::{Map, Value as Json};
 
 use crate::commands::monitor::screen::WIDTH;
@@ -146,11 +147,6 @@ fn scalar(name: &str, value: &Json) -> String {
         Json::Array(items) => items.iter().map(|i| scalar(name, i)).collect::<Vec<_>>().join(", "),
         other => other.to_string(),
     }
-}
-
-/// Formats a count with its noun, such as `1 key` or `2 keys`.
-pub fn plural(n: u64, name: &str) -> String {
-    format!("{n} {name}{}", if n == 1 { "" } else { "s" })
 }
 
 /// Formats a size in the largest fitting binary unit, followed by the exact count: `1.5 KiB (1536)`.

@@ -1,12 +1,11 @@
 //! Formats numbers compactly with units, in at most [`WIDTH_MAX`] columns.
 
+use nokv_net::internal::units::{YEAR, bytes, digits};
+pub use nokv_net::internal::units::{count, whole_seconds};
 use serde_json::Value as Json;
 
 /// The widest number, with its unit.
 pub const WIDTH_MAX: usize = 10;
-
-/// Seconds in a year of 365 days.
-const YEAR: u64 = 31_536_000;
 
 /// The unit of a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,44 +110,6 @@ pub fn amount(number: f64, unit: Unit, now: u64) -> String {
     }
 }
 
-/// Formats a non-negative number with three significant digits.
-fn digits(number: f64) -> String {
-    match number {
-        0.0 => "0".to_owned(),
-        n if n < 0.001 => "0.00".to_owned(),
-        n if n < 9.995 => format!("{n:.2}"),
-        n if n < 99.95 => format!("{n:.1}"),
-        n if n < 1e6 => format!("{n:.0}"),
-        n => count(n as u64),
-    }
-}
-
-/// A count: whole with separators below a million, scaled by thousands above.
-pub fn count(n: u64) -> String {
-    match n {
-        0..1_000 => n.to_string(),
-        1_000..1_000_000 => format!("{},{:03}", n / 1_000, n % 1_000),
-        _ => scaled(n as f64, 1_000.0, &["", "K", "M", "G", "T", "P", "E"]),
-    }
-}
-
-fn bytes(n: f64) -> String {
-    if n < 1024.0 {
-        return format!("{n:.0} B");
-    }
-    scaled(n, 1024.0, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"])
-}
-
-/// Formats `n` in the first of `units` that brings it below 1000, or else in the last.
-fn scaled(mut n: f64, step: f64, units: &[&str]) -> String {
-    let mut at = 0;
-    while n >= 999.5 && at + 1 < units.len() {
-        n /= step;
-        at += 1;
-    }
-    format!("{} {}", digits(n), units.get(at).unwrap_or(&"?"))
-}
-
 fn seconds(s: f64) -> String {
     match s {
         0.0 => "0".to_owned(),
@@ -157,18 +118,6 @@ fn seconds(s: f64) -> String {
         s if s < 999.5e-3 => format!("{} ms", digits(s * 1e3)),
         s if s < 99.95 => format!("{} s", digits(s)),
         s => whole_seconds(s as u64),
-    }
-}
-
-/// A time in whole seconds, minutes, hours, days or years.
-pub fn whole_seconds(s: u64) -> String {
-    match s {
-        0..100 => format!("{s} s"),
-        100..6_000 => format!("{} min", s / 60),
-        6_000..172_800 => format!("{} h", s / 3_600),
-        172_800..63_072_000 => format!("{} d", s / 86_400),
-        s if s / YEAR < 1_000 => format!("{} y", s / YEAR),
-        _ => "> 1000 y".to_owned(),
     }
 }
 
