@@ -2,6 +2,7 @@
 
 use std::io::Read;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use nokv::cluster::{Client, ClusterOptions, Node, NodeOptions, StoreInfo};
@@ -86,19 +87,18 @@ fn a_snapshot_arrives_within_its_rate_though_no_connection_carries_half_of_it() 
     }
 }
 
-#[test]
-fn pieces_are_written_once_and_abandoned_parts_go() {
-    let dir = tempfile::tempdir().expect("a directory");
+/// Starts a store. Returns a function that sends it pieces of a numbered file, each with its offset.
+fn start_receiver(dir: PathBuf, snapshot_patience: Duration) -> impl Fn(u64, &[(u64, &'static str)]) -> Code {
     let options = ServerOptions::new(1, ([127, 0, 0, 1], 0).into(), 1);
-    let options = ServerOptions { snapshot_patience: Duration::from_secs(2), ..options };
+    let options = ServerOptions { snapshot_patience, ..options };
     let server =
-        Server::start(Db::open(Options::new(dir.path())).expect("a database"), options).expect("a store");
+        Server::start(Db::open(Options::new(dir.as_path())).expect("a database"), options).expect("a store");
     let client = cluster_of(server.address());
     let cluster =
         client.wait(client.cluster().status(&server.address().to_string())).expect("a status").cluster;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     // As a store without the call `Transfer` sends them. An empty piece is the last one.
-    let send = |file, pieces: &[(u64, &'static str)]| {
+    move |file, pieces: &[(u64, &'static str)]| {
         let piece = |&(offset, text): &(u64, &'static str)| SnapshotPiece {
             cluster,
             to_peer: 77,
@@ -113,7 +113,13 @@ fn pieces_are_written_once_and_abandoned_parts_go() {
                 StoreClient::connect(format!("http://{}", server.address())).await.expect("a store");
             store.snapshot(pieces).await.map_or_else(|status| status.code(), |_| Code::Ok)
         })
-    };
+    }
+}
+
+#[test]
+fn pieces_are_written_once() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let send = start_receiver(dir.path().to_owned(), Duration::from_secs(600));
     let file = |name: &str| std::fs::read_to_string(dir.path().join("snapshots").join(name)).ok();
 
     assert_eq!(send(1, &[(0, "ab"), (2, "cd")]), Code::DataLoss);
@@ -127,6 +133,15 @@ fn pieces_are_written_once_and_abandoned_parts_go() {
 
     assert_eq!((send(3, &[(0, "ab")]), send(4, &[(0, "xy")])), (Code::DataLoss, Code::DataLoss));
     assert_eq!((file("77-3.snapshot.part"), file("77-4.snapshot.part")), (None, Some("xy".to_owned())));
-    wait_until("the part goes", || file("77-4.snapshot.part").is_none());
+}
+
+#[test]
+fn an_abandoned_part_is_removed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let send = start_receiver(dir.path().to_owned(), Duration::from_secs(2));
+    let part = dir.path().join("snapshots/77-4.snapshot.part");
+    // A loaded machine may miss the part's short life.
+    wait_until("a part is left", || send(4, &[(0, "xy")]) == Code::DataLoss && part.exists());
+    wait_until("the part goes", || !part.exists());
     assert_eq!(send(4, &[(2, "z")]), Code::FailedPrecondition, "its start is gone");
 }

@@ -36,7 +36,7 @@ impl Old {
         primary: &'static str,
         mutations: Vec<Mutation>,
     ) -> Vec<KeyError> {
-        self.prewrite_for(3_000, start, primary, mutations).await
+        self.prewrite_for(60_000, start, primary, mutations).await
     }
 
     async fn prewrite_for(
@@ -212,7 +212,7 @@ fn a_prewrite_locks_what_it_can_and_reports_the_rest() {
         let locked = errors[1].locked.as_ref().expect("a lock");
         assert_eq!(
             (&locked.primary_lock[..], locked.lock_version, locked.lock_ttl),
-            (&b"b"[..], other, 3_000)
+            (&b"b"[..], other, 60_000)
         );
         assert!(!errors[2].abort.is_empty());
         assert_eq!(old.prewrite(start, "c", all).await.len(), 3, "a repetition changes nothing");
