@@ -83,8 +83,8 @@ fn init_on_each_node_at_once_forms_one_cluster() {
 fn init_needs_a_majority_of_the_nodes_that_name_each_other() {
     let mut nodes = Nodes::new("127.0.0.84");
     nodes.start(1, PEERS);
-    let refusal = nodes.run("cluster init --timeout 3s --pd-addr @1").expect_err("one of three");
-    assert!(refusal.contains("majority") && refusal.contains(&nodes.expand("@2")), "{refusal}");
+    let refusal = nodes.times_out("cluster init --pd-addr @1", 3, "@2");
+    assert!(refusal.contains("majority"), "{refusal}");
     nodes.start(2, PEERS);
     assert_eq!(nodes.ok("cluster init --pd-addr @1"), "a cluster of 2 nodes\n");
     nodes.start(3, PEERS);
@@ -141,8 +141,8 @@ fn init_waits_for_a_node_that_is_named_only_by_its_address() {
         nodes.spawn(id, &format!("--store-id {id} --addr @{id} --join @1"));
         until("it listens", || TcpStream::connect(nodes.expand(&format!("@{id}"))).ok());
     }
-    let refusal = nodes.run("cluster init --timeout 3s --pd-addr @2,@3").expect_err("node 1 is down");
-    assert!(refusal.contains("--join") && refusal.contains(&nodes.expand("@1")), "{refusal}");
+    let refusal = nodes.times_out("cluster init --pd-addr @2,@3", 3, "@1");
+    assert!(refusal.contains("--join"), "{refusal}");
     nodes.start(1, "");
     assert_eq!(nodes.ok("cluster init --pd-addr @2,@3"), "a cluster of 3 nodes\n");
 }

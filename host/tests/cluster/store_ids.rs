@@ -44,8 +44,7 @@ fn a_wiped_pod_rejoins_under_a_new_id_and_two_form_no_cluster() {
 
     (2..=3).for_each(|pod| wipe(&mut nodes, pod));
     (2..=3).for_each(|pod| start_pod(&mut nodes, pod));
-    let refusal = nodes.run("cluster init --timeout 1s --pd-addr @2,@3").expect_err("pod 1 is down");
-    assert!(refusal.contains(&nodes.expand("@1")), "{refusal}");
+    nodes.times_out("cluster init --pd-addr @2,@3", 1, "@1");
     let refusal = nodes.run("cluster status --pd-addr @2,@3").expect_err("they wait");
     assert!(refusal.contains("no cluster yet"), "{refusal}");
 }
