@@ -6,6 +6,10 @@
 //! facts      their answers
 //! assemble   turns the answers into a Survey (pure)
 //! verdict    fault tolerance, which nodes may be stopped, readiness (pure)
+//! outage     why keys cannot be written (pure)
+//! conditions what is wrong, how severe it is, and what to do (pure)
+//! caveats    limits that are not faults (pure)
+//! text       the phrases that those three share
 //! busy_keys  the most requested keys (pure)
 //! ```
 //! 1. A node is up only if it has answered during the survey. No leader and no majority is needed.
@@ -21,10 +25,15 @@ use nokv_proto::v1::{Diagnostics, Region};
 
 mod assemble;
 mod busy_keys;
+mod caveats;
+mod conditions;
 mod facts;
+mod outage;
 mod poll;
+pub mod text;
 mod verdict;
 
+pub use conditions::restore_condition;
 pub use poll::Surveyor;
 
 /// The stores and regions of a cluster.

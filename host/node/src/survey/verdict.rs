@@ -2,6 +2,7 @@
 //! is ready.
 
 use nokv_client::{Bytes, Sickness, StoreState};
+use nokv_proto::features::held_back_by;
 use nokv_raftstore::group::control;
 
 use super::{RegionView, ReplicaView, StoreView, Survey};
@@ -123,6 +124,27 @@ impl Survey {
     /// The store with this id.
     pub fn store(&self, id: u64) -> Option<&StoreView> {
         self.stores.iter().find(|store| store.id() == id)
+    }
+
+    /// The stores that have not left the cluster.
+    pub fn members(&self) -> impl Iterator<Item = &StoreView> {
+        self.stores.iter().filter(|store| !store.is_retired())
+    }
+
+    /// The ids of the members for which `is_listed` holds.
+    pub fn ids(&self, is_listed: impl Fn(&StoreView) -> bool) -> Vec<u64> {
+        self.members().filter(|store| is_listed(store)).map(StoreView::id).collect()
+    }
+
+    /// The members that do not answer.
+    pub fn down(&self) -> Vec<u64> {
+        self.ids(|store| !store.is_up())
+    }
+
+    /// The stores that keep the cluster version from rising.
+    pub fn version_held_back_by(&self) -> Vec<u64> {
+        let all = self.stores.iter().map(|store| (&store.info, store.state));
+        self.cluster_version.map(|version| held_back_by(version, all)).unwrap_or_default()
     }
 
     /// The control region, if any answering node knows it.

@@ -251,19 +251,8 @@ impl Source for ClusterSource {
     /// None fails `/live`: a restart of a client repairs nothing in its cluster.
     fn conditions(&self) -> Vec<Condition> {
         let Some(report) = self.view.last_report() else { return Vec::new() };
-        // A survey for a probe ends before the replicas have had their time to catch up.
-        let of_cluster = report
-            .conditions()
-            .into_iter()
-            .filter(|one| !["node_behind", "backup"].contains(&one.name.as_str()))
-            .map(|mut one| {
-                if one.name == "node_down" {
-                    one.action.insert_str(0, "check this process's network; if that works, ");
-                }
-                one
-            });
-        let own = report.outage().into_iter().chain(self.view.unfinished_restore());
-        own.chain(of_cluster).chain(self.view.backup_warnings()).collect()
+        let own = report.0.outage().into_iter().chain(self.view.unfinished_restore());
+        own.chain(report.0.conditions_for_client()).chain(self.view.backup_warnings()).collect()
     }
 
     fn add_metrics(&self, text: &mut String) {

@@ -33,7 +33,7 @@ impl Screen for Watched<'_> {
 
     fn lines(&self, columns: usize, rows: usize) -> Vec<Line> {
         let report = &self.report;
-        let style = if report.problems().is_empty() { Style::Plain } else { Style::Alarm };
+        let style = if report.0.problems().is_empty() { Style::Plain } else { Style::Alarm };
         let mut lines = part(style, |out| report.status(out));
         if let Some(missed) = &self.missed {
             lines.splice(1.., [(format!("no answer: {missed}"), Style::Alarm)]);

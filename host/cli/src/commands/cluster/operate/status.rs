@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use nokv_client::{ClusterError, Wire};
-use nokv_node::internal::survey::{Survey, Surveyor};
+use nokv_node::internal::survey::{Survey, Surveyor, restore_condition};
 use serde_json::{Value as Json, json};
 
 use super::{Admin, POLL_INTERVAL};
@@ -22,9 +22,6 @@ const NODE_TIMEOUT_MS: u64 = 2_000;
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a command waits for that majority to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-
-const RESTORING: &str =
-    "a restore is not finished: if it has stopped, run nokv cluster restore again, or with --abandon";
 
 impl Admin {
     fn surveyor(&self) -> Surveyor<Wire> {
@@ -76,7 +73,7 @@ impl Admin {
         let (surveyor, mut was_healthy, mut unreached) = (self.surveyor(), false, None);
         loop {
             let report = Report(self.survey(&surveyor)?);
-            let is_healthy = report.0.cluster != 0 && report.problems().is_empty();
+            let is_healthy = report.0.cluster != 0 && report.0.problems().is_empty();
             // A node takes a moment to notice SIGTERM, so one healthy survey is not enough.
             if is_healthy && was_healthy || Instant::now() >= self.until {
                 return self.report(report.0);
@@ -98,7 +95,7 @@ impl Admin {
             "start the nodes that are down. If their disks are lost, stop the others and run nokv cluster recover on \
              their directories"
         };
-        Err(Failure::new(report.why_unavailable().unwrap_or_default(), self.addresses.join(","), next))
+        Err(Failure::new(report.0.why_unavailable().unwrap_or_default(), self.addresses.join(","), next))
     }
 }
 
@@ -121,15 +118,17 @@ impl<B: Backend> Session<'_, B> {
         let report = if wait { admin.healthy_report()? } else { admin.current_report()? };
         // The problems are already printed; only the exit code remains.
         let degraded = || Err(Failure { quiet: true, ..Failure::new("", "", "") }.with_exit(Exit::Negative));
-        let is_healthy = report.problems().is_empty();
+        let is_healthy = report.0.problems().is_empty();
         // Ignore errors: the caller may lack permission to read the restore marker.
         if is_healthy && nokv_backup::is_being_restored(&admin.client) == Ok(true) {
+            let restore = restore_condition();
+            let trouble = format!("{}: {}", restore.cause, restore.action);
             let mut status = report.status_json();
-            (status["well"], status["troubles"]) = (json!(false), json!([RESTORING]));
-            let mut conditions = report.conditions();
-            conditions.insert(0, crate::commands::cluster::monitor::view::restore_condition());
+            (status["well"], status["troubles"]) = (json!(false), json!([trouble]));
+            let mut conditions = report.0.conditions();
+            conditions.insert(0, restore);
             status["conditions"] = nokv_metrics::internal::conditions_json(&conditions);
-            self.done(RESTORING.to_owned(), status)?;
+            self.done(trouble, status)?;
             return degraded();
         }
         self.show(&report, Report::status_json, Report::status)?;
@@ -139,7 +138,7 @@ impl<B: Backend> Session<'_, B> {
                 "start the nodes that are down. If their disks are lost, see nokv cluster recover --help",
             )?;
         } else if !self.json
-            && let Some(first) = report.conditions().first()
+            && let Some(first) = report.0.conditions().first()
         {
             self.note(&format!("next: {}", first.action))?;
         }

@@ -138,7 +138,7 @@ impl Report {
                 store.totals.commands_per_second.to_string(),
             ]
         };
-        let rows: Vec<Vec<String>> = self.members().map(row).collect();
+        let rows: Vec<Vec<String>> = self.0.members().map(row).collect();
         table(out, &["store", "address", "state", "replicas", "leads", "size", "free", "cmd/s"], &rows)
     }
 

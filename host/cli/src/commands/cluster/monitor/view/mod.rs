@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 use nokv_client::{Client, ClusterError, ClusterOptions, Wire, space};
 use nokv_metrics::internal::Need;
 use nokv_metrics::{HEALTH_KEY, STATS_KEY};
-use nokv_net::conditions::{Condition, Severity};
-use nokv_node::internal::survey::{RegionView, StoreView, Survey, Surveyor};
+use nokv_net::conditions::Condition;
+use nokv_node::internal::survey::{RegionView, StoreView, Survey, Surveyor, restore_condition};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
@@ -70,11 +70,6 @@ async fn vars_of(id: u64, address: String) -> Option<(u64, Json)> {
     Some((id, tokio::time::timeout(Duration::from_millis(NODE_TIMEOUT_MS), asked).await.ok()??))
 }
 
-pub(crate) fn restore_condition() -> Condition {
-    let action = "if it has stopped, run nokv cluster restore again, or with --abandon";
-    Condition::new("restore", Severity::Unready, "a restore is not finished", action)
-}
-
 fn region_json(view: &RegionView) -> Json {
     let region = &view.region;
     let behind = view.replicas.iter().filter(|replica| view.is_behind(replica));
@@ -113,7 +108,7 @@ impl View {
         let hints =
             (self.members)().iter().filter_map(|member| member["addr"].as_str().map(str::to_owned)).collect();
         let report = Report(self.surveyor.survey_until(hints, is_enough).await);
-        report.update_backup_warnings(&mut self.backup_warnings.lock());
+        report.0.update_backup_warnings(&mut self.backup_warnings.lock());
         report
     }
 
@@ -172,8 +167,8 @@ impl View {
         let summarize = async {
             let report = tokio::time::timeout(GLANCE, self.survey(Survey::is_available)).await;
             report.map_or(Json::Null, |report| {
-                let cause = report.why_unavailable();
-                json!({"available": cause.is_none(), "cause": cause, "down": report.down(), "warnings": report.warnings()})
+                let cause = report.0.why_unavailable();
+                json!({"available": cause.is_none(), "cause": cause, "down": report.0.down(), "warnings": report.0.warnings()})
             })
         };
         let summary = self.glances.get(summarize).await;
@@ -230,13 +225,12 @@ impl View {
     pub(crate) fn to_json(&self) -> Json {
         let (report, members) = (self.report(), (self.members)());
         let survey = &report.0;
-        let nodes = survey.stores.iter().filter(|store| !store.is_retired());
         json!({
             "regions": survey.regions.iter().map(region_json).collect::<Vec<_>>(),
-            "nodes": nodes.map(|store| self.node_json(survey, store, &members)).collect::<Vec<_>>(),
+            "nodes": survey.members().map(|store| self.node_json(survey, store, &members)).collect::<Vec<_>>(),
             "busy_keys": report.busy_keys_json(),
-            "unavailable": report.why_unavailable(),
-            "troubles": report.problems(),
+            "unavailable": survey.why_unavailable(),
+            "troubles": survey.problems(),
             "tolerated_failures": survey.tolerated_failures(),
             "may_stop": survey.may_stop(),
         })
@@ -250,7 +244,7 @@ impl View {
             let cause = health["cause"].as_str().or_else(|| health["hindrance"].as_str())?;
             Some(format!("node {id}: {cause}"))
         });
-        (report.why_unavailable(), report.down_text().or(own))
+        (report.0.why_unavailable(), report.0.down_text().or(own))
     }
 }
 

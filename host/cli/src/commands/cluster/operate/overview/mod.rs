@@ -1,6 +1,6 @@
 //! The scheduler's view of a cluster, as the commands that drain, remove and merge need it.
 //!
-//! Works on a reply from the leader of the control region, and sends no requests itself. [`crate::commands::cluster::monitor::report`] describes
+//! Works on a reply from the leader of the control region, and sends no requests itself. `nokv_node::internal::survey` describes
 //! a cluster's health.
 
 use nokv_client::{OverviewAnswer, StoreState};

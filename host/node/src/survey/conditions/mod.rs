@@ -6,12 +6,12 @@ use nokv_client::Sickness;
 use nokv_net::conditions::{Condition, Severity};
 use nokv_net::expiry;
 use nokv_net::internal::shared_ca_condition;
-use nokv_node::internal::survey::{RegionView, StoreView};
+use nokv_net::internal::units::{plural, whole_seconds};
 use nokv_raftstore::internal::{disk_condition, heartbeat_condition};
 
-use super::{Report, named, size, stores};
-use crate::output::plural;
-use crate::output::units::whole_seconds;
+use super::outage::UNKNOWN_REGIONS;
+use super::text::{named, size, stores};
+use super::{RegionView, StoreView, Survey};
 
 const CLOCK: &str = "clock";
 /// A node's reports of these are skipped. They are derived from fields that earlier releases send too.
@@ -42,12 +42,39 @@ fn reported_by(store: &StoreView) -> Vec<Condition> {
     all
 }
 
-impl Report {
+/// The cluster holds only a part of a backup. A survey does not show this: the caller reads the restore marker.
+pub fn restore_condition() -> Condition {
+    let action = "if it has stopped, run nokv cluster restore again, or with --abandon";
+    Condition::new("restore", Severity::Unready, "a restore is not finished", action)
+}
+
+impl Survey {
+    /// What the lagging voters or learners of a store have yet to receive, as the end of a sentence.
+    pub(super) fn progress_of(&self, store: &StoreView, votes: bool) -> String {
+        let (mut snapshots, mut snapshot_bytes, mut log_bytes) = (0_u64, 0_u64, 0_u64);
+        for view in &self.regions {
+            let own = view.replica_on(store.id());
+            if let Some(replica) =
+                own.filter(|replica| replica.is_voter() == votes && view.is_behind(replica))
+            {
+                snapshots += u64::from(replica.needs_snapshot);
+                snapshot_bytes += if replica.needs_snapshot { view.bytes } else { 0 };
+                log_bytes += replica.missing_log_bytes;
+            }
+        }
+        let parts = [
+            (snapshots > 0).then(|| format!("{} of {}", plural(snapshots, "snapshot"), size(snapshot_bytes))),
+            (log_bytes > 0).then(|| format!("{} of log", size(log_bytes))),
+        ];
+        let parts: Vec<String> = parts.into_iter().flatten().collect();
+        if parts.is_empty() { String::new() } else { format!("; it needs {}", parts.join(" and ")) }
+    }
+
     fn conditions_of(&self, store: &StoreView) -> Vec<Condition> {
         let node = named(store);
         if let Some(why) = &store.why_down {
             // Stores that have never met it know only how long they have been running without it.
-            let is_exact = self.0.stores.iter().any(|other| other.met.contains(&store.id()));
+            let is_exact = self.stores.iter().any(|other| other.met.contains(&store.id()));
             let bound = if is_exact { "" } else { "at least " };
             let heard = store
                 .silent_ms
@@ -69,12 +96,11 @@ impl Report {
             all.push(heartbeat_condition(&node, &stores(&unheard)));
         }
         let lags = self
-            .0
             .regions
             .iter()
             .any(|view| view.replicas.iter().any(|own| own.store == store.id() && view.lags(own)));
         let lacks_link =
-            !unheard.is_empty() || self.0.stores.iter().any(|other| other.unheard.contains(&store.id()));
+            !unheard.is_empty() || self.stores.iter().any(|other| other.unheard.contains(&store.id()));
         if store.totals.voters_behind > 0 && (lags || !lacks_link) {
             let lag = match store.totals.lag {
                 0 => String::new(),
@@ -106,9 +132,8 @@ impl Report {
     }
 
     fn conditions_of_regions(&self) -> Vec<Condition> {
-        let count = |is_counted: fn(&RegionView) -> bool| {
-            self.0.regions.iter().filter(|view| is_counted(view)).count()
-        };
+        let count =
+            |is_counted: fn(&RegionView) -> bool| self.regions.iter().filter(|view| is_counted(view)).count();
         let counts = [
             (count(|view| !view.is_reachable()), "no_majority", "without a majority", START_NODES),
             (
@@ -118,7 +143,7 @@ impl Report {
                 START_NODES,
             ),
             (
-                self.0.under_replicated_regions(),
+                self.under_replicated_regions(),
                 "under_replicated",
                 "with too few replicas",
                 "wait, or add a node",
@@ -129,8 +154,8 @@ impl Report {
                 degraded(name, format!("{} {what}", plural(count as u64, "region")), action)
             });
         let full = self.full_text().map(|cause| degraded("disks_full", cause, FREE_SPACE));
-        let unknown = (!self.0.gaps().is_empty())
-            .then(|| degraded("unknown_regions", "some regions were not heard of yet", START_NODES));
+        let unknown =
+            (!self.gaps().is_empty()).then(|| degraded("unknown_regions", UNKNOWN_REGIONS, START_NODES));
         counted.chain(full).chain(unknown).chain(self.zone_warning()).collect()
     }
 
@@ -142,12 +167,12 @@ impl Report {
                 .map(|store| &store.info.zone)
                 .filter(|zone| !zone.is_empty()),
         );
-        let is_in = |store, zone| self.0.store(store).is_some_and(|store| &store.info.zone == zone);
+        let is_in = |store, zone| self.store(store).is_some_and(|store| &store.info.zone == zone);
         let is_exposed = |view: &&RegionView| {
             view.voters() >= 3
                 && zones.iter().any(|zone| view.has_majority(|replica| is_in(replica.store, *zone)))
         };
-        let count = self.0.regions.iter().filter(is_exposed).count() as u64;
+        let count = self.regions.iter().filter(is_exposed).count() as u64;
         (count > 0 && zones.len() >= 3).then(|| {
             let cause = format!("{} with a majority in one zone", plural(count, "region"));
             Condition::new(
@@ -161,7 +186,7 @@ impl Report {
     }
 
     /// All conditions: problems, then warnings, then wrong clocks. None is more severe than [`Severity::Degraded`].
-    pub(crate) fn conditions(&self) -> Vec<Condition> {
+    pub fn conditions(&self) -> Vec<Condition> {
         let mut all = Vec::new();
         for store in self.members() {
             all.extend(self.conditions_of(store).into_iter().map(|one| one.about(store.id()).measured()));
@@ -174,29 +199,38 @@ impl Report {
         all
     }
 
+    /// The conditions that a client such as a gateway reports. It tracks backups with [`Self::update_backup_warnings`].
+    pub fn conditions_for_client(&self) -> Vec<Condition> {
+        // A survey for a probe ends before the replicas have had their time to catch up.
+        self.conditions()
+            .into_iter()
+            .filter(|one| !["node_behind", "backup"].contains(&one.name.as_str()))
+            .map(|mut one| {
+                if one.name == "node_down" {
+                    one.action.insert_str(0, "check this process's network; if that works, ");
+                }
+                one
+            })
+            .collect()
+    }
+
     fn causes(&self, is_listed: impl Fn(&Condition) -> bool) -> Vec<String> {
         self.conditions().into_iter().filter(is_listed).map(|condition| condition.cause).collect()
     }
 
     /// Empty if the cluster is healthy.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    pub fn problems(&self) -> Vec<String> {
         self.causes(|one| one.severity != Severity::Warning)
     }
 
     /// What needs an operator soon, although clients notice nothing yet.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         self.causes(|one| one.severity == Severity::Warning && one.name != CLOCK)
     }
 
-    pub(super) fn wrong_clocks(&self) -> Vec<String> {
+    /// Describes each node whose wall clock differs from that of the majority.
+    pub fn wrong_clocks(&self) -> Vec<String> {
         self.causes(|one| one.name == CLOCK)
-    }
-
-    /// Why a client of the cluster cannot write some or all keys. One lost region or an election must not take all
-    /// gateways out of service at once.
-    pub(crate) fn outage(&self) -> Option<Condition> {
-        let severity = if self.0.has_majority() { Severity::Unhealthy } else { Severity::Unavailable };
-        Some(Condition::new("outage", severity, self.why_unavailable()?, "run nokv cluster status"))
     }
 
     fn backup_warnings(&self) -> Vec<Condition> {
@@ -207,13 +241,16 @@ impl Report {
             );
             Condition::new("backup", Severity::Warning, cause, "start it again").measured()
         };
-        self.0.stopped_followers_ms.iter().map(describe).collect()
+        self.stopped_followers_ms.iter().map(describe).collect()
     }
 
     /// Replaces the `known` warnings about backups, unless the scheduler has not answered.
-    pub(crate) fn update_backup_warnings(&self, known: &mut Vec<Condition>) {
-        if self.0.has_overview {
+    pub fn update_backup_warnings(&self, known: &mut Vec<Condition>) {
+        if self.has_overview {
             *known = self.backup_warnings();
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

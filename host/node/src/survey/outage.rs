@@ -1,0 +1,55 @@
+//! Why a cluster cannot take writes to some or all keys.
+
+use nokv_net::conditions::{Condition, Severity};
+use nokv_net::internal::units::plural;
+
+use super::text::stores;
+use super::{StoreView, Survey};
+
+pub(super) const UNKNOWN_REGIONS: &str = "some regions were not heard of yet";
+
+impl Survey {
+    /// `node 2 is down`, `nodes 1, 2 are down`.
+    pub fn down_text(&self) -> Option<String> {
+        match &self.down()[..] {
+            [] => None,
+            [one] => Some(format!("node {one} is down")),
+            many => Some(format!("{} are down", stores(many))),
+        }
+    }
+
+    pub(super) fn full_text(&self) -> Option<String> {
+        let count = self.full_regions() as u64;
+        (count > 0).then(|| format!("full disks refuse new data in {}", plural(count, "region")))
+    }
+
+    /// Returns why some or all keys cannot be written.
+    pub fn why_unavailable(&self) -> Option<String> {
+        if !self.stores.iter().any(StoreView::is_up) {
+            return Some("no node answers".to_owned());
+        }
+        if self.cluster == 0 {
+            return Some("there is no cluster yet".to_owned());
+        }
+        let down = self.down_text().map_or_else(String::new, |down| format!(": {down}"));
+        if !self.has_majority() {
+            return Some(format!("the control region has no majority{down}"));
+        }
+        let Some(view) = self.regions.iter().find(|view| !view.is_available()) else {
+            let unheard = (!self.gaps().is_empty()).then(|| format!("{UNKNOWN_REGIONS}{down}"));
+            return unheard.or_else(|| self.full_text());
+        };
+        Some(match view.leader {
+            None if view.is_reachable() => format!("{} has no leader", view.name()),
+            None => format!("{} has no majority{down}", view.name()),
+            Some(_) => format!("{} waits for a replica to catch up{down}", view.name()),
+        })
+    }
+
+    /// Why a client of the cluster cannot write some or all keys. One lost region or an election must not take all
+    /// gateways out of service at once.
+    pub fn outage(&self) -> Option<Condition> {
+        let severity = if self.has_majority() { Severity::Unhealthy } else { Severity::Unavailable };
+        Some(Condition::new("outage", severity, self.why_unavailable()?, "run nokv cluster status"))
+    }
+}
