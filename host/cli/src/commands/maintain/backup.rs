@@ -67,12 +67,17 @@ impl Place {
         let mut what = format!("the stored changes do not cover {}", exact_date(at));
         what.extend(catalog.damage.first().map(|error| format!(" ({error})")));
         let bases = catalog.plan.bases.iter().filter(|base| !base.is_damaged).map(|base| base.at);
-        let ends = bases.chain(catalog.plan.periods().into_iter().map(|period| *period.end()));
+        let ends = bases.clone().chain(catalog.plan.periods().into_iter().map(|period| *period.end()));
         let next = match ends.filter(|end| *end < at).max() {
             Some(end) => {
                 format!("the last moment before it is --at {}; nokv backups lists all", exact_date(end))
             }
-            None => "nokv backups lists the times that can be restored".to_owned(),
+            None => match bases.min().filter(|first| *first > at) {
+                Some(first) => {
+                    format!("the first moment is --at {}; nokv backups lists all", exact_date(first))
+                }
+                None => "nokv backups lists the times that can be restored".to_owned(),
+            },
         };
         Failure::new(what, &self.address, next)
     }
@@ -233,6 +238,9 @@ impl<B: Backend> Session<'_, B> {
         });
         let restored = match restored {
             Ok(Some(restored)) => restored,
+            Err(Error::InvalidArgument(what)) if what.starts_with(dir) => {
+                return Err(Failure::new(what, "--workdir", ""));
+            }
             Err(error) if !nokv_archive::files::is_damage(&error) => return Err(fail(error)),
             failed => {
                 let catalog = place.archive.catalog().map_err(fail)?;
