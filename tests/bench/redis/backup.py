@@ -189,13 +189,14 @@ def main() -> None:
     for flag, default in ("--mib", 2048), ("--value-bytes", 1000), ("--rate", 5000), ("--seconds", 60):
         parser.add_argument(flag, type=int, default=default)
     parser.add_argument("--request-ms", type=int, default=0)
+    parser.add_argument("--memory", default="256MiB")
     args = parser.parse_args()
     reference = Reference((args.mib << 20) // args.value_bytes, args.value_bytes)
     with Servers(args.nokv) as servers:
         link = start_s3(servers, args.request_ms / 1000)
         key, metrics = servers.folder / "key", free_port()
         subprocess.run(["age-keygen", "-o", key], check=True, capture_output=True)
-        server = servers.embedded("--memory", "256MiB", "--log", "info", "--metrics-addr", metrics)
+        server = servers.embedded("--memory", args.memory, "--log", "info", "--metrics-addr", metrics)
         plain, db, client = server.command, server.folder / "db", Client(server.port)
         for keys in reference.batches():
             reference.write(client, keys)

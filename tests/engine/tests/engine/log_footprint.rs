@@ -91,7 +91,12 @@ fn stay_quiet(db: &TestDb) {
 #[test]
 fn close_compact_and_a_quiet_period_shrink_the_log_and_a_power_cut_in_them_loses_nothing() {
     let flush_first = |db: &TestDb| db.flush().map(|()| stay_quiet(db)).unwrap();
-    for trim in [|db: &TestDb| db.close().unwrap(), |db: &TestDb| db.compact().map(drop).unwrap(), stay_quiet, flush_first] {
+    for trim in [
+        |db: &TestDb| db.close().unwrap(),
+        |db: &TestDb| db.compact().map(drop).unwrap(),
+        stay_quiet,
+        flush_first,
+    ] {
         let (disk, images) = (MemFs::new(), Arc::new(Mutex::new(Vec::new())));
         let fs = FaultFs::new(disk.clone());
         let db = open_db(fs.clone(), inline()).unwrap();
