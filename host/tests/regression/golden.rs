@@ -175,8 +175,17 @@ fn a_continuous_backup_from_s3_is_restored_to_three_points_in_time() {
 
 #[test]
 fn the_backup_of_a_server_is_restored_to_a_moment_of_each_history() {
+    restore_both_moments("server_backup/format-1");
+}
+
+#[test]
+fn the_backup_of_a_server_is_restored_to_moments_before_and_after_a_restart() {
+    restore_both_moments("v0_6/redis");
+}
+
+fn restore_both_moments(archive: &str) {
     let dir = tempfile::tempdir().expect("a directory");
-    unpack("server_backup/format-1", dir.path());
+    unpack(archive, dir.path());
     for name in ["first", "second"] {
         let [backup, db] = ["backup", name].map(|name| dir.path().join(name).display().to_string());
         let at = std::fs::read_to_string(format!("{db}.time")).expect("a file");
@@ -233,7 +242,7 @@ fn the_nodes_of_version_7_are_recovered_without_their_flushed_keys() {
 
 #[test]
 fn a_killed_redis_server_has_every_type() {
-    for archive in ["2c43f6e2/redis", "adea1254/redis", "packed/redis", "v0_5/redis"] {
+    for archive in ["2c43f6e2/redis", "adea1254/redis", "packed/redis", "v0_5/redis", "v0_6/redis"] {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(archive, dir.path());
         let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
