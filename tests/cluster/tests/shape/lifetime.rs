@@ -164,12 +164,24 @@ fn growing_and_shrinking_spreads_ascending_keys() {
     live(Keys::Ascending, 0, 48);
 }
 
-#[test]
-#[ignore = "takes minutes"]
-fn growing_and_shrinking_spreads_all_keys_also_with_ten_times_the_regions() {
-    for (regions, zones) in [(48, 0), (48, 3), (480, 0), (480, 3)] {
-        [Keys::Uniform, Keys::Skewed, Keys::Ascending]
-            .into_iter()
-            .for_each(|keys| live(keys, zones, regions));
-    }
+macro_rules! campaign {
+    ($($name:ident: $life:expr;)+) => {$(
+        #[test]
+        #[ignore = "long: .ci/campaigns regions"]
+        fn $name() {
+            $life;
+        }
+    )+};
+}
+
+campaign! {
+    skewed_keys_in_48_regions_spread_without_zones: live(Keys::Skewed, 0, 48);
+    uniform_keys_in_48_regions_spread_within_zones: live(Keys::Uniform, 3, 48);
+    ascending_keys_in_48_regions_spread_within_zones: live(Keys::Ascending, 3, 48);
+    uniform_keys_in_480_regions_spread_without_zones: live(Keys::Uniform, 0, 480);
+    skewed_keys_in_480_regions_spread_without_zones: live(Keys::Skewed, 0, 480);
+    ascending_keys_in_480_regions_spread_without_zones: live(Keys::Ascending, 0, 480);
+    uniform_keys_in_480_regions_spread_within_zones: live(Keys::Uniform, 3, 480);
+    skewed_keys_in_480_regions_spread_within_zones: live(Keys::Skewed, 3, 480);
+    ascending_keys_in_480_regions_spread_within_zones: live(Keys::Ascending, 3, 480);
 }
