@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use nokv_core::engine::ErasureStep;
 use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile};
 use nokv_db::{Compression, Expiry, Result, TableWriter, Vfs, WriteBatch, WriteOptions};
-use nokv_testkit::Rng;
+use nokv_testkit::{Rng, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Op, Rule};
 
 use super::{Content, DAY_MS, HOUR_MS, Server, content, files, restore_to};
@@ -441,7 +441,8 @@ impl Model {
 #[test]
 fn in_thirty_days_each_listed_moment_restores_to_its_state_and_costs_follow_the_writes() {
     let mut seen = BTreeSet::new();
-    for seed in 0..std::env::var("NOKV_BACKUP_SEEDS").map_or(4, |count| count.parse().unwrap()) {
+    let seeds = std::env::var("NOKV_BACKUP_SEEDS").map_or(sampled(1, 4), |count| count.parse().unwrap());
+    for seed in 0..seeds {
         println!("seed {seed}");
         let mut rng = Rng::new(seed);
         let policy = Policy {
@@ -471,5 +472,7 @@ fn in_thirty_days_each_listed_moment_restores_to_its_state_and_costs_follow_the_
         model.assert_costs();
         seen = model.seen;
     }
-    assert_eq!(Vec::from_iter(seen), ["damage", "loss", "outage", "prune", "restored copy", "rollback"]);
+    if seeds != 1 {
+        assert_eq!(Vec::from_iter(seen), ["damage", "loss", "outage", "prune", "restored copy", "rollback"]);
+    }
 }

@@ -86,6 +86,7 @@ fn run(lab: &mut Lab, redis: &mut Shared, keys: u64, steps: &str) -> [u64; 3] {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn each_operation_stays_within_its_cost_class() {
     let mut failures = Vec::new();
     let [small, large] = SIZES.map(|keys| {

@@ -11,6 +11,7 @@ use std::pin::pin;
 use futures_util::future::{Either, join_all, select};
 use nokv_client::Net;
 use nokv_sim::{Rng, SimNet, WorldOptions};
+use nokv_testkit::sampled;
 
 use super::gateway::{Connection, Failed, Port, Reply};
 use super::lab::{Lab, in_transaction};
@@ -132,7 +133,8 @@ pub fn run(seed: u64, extra_ms: i64) -> Verdict {
 /// `NOKV_DEPARTURES` sets the number of seeds.
 #[test]
 fn requests_of_clients_that_time_out_have_no_later_effect() {
-    let seeds = std::env::var("NOKV_DEPARTURES").map_or(3, |seeds| seeds.parse().expect("a number"));
+    let seeds =
+        std::env::var("NOKV_DEPARTURES").map_or(sampled(1, 3), |seeds| seeds.parse().expect("a number"));
     (1..=seeds).for_each(|seed| assert_eq!(run(seed, 0), Ok(())));
 }
 

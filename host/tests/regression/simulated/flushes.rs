@@ -9,6 +9,7 @@ use futures_util::future::select;
 use nokv::cluster::backup::Survivors;
 use nokv_client::{Bytes, Cluster, ClusterError, ClusterOptions, Net, Position, Span, put};
 use nokv_sim::{Faults, Rng, SimNet, WorldOptions};
+use nokv_testkit::sampled;
 use nokv_vfs_mem::MemFs;
 
 use super::lab::{Lab, Shared};
@@ -183,7 +184,7 @@ async fn mirror(cluster: Cluster<SimNet>, is_done: Arc<AtomicBool>) -> u64 {
 
 #[test]
 fn scans_counters_and_the_feed_agree_under_flushes_and_faults() {
-    let seeds = if std::env::var_os("NOKV_WHOLE_SLICES").is_some() { 60 } else { 3 };
+    let seeds = if std::env::var_os("NOKV_WHOLE_SLICES").is_some() { 60 } else { sampled(1, 3) };
     for seed in 1..=seeds {
         let (mut rng, cuts) = (Rng::new(seed), vec![account(50).into()]);
         let mut lab = Lab::with(WorldOptions {

@@ -11,6 +11,7 @@ fn holds(seed: u64, operations: u64, parts: &[Part]) {
 
 /// A gateway died with two locks on the elements of one list.
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn something_is_left_behind_257() {
     holds(
         257,

@@ -47,6 +47,7 @@ use std::fmt::Debug;
 use nokv_client::{Client, Cluster, ClusterOptions};
 use nokv_sim::simulation::{Failure, Part, Plan, Report, Stats};
 use nokv_sim::{Clients, Rng, SimNet, World, WorldOptions};
+use nokv_testkit::sampled;
 use parking_lot::Mutex;
 
 use self::commands::KINDS;
@@ -126,9 +127,16 @@ fn a_simulation_passes_and_its_seed_repeats_it() {
         let plan = Plan { seed, operations: 300, parts: parts.clone() };
         workload::run(&plan, &KINDS).unwrap_or_else(|failure| panic!("{failure}"))
     };
-    let (report, other) = (run(1), run(2));
+    let report = run(1);
     println!("{}", report.tally);
     assert_eq!(report, run(1));
+    // One seed does not reach every case.
+    if sampled(false, true) {
+        assert_coverage(&report, &run(2));
+    }
+}
+
+fn assert_coverage(report: &Report, other: &Report) {
     for what in [
         "Redis: commands at leaders",
         "Redis: other commands",
@@ -154,6 +162,7 @@ fn a_simulation_passes_and_its_seed_repeats_it() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn simulated_crowds_share_commits_between_unrelated_clients() {
     let shares = |seed| {
         let plan = Plan { seed, operations: 100, parts: Vec::new() };

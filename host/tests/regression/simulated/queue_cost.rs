@@ -101,6 +101,7 @@ fn a_stream_that_is_trimmed() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_stream_with_a_consumer_group() {
     assert_steady(
         &["XGROUP CREATE jobs workers 0 MKSTREAM"],

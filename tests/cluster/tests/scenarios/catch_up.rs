@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_proto::v1::ReplicaStatus;
 use nokv_sim::Rng;
+use nokv_testkit::sampled;
 use nokv_vfs_mem::{CrashImage, CrashMode};
 
 use super::*;
@@ -239,7 +240,7 @@ pub fn a_failed_log_read_keeps_the_later_entries() -> Outcome {
 
 /// The power fails at each of the first disk operations of a release: in the manifest edit, and between deletions.
 pub fn a_crash_while_the_retained_log_is_released_loses_nothing() -> Outcome {
-    for step in 0..8 {
+    for step in (0..8).step_by(sampled(4, 1)) {
         let (mut lab, away) = Lab::after_outage()?;
         let leader = lab.leader(DATA);
         let (disk, image, calls) = (lab.disk(leader)?, Arc::new(OnceLock::new()), AtomicU64::new(0));

@@ -1,6 +1,7 @@
 //! Scenarios in which stores run on copies of the real disks, at other addresses.
 
 use nokv_sim::World;
+use nokv_testkit::sampled;
 use nokv_vfs_mem::MemFs;
 
 use super::{Lab, Outcome};
@@ -53,7 +54,7 @@ impl Lab {
 
 /// Copies of one, two or all stores start before, with or after the real ones.
 pub fn copies_neither_stop_nor_capture_the_real_stores() -> Outcome {
-    for count in 1..=3 {
+    for count in sampled(2..=2, 1..=3) {
         for (copies_lead_ms, real_lead_ms) in [(8_000, 0), (0, 0), (0, 8_000)] {
             let mut lab = Lab::new();
             let disks = lab.stop_and_copy();

@@ -14,6 +14,7 @@ fn holds(seed: u64, operations: u64, parts: &[Part]) {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_store_ends_51() {
     holds(
         51,

@@ -8,6 +8,7 @@ mod round_trips;
 mod serializable;
 
 use nokv_sim::simulation::{Part, Plan};
+use nokv_testkit::sampled;
 
 macro_rules! scenarios {
     ($($name:ident)*) => {
@@ -147,7 +148,8 @@ scenarios! {
 #[test]
 fn simulations_pass_and_repeat_exactly() {
     let simulate = |seed| Plan::from_seed(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
-    let reports: Vec<_> = (1..=6).chain((Plan::TINY_LOG_CACHE_SEEDS..).take(2)).map(simulate).collect();
+    let reports: Vec<_> =
+        (1..=sampled(1, 6)).chain((Plan::TINY_LOG_CACHE_SEEDS..).take(sampled(1, 2))).map(simulate).collect();
     assert!(reports.iter().all(|report| report.tally.get("all: operations") >= 400));
     assert_eq!(simulate(1), reports[0]);
 }
@@ -162,23 +164,27 @@ fn simulations_refuse_older_disks() {
 #[test]
 fn simulations_are_not_hurt_by_copies() {
     let run = |seed| Plan::from_seed(seed, 400).run_with_copies().unwrap_or_else(|what| panic!("{what}"));
-    assert!((1..=4).map(|seed| run(seed).tally.get("fault: Copy")).sum::<u64>() > 0);
+    let seeds = sampled(1, 4);
+    let copies: u64 = (1..=seeds).map(|seed| run(seed).tally.get("fault: Copy")).sum();
+    assert!(seeds == 1 || copies > 0);
 }
 
 /// `NOKV_WRITE_LIMITS` sets the number of seeds.
 #[test]
 fn simulations_pass_under_a_write_limit() {
-    let seeds = std::env::var("NOKV_WRITE_LIMITS").map_or(3, |seeds| seeds.parse().expect("a number"));
+    let seeds =
+        std::env::var("NOKV_WRITE_LIMITS").map_or(sampled(1, 3), |seeds| seeds.parse().expect("a number"));
     let run =
         |seed| Plan::from_seed(seed, 400).run_with_write_limit().unwrap_or_else(|what| panic!("{what}"));
     let delayed = |seed| run(seed).tally.get("cluster: attempts refused since the last start");
-    assert!((1..=seeds).map(delayed).sum::<u64>() > 0);
+    let refused: u64 = (1..=seeds).map(delayed).sum();
+    assert!(seeds == 1 || refused > 0);
 }
 
 #[test]
 fn locks_hold_through_new_leaders_restarts_and_clock_steps() {
     use Part::{ClockJump, ClockStep, Delay, Kill, LeaderMoves, Leases, Pause};
-    for seed in 1..=4 {
+    for seed in 1..=sampled(1, 4) {
         let parts = vec![Leases, LeaderMoves, Kill, Pause, ClockJump, ClockStep, Delay];
         let report = Plan { seed, operations: 600, parts }.run().unwrap_or_else(|what| panic!("{what}"));
         assert!(report.tally.get("clients: locks taken or renewed") > 0);
@@ -187,7 +193,7 @@ fn locks_hold_through_new_leaders_restarts_and_clock_steps() {
 
 #[test]
 fn simulations_recover_from_cold_starts() {
-    for seed in 1..=4 {
+    for seed in 1..=sampled(1, 4) {
         let plan = Plan { seed, operations: 400, parts: vec![Part::ColdStart, Part::ReplicaMoves] };
         let report = plan.run().unwrap_or_else(|what| panic!("{what}"));
         assert!(report.tally.get("fault: ColdStart") > 0);

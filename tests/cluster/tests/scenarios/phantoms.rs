@@ -9,6 +9,7 @@ use nokv_client::{Bytes, Cluster, ClusterOptions, Job, Net, NextStep, Pair, Resu
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator};
 use nokv_sim::SimNet;
 use nokv_sim::simulation::{Plan, Workload, WorkloadContext};
+use nokv_testkit::sampled;
 
 #[derive(Debug)]
 struct Phantoms;
@@ -153,10 +154,10 @@ impl Workload for Phantoms {
 
 #[test]
 fn range_checks_and_shared_versions_hold_under_faults() {
-    let seeds = std::env::var("NOKV_SWARM").map_or(4, |count| count.parse().expect("a number"));
+    let seeds = std::env::var("NOKV_SWARM").map_or(sampled(1, 4), |count| count.parse().expect("a number"));
     let run = |seed| Plan::from_seed(seed, 400).run_with(&Phantoms).unwrap_or_else(|what| panic!("{what}"));
     let reports: Vec<_> = (1..=seeds).map(run).collect();
     for counter in ["phantoms: inserts", "phantoms: stale operations"] {
-        assert!(reports.iter().any(|report| report.tally.get(counter) > 0), "{counter}");
+        assert!(seeds == 1 || reports.iter().any(|report| report.tally.get(counter) > 0), "{counter}");
     }
 }

@@ -10,6 +10,7 @@ use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator};
 use nokv_sim::history::serializable::{Commit, PREFIX, Pairs, Step, check, key};
 use nokv_sim::simulation::{Plan, Workload, WorkloadContext};
 use nokv_sim::{Rng, SimNet};
+use nokv_testkit::sampled;
 
 const NOT_SERIALIZABLE: &str = "the history is not serializable";
 
@@ -174,13 +175,13 @@ impl Workload for Transactions {
 
 #[test]
 fn random_transactions_are_serializable_under_faults() {
-    let seeds = std::env::var("NOKV_SWARM").map_or(4, |count| count.parse().expect("a number"));
+    let seeds = std::env::var("NOKV_SWARM").map_or(sampled(1, 4), |count| count.parse().expect("a number"));
     let run = |seed| Plan::from_seed(seed, 400).run_with(&Transactions { checks_ranges: true });
     let reports: Vec<_> = (1..=seeds).map(|seed| run(seed).unwrap_or_else(|what| panic!("{what}"))).collect();
     for counter in ["commits", "conflicts"] {
         let count: u64 = reports.iter().map(|report| report.tally.get(counter)).sum();
         println!("{counter}: {count}");
-        assert!(count > 100, "{count} {counter}");
+        assert!(seeds == 1 || count > 100, "{count} {counter}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use nokv_proto::v1::Sickness;
 use nokv_sim::Disk;
+use nokv_testkit::sampled;
 
 use super::*;
 
@@ -47,7 +48,7 @@ fn longest_round(clients: &mut Clients, count: u64) -> u64 {
 
 #[test]
 fn a_cluster_whose_disks_are_all_slow_keeps_its_leaders_and_replaces_a_dead_one() {
-    for sync_ms in [300, 500, 900] {
+    for sync_ms in sampled(vec![900], vec![300, 500, 900]) {
         let mut clients = regions(10, WorldOptions::default());
         (1..=3).for_each(|store| clients.world.set_disk(store, Disk::Slow(sync_ms)));
         longest_round(&mut clients, 10);

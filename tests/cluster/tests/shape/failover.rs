@@ -1,5 +1,7 @@
 //! The leaders of a killed store are replaced before an election timeout has passed. A broken link replaces none.
 
+use nokv_testkit::sampled;
+
 use super::*;
 
 const REGIONS: u64 = 30;
@@ -54,7 +56,8 @@ fn longest_failover(stores: u64, idle_ms: u64, restarts: bool) -> u64 {
 
 #[test]
 fn writes_resume_within_half_a_second_of_a_kill() {
-    for (stores, idle_ms, restarts) in [(3, 0, false), (3, 4_000, false), (3, 4_000, true), (5, 0, false)] {
+    let cases = [(3, 0, false), (3, 4_000, false), (3, 4_000, true), (5, 0, false)];
+    for (stores, idle_ms, restarts) in cases.into_iter().take(sampled(1, cases.len())) {
         let ms = longest_failover(stores, idle_ms, restarts);
         assert!(
             ms < 500,

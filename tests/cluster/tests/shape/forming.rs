@@ -6,6 +6,7 @@ use nokv_client::StoreInfo;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Form, Init, Request};
 use nokv_sim::Faults;
+use nokv_testkit::sampled;
 
 use super::*;
 
@@ -46,7 +47,7 @@ fn ask(clients: &mut Clients, store: u64, command: Command) {
 
 #[test]
 fn concurrent_inits_form_one_cluster_through_power_failures() {
-    for seed in 1..=60 {
+    for seed in 1..=sampled(8, 60) {
         let stores = 2 + seed % 4;
         let (mut clients, mut rng) = (empty(seed, stores), Rng::new(seed));
         clients.world.set_faults(Faults {

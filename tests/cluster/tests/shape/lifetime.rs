@@ -155,11 +155,13 @@ fn growing_and_shrinking_spreads_uniform_keys() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn growing_and_shrinking_spreads_skewed_keys_within_zones() {
     live(Keys::Skewed, 3, 48);
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn growing_and_shrinking_spreads_ascending_keys() {
     live(Keys::Ascending, 0, 48);
 }

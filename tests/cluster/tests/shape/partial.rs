@@ -1,6 +1,7 @@
 //! A cluster works around failed links, slow links and hanging reads.
 
 use nokv_sim::simulation::{Part, Plan};
+use nokv_testkit::sampled;
 
 use super::*;
 
@@ -107,7 +108,7 @@ fn a_leader_whose_reads_hang_hands_its_regions_over() {
 
 #[test]
 fn ready_gateways_serve_every_key_under_lasting_faults() {
-    for seed in 1..=8 {
+    for seed in 1..=sampled(1, 8) {
         let plan = Plan { seed, operations: 20, parts: vec![Part::Keys] };
         plan.run_with_lasting_faults().unwrap_or_else(|failure| panic!("{failure}"));
     }

@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use nokv_testkit::sampled;
+
 use super::*;
 
 /// The longest acceptable latency of a write, in milliseconds.
@@ -45,7 +47,8 @@ fn control_leader(world: &World) -> u64 {
 
 #[test]
 fn a_rolling_restart_pauses_writes_only_briefly() {
-    for (seed, stores, turn_ms) in [(1, 3, 1), (2, 3, 2), (3, 5, 1)] {
+    let cases = [(1, 3, 1), (2, 3, 2), (3, 5, 1)];
+    for (seed, stores, turn_ms) in cases.into_iter().take(sampled(1, cases.len())) {
         let mut clients = regions(4, WorldOptions { seed, stores, turn_ms, ..WorldOptions::default() });
         let writers: Vec<_> = (0..3).map(|number| writer(&clients, key(number))).collect();
         clients.run(500);

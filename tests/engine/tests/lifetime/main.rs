@@ -1,6 +1,6 @@
 //! A database whose data has turned over several times stays small, cheap to write and writable. All costs are counts.
 //!
-//! `--nocapture` prints the costs of each life.
+//! `--include-ignored --nocapture` prints the costs of each life.
 #![allow(missing_docs)]
 
 mod life;
@@ -27,8 +27,9 @@ fn on_tight_disk(mix: Mix) -> Plan {
 }
 
 macro_rules! lives {
-    ($($name:ident: $check:expr;)+) => {$(
+    ($($(#[$attribute:meta])* $name:ident: $check:expr;)+) => {$(
         #[test]
+        $(#[$attribute])*
         fn $name() {
             $check;
         }
@@ -36,23 +37,33 @@ macro_rules! lives {
 }
 
 lives! {
+    #[ignore = "long: .ci/run runs it"]
     overwriting_strings_costs_the_same_with_ten_times_the_data: assert_cost_is_independent_of_size(Mix::Strings);
     overwriting_pages_costs_the_same_with_ten_times_the_data: assert_cost_is_independent_of_size(Mix::Pages);
 
+    #[ignore = "long: .ci/run runs it"]
     separating_strings_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::Strings, N));
     separating_mixed_sizes_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::Sizes, N));
+    #[ignore = "long: .ci/run runs it"]
     separating_skewed_writes_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::Skewed, N));
+    #[ignore = "long: .ci/run runs it"]
     separating_expiring_values_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::Expiring, N));
+    #[ignore = "long: .ci/run runs it"]
     separating_one_value_in_20_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::FewStrings(20), N));
+    #[ignore = "long: .ci/run runs it"]
     separating_one_value_in_100_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::FewStrings(100), N));
 
     a_lagging_follower_reads_every_write: Plan { has_follower: true, ..Plan::new(Mix::Sizes, N) }.live();
 
+    #[ignore = "long: .ci/run runs it"]
     strings_on_a_tight_disk_stay_writable: assert_separation_is_no_loss(on_tight_disk(Mix::Strings));
     pages_on_a_tight_disk_stay_writable: on_tight_disk(Mix::Pages).live();
+    #[ignore = "long: .ci/run runs it"]
     few_strings_on_a_tight_disk_stay_writable: assert_separation_is_no_loss(on_tight_disk(Mix::FewStrings(20)));
+    #[ignore = "long: .ci/run runs it"]
     mixed_sizes_on_a_tight_disk_stay_writable_with_a_lagging_follower:
         Plan { has_follower: true, ..on_tight_disk(Mix::Sizes) }.live();
+    #[ignore = "long: .ci/run runs it"]
     mixed_sizes_on_a_tight_disk_stay_writable_with_background_threads:
         Plan { has_threads: true, ..on_tight_disk(Mix::Sizes) }.live();
 }

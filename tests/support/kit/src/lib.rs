@@ -16,6 +16,7 @@ mod ports;
 #[doc(hidden)]
 pub mod resp;
 mod rng;
+mod sample;
 pub mod serializable;
 
 #[doc(hidden)]
@@ -24,6 +25,8 @@ pub use cold_fs::{ColdFile, ColdFs};
 #[doc(hidden)]
 pub use ports::{close_and_reserve, reserve_address, reserve_addresses};
 pub use rng::Rng;
+#[doc(hidden)]
+pub use sample::sampled;
 
 /// A database on any file system.
 #[doc(hidden)]

@@ -152,13 +152,14 @@ const fn is_within(cost: [u64; 2], bound: [u64; 2]) -> bool {
 pub fn assert_costs<T: Target>() {
     let (all, exceptions) = (cases(), exceptions(T::NAME));
     let (mut unneeded, mut failures) = (exceptions.iter().copied().collect::<BTreeSet<_>>(), Vec::new());
+    let size_count = nokv_testkit::sampled(3, ELEMENTS.len());
     for (object, setup) in definitions() {
         let cases: Vec<&Case> =
             all.iter().filter(|case| case.objects.split(", ").any(|of| of == object)).collect();
         // Each case's previous size, and its cost there.
         let mut previous = vec![(1_u64, [0_u64; 2]); cases.len()];
         let sizes = if setup.contains('%') { STRING_BYTES } else { ELEMENTS };
-        for size in sizes {
+        for size in sizes.into_iter().take(size_count) {
             let mut fixture = Fixture { target: T::open(), size, unique: 100_000 };
             fixture.run(&format!("{setup}; flush"));
             for (case, previous) in cases.iter().zip(&mut previous) {
@@ -182,6 +183,9 @@ pub fn assert_costs<T: Target>() {
         }
     }
     failures.sort();
-    failures.extend(unneeded.iter().map(|(name, object)| format!("{object}: {name} needs no exception")));
+    // Some exceptions are needed only at the largest size.
+    if size_count == ELEMENTS.len() {
+        failures.extend(unneeded.iter().map(|(name, object)| format!("{object}: {name} needs no exception")));
+    }
     assert!(failures.is_empty(), "bytes [read, written]:\n{}", failures.join("\n"));
 }

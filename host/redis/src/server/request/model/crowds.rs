@@ -58,7 +58,7 @@ fn run(seed: u64) {
 
 #[test]
 fn thousands_of_clients_get_their_replies_within_the_limit() {
-    seeds(2).for_each(|seed| without_time(|| run(seed)));
+    seeds(nokv_testkit::sampled(1, 2)).for_each(|seed| without_time(|| run(seed)));
 }
 
 #[test]

@@ -328,7 +328,7 @@ fn seeds(default: u64) -> std::ops::RangeInclusive<u64> {
 
 #[test]
 fn clients_that_keep_reading_are_served_beside_slow_stuck_and_departing_ones() {
-    for (seed, io_threads) in seeds(4).flat_map(|seed| [(seed, 0), (seed, 4)]) {
+    for (seed, io_threads) in seeds(nokv_testkit::sampled(1, 4)).flat_map(|seed| [(seed, 0), (seed, 4)]) {
         assert_eq!(without_time(|| run(seed, io_threads)), Ok(()), "seed {seed}, {io_threads} I/O threads");
     }
 }
