@@ -8,6 +8,8 @@ use super::*;
 
 /// The regions in use, unless all are.
 const HOT: u64 = 18;
+/// A cluster cannot start with hundreds of regions, so further ones are split off.
+const FIRST_REGIONS: u64 = 48;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Keys {
@@ -109,7 +111,7 @@ fn live(keys: Keys, zones: u64, regions: u64) {
         stores: 9,
         founders: 3,
         replicas: 3,
-        cuts: (1..regions).map(|number| key(number).to_vec()).collect(),
+        cuts: (1..FIRST_REGIONS).map(|number| key(number).to_vec()).collect(),
         zones: (1..=9_u64).filter_map(|store| Some(store.checked_rem(zones)?.to_string())).collect(),
         ..WorldOptions::default()
     }));
@@ -117,6 +119,9 @@ fn live(keys: Keys, zones: u64, regions: u64) {
     (4..=9).for_each(|store| clients.world.kill(store));
     clients.run(10_000);
     let mut life = Life { cluster: clients.client(ClusterOptions::default()), clients, keys, regions, zones };
+    for number in FIRST_REGIONS..regions {
+        life.work(async move |cluster| cluster.split_at(key(number)).await);
+    }
     life.work(async move |cluster| {
         cluster.write((0..regions).map(|number| put(key(number), value(number))).collect()).await.map(drop)
     });
