@@ -3,6 +3,7 @@
 //! It reads no file. A caller describes what is stored, and reports each part that turns out to be damaged. Times are in
 //! any one unit.
 
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 /// A backup of all data at one time.
@@ -177,7 +178,32 @@ impl Plan {
                 _ => periods.push(base.at..=end),
             }
         }
-        periods
+        self.without_hidden(periods)
+    }
+
+    /// A later history hides the times that it shares with an earlier one, also where it is damaged.
+    fn without_hidden(&self, periods: Vec<RangeInclusive<u64>>) -> Vec<RangeInclusive<u64>> {
+        if self.bases.is_sorted_by(|a, b| a.history == b.history || self.end_from(a) < b.at) {
+            return periods;
+        }
+        // Between two of these times, all moments have a route or none has.
+        let edges = BTreeSet::from_iter(self.bases.iter().flat_map(|base| {
+            let linked = self.changes[self.chain(base)].last().map_or(base.at, |file| file.to.max(base.at));
+            [base.at, linked.saturating_add(1), self.end_from(base).saturating_add(1)]
+        }));
+        let mut visible = Vec::new();
+        for period in periods {
+            let mut start = None;
+            for &at in [period.start()].into_iter().chain(edges.range(period.clone())) {
+                if self.route(at).is_some() {
+                    start.get_or_insert(at);
+                } else {
+                    visible.extend(start.take().map(|start| start..=at - 1));
+                }
+            }
+            visible.extend(start.map(|start| start..=*period.end()));
+        }
+        visible
     }
 
     /// The last moment that was stored. After damage it may have no route.
@@ -233,4 +259,45 @@ pub fn trusted_now_ms(bases_ms: impl Iterator<Item = u64>, now_ms: u64) -> u64 {
         (trusted, end) = (trusted.saturating_sub(pair[1] - pair[0]), pair[0]);
     }
     trusted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_of_overlapping_histories_list_only_times_with_a_route() {
+        for (second, damage) in (0..50).flat_map(|second| (0..64_u64).map(move |damage| (second, damage))) {
+            let mut plan = Plan::default();
+            for (history, at, step) in [(0, 20, 10), (1, second, 3)] {
+                let is_damaged = |part: u64| (damage >> (3 * history + part)) & 1 == 1;
+                plan.bases.push(Base {
+                    history,
+                    at,
+                    first_changes: Some(0),
+                    is_incremental: false,
+                    is_damaged: is_damaged(2),
+                });
+                plan.changes.extend((0..2).map(|number| {
+                    let from = at + number * step;
+                    Changes {
+                        history,
+                        number,
+                        from,
+                        to: from + step,
+                        is_first: number == 0,
+                        is_damaged: is_damaged(number),
+                    }
+                }));
+            }
+            let periods = plan.periods();
+            for at in 0..60 {
+                let is_listed = periods.iter().any(|period| period.contains(&at));
+                match plan.route(at) {
+                    Some(route) => assert!(is_listed || route.changes.is_empty(), "{at}: {plan:?}"),
+                    None => assert!(!is_listed, "{at}: {plan:?}"),
+                }
+            }
+        }
+    }
 }

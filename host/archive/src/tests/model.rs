@@ -1,5 +1,5 @@
 //! Thirty days of a server: writes, expiry, GC, erasures, crashes, rollbacks, clock steps, outages, prunes and lost or damaged
-//! files. `NOKV_BACKUP_SEEDS` sets the number of runs.
+//! files. `NOKV_BACKUP_SEEDS` sets the number of runs, and `NOKV_BACKUP_FIRST` the first seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -345,8 +345,8 @@ impl Model {
                 || plan.bases.iter().any(|base| base.at == at && !base.is_damaged);
             let restored = restore_to(&MemFs::new(), store, at);
             assert!(restored.is_ok() || !catalog.damage.is_empty(), "{restored:?}");
-            let restored = restored.ok().flatten();
-            assert_eq!(restored.is_some(), is_listed, "at {at}");
+            let (error, restored) = (restored.as_ref().err().cloned(), restored.ok().flatten());
+            assert_eq!(restored.is_some(), is_listed, "at {at}: {error:?}, with {:?}", catalog.damage);
             let mut spans = self.spans.iter().filter(|span| (span.from..=span.to).contains(&at));
             assert!(restored.is_none_or(|content| spans.any(|span| span.has(&content))), "at {at}");
         }
@@ -442,7 +442,8 @@ impl Model {
 fn in_thirty_days_each_listed_moment_restores_to_its_state_and_costs_follow_the_writes() {
     let mut seen = BTreeSet::new();
     let seeds = std::env::var("NOKV_BACKUP_SEEDS").map_or(sampled(1, 4), |count| count.parse().unwrap());
-    for seed in 0..seeds {
+    let first = std::env::var("NOKV_BACKUP_FIRST").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + seeds {
         println!("seed {seed}");
         let mut rng = Rng::new(seed);
         let policy = Policy {
