@@ -13,13 +13,14 @@
 //! 3. A lock on the file `LOCK` prevents two clusters from running in one directory.
 
 use std::ffi::OsString;
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use nokv_core::vfs::{IoErrorKind, Vfs};
+use nokv_net::internal::ShutdownOnDrop;
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
@@ -31,6 +32,8 @@ const UPTIME_MIN: Duration = Duration::from_secs(2);
 /// The initial restart backoff. It doubles while the node keeps failing.
 const BACKOFF: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(16);
+/// The timeout of the loopback connection that reserves a port.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of bytes at the end of a node's log that are searched for its last line.
 const LOG_TAIL_BYTES: usize = 4096;
 /// The default number of nodes in a new cluster.
@@ -90,12 +93,32 @@ pub struct Local {
 
 /// Returns a free loopback address, preferring the previous address `before` if it is still free.
 fn free_port(before: Option<&str>) -> io::Result<String> {
-    if let Some(addr) = before
-        && TcpListener::bind(addr).is_ok()
-    {
-        return Ok(addr.to_owned());
+    let listener = ShutdownOnDrop(match before.map(TcpListener::bind) {
+        Some(Ok(listener)) => listener,
+        _ => TcpListener::bind("127.0.0.1:0")?,
+    });
+    if cfg!(target_os = "linux") {
+        // The port is usable without a reservation.
+        let _ = reserve_port(&listener.0);
     }
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
+    Ok(listener.0.local_addr()?.to_string())
+}
+
+/// Leaves the listener's port in `TIME_WAIT`, so that it stays free until the node binds it.
+///
+/// For a minute Linux assigns the port to no other socket. The node sets `SO_REUSEADDR` and can bind it by number.
+fn reserve_port(listener: &TcpListener) -> io::Result<()> {
+    let client = TcpStream::connect_timeout(&listener.local_addr()?, RESERVE_TIMEOUT)?;
+    let own = client.local_addr()?;
+    loop {
+        let (accepted, from) = listener.accept()?;
+        // The side that closes first enters `TIME_WAIT`.
+        drop(accepted);
+        // The peers of a restarting node connect to its port too.
+        if from == own {
+            return Ok(());
+        }
+    }
 }
 
 /// Returns the node entries of [`FILE`] in `dir`. The result is empty if the file cannot be read.
