@@ -1,56 +1,11 @@
-use nokv_client::StoreInfo;
 use nokv_node::internal::survey::{ReplicaView, Totals};
-use nokv_proto::v1::Region;
 
+use self::fixture::{four, region, stop};
 use super::*;
 use crate::commands::cluster::monitor::metrics;
 
-fn store(id: u64) -> StoreView {
-    StoreView {
-        info: StoreInfo { id, address: format!("10.0.0.{id}:20160"), ..StoreInfo::default() },
-        silent_ms: Some(300),
-        totals: Totals { replicas: 2, leads: 1, bytes: 3 << 20, ..Totals::default() },
-        ..StoreView::default()
-    }
-}
-
-/// A healthy region that the first of `stores` leads.
-fn region(id: u64, (start, end): (&[u8], &[u8]), stores: &[u64]) -> RegionView {
-    let replica = |store: &u64| ReplicaView {
-        store: *store,
-        votes: [true, false],
-        is_up: true,
-        has_log: true,
-        is_caught_up: true,
-        ..ReplicaView::default()
-    };
-    RegionView {
-        region: Region { id, start: start.to_vec().into(), end: end.to_vec().into(), ..Region::default() },
-        leader: stores.first().copied(),
-        replicas: stores.iter().map(replica).collect(),
-        bytes: 1536,
-        ..RegionView::default()
-    }
-}
-
-/// Three stores with everything, and a fourth one without.
-fn four() -> Report {
-    let regions = vec![
-        region(1, (b"\0", b"\x01"), &[3, 1, 2]),
-        region(2, (b"\x01", b"\x01m\n"), &[3, 1, 2]),
-        region(1000, (b"\x01m\n", b""), &[1, 2, 3]),
-    ];
-    let mut stores: Vec<StoreView> = (1..=4).map(store).collect();
-    stores[3].totals = Totals::default();
-    Report(Survey { cluster: 7, stores, regions, replicas: 3, ..Survey::default() })
-}
-
-fn stop(report: &mut Report, id: u64) {
-    report.0.stores[id as usize - 1].why_down = Some("refused".to_owned());
-    for replica in report.0.regions.iter_mut().flat_map(|view| &mut view.replicas).filter(|r| r.store == id) {
-        *replica = ReplicaView { store: id, votes: replica.votes, ..ReplicaView::default() };
-    }
-}
+#[path = "../../../../../../node/src/survey/conditions/fixture.rs"]
+mod fixture;
 
 fn text(print: impl Fn(&mut dyn Write) -> io::Result<()>) -> String {
     let mut out = Vec::new();
@@ -60,7 +15,7 @@ fn text(print: impl Fn(&mut dyn Write) -> io::Result<()>) -> String {
 
 #[test]
 fn tables_are_aligned_and_keys_escaped() {
-    let mut report = four();
+    let mut report = Report(four());
     assert_eq!(
         text(|out| report.status(out)),
         "4 nodes, 3 regions with 3 replicas each, 4.50 KiB
@@ -98,7 +53,7 @@ all is well
 
 #[test]
 fn status_counts_voters_and_names_the_store_that_must_not_fail() {
-    let mut report = four();
+    let mut report = Report(four());
     report.0.stores.truncate(2);
     report.0.regions = vec![region(1, (b"\0", b"\x01"), &[1, 2]), region(2, (b"\x01", b""), &[1, 2])];
     assert_eq!(report.0.caveats(), ["2 regions with two voters: both must run"]);
@@ -113,15 +68,15 @@ all is well
     );
     assert_eq!(report.status_json()["voters"], 1);
     assert_eq!(report.regions_json()["regions"][1]["learners"], json!([2]));
-    stop(&mut report, 2);
+    stop(&mut report.0, 2);
     assert_eq!(report.0.why_unavailable(), None, "a learner is not needed");
 }
 
 #[test]
 fn every_metric_is_exported_with_help() {
-    let mut report = four();
+    let mut report = Report(four());
     report.0.regions[2].replicas[0].commands_per_second = 250;
-    stop(&mut report, 2);
+    stop(&mut report.0, 2);
     let mut text = String::new();
     metrics::render(&report.0, &mut text);
     for line in [
@@ -145,8 +100,8 @@ fn every_metric_is_exported_with_help() {
 
 #[test]
 fn status_counts_a_stopped_store_unless_it_was_drained() {
-    let mut report = four();
-    stop(&mut report, 2);
+    let mut report = Report(four());
+    stop(&mut report.0, 2);
     report.0.stores[0].met.push(2);
     assert_eq!(
         text(|out| report.status(out)),
@@ -156,14 +111,14 @@ node 2 at 10.0.0.2:20160 does not answer, and was last heard of 0 s ago: refused
 "
     );
     assert_eq!(report.stores_json()["stores"][1]["state"], "down");
-    stop(&mut report, 4);
+    stop(&mut report.0, 4);
     report.0.stores[3].state = StoreState::Leaving;
     assert_eq!(report.status_json()["stores"], 3);
 }
 
 #[test]
 fn status_and_metrics_show_full_disks_as_unavailable() {
-    let mut report = four();
+    let mut report = Report(four());
     report.0.stores[0].sick = Sickness::Full;
     report.0.stores[1].sick = Sickness::Exhausted;
     assert_eq!(report.status_json()["available"], false);
@@ -176,7 +131,7 @@ fn status_and_metrics_show_full_disks_as_unavailable() {
 
 #[test]
 fn a_warning_replaces_all_is_well() {
-    let mut report = four();
+    let mut report = Report(four());
     report.0.stopped_followers_ms = vec![30_000];
     assert!(!text(|out| report.status(out)).contains("all is well"));
 }
