@@ -27,7 +27,7 @@ fn client(at: SocketAddr) -> Client {
     Client::connect(at).expect("a connection")
 }
 
-/// Is served while others do what they do: gives the longest that an answer took.
+/// Checks that a new client gets 200 replies, each within its read timeout. Returns the longest wait, for the log.
 fn others_are_served(at: SocketAddr) -> Duration {
     let mut other = client(at);
     let mut longest = Duration::ZERO;
@@ -60,7 +60,7 @@ fn ten_thousand_idle_connections() {
     let count = WANTED.min(open_files.saturating_sub(800));
     let place = place();
     let server = server(place.path(), "maxclients 20000");
-    assert!(others_are_served(server.at()) < Duration::from_secs(10));
+    others_are_served(server.at());
     let before = server.resident_bytes();
     let started = Instant::now();
     let mut idle: Vec<TcpStream> = Vec::new();
@@ -88,7 +88,6 @@ fn ten_thousand_idle_connections() {
          bytes of memory each; longest answer to another client {longest:?}"
     );
     assert!(each < 40 << 10, "{each} bytes of memory for an idle connection");
-    assert!(longest < Duration::from_secs(5), "{longest:?}");
     for stream in idle.iter_mut().step_by(97) {
         stream.write_all(b"PING\r\n").expect("sent");
         let mut answer = [0; 7];
@@ -158,7 +157,7 @@ fn a_client_that_never_reads_costs_no_more_than_its_limit() {
     assert_eq!(control.read().expect("a reply").error(), None);
     let mut third = client(server.at());
     assert!(third.call("GET large").is_err());
-    assert!(others_are_served(server.at()) < Duration::from_secs(5));
+    others_are_served(server.at());
 }
 
 #[test]
@@ -316,6 +315,28 @@ fn a_pipeline_of_a_hundred_thousand_commands() {
          read late: {} of memory",
         mib(more)
     );
-    assert!(longest < Duration::from_secs(10), "{longest:?}");
     assert!(more < 64 * MIB, "{}", mib(more));
+}
+
+#[test]
+fn another_client_is_served_in_the_middle_of_a_pipeline() {
+    const COMMANDS: i64 = 50_000;
+    let server = OurRedis::start(Config::default());
+    let (mut reader, mut other) = (client(server.at()), client(server.at()));
+    let mut writer = reader.stream().try_clone().expect("a second handle");
+    let requests = b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n".repeat(COMMANDS as usize);
+    // On a loaded machine, the pipeline may end before the other client has sent its command.
+    let is_interleaved = (0..20).any(|_| {
+        other.call("DEL n").expect("a reply");
+        std::thread::scope(|scope| {
+            scope.spawn(|| writer.write_all(&requests).expect("sent"));
+            assert_eq!(reader.read().expect("a reply"), Reply::Int(1));
+            let seen = other.call("INCRBY n 0").expect("a reply");
+            for n in 2..=COMMANDS {
+                assert_eq!(reader.read().expect("a reply"), Reply::Int(n));
+            }
+            matches!(seen, Reply::Int(1..COMMANDS))
+        })
+    });
+    assert!(is_interleaved, "the other client always waited for the whole pipeline");
 }
