@@ -57,12 +57,11 @@ fn directories_of_nodes_and_clusters_that_are_down_lead_to_the_cluster() {
     // Statistics of one node are those of its files.
     assert!(!ok(&["stats", "--workdir", node]).is_empty());
 
-    let started = std::time::Instant::now();
     let said = refusal(&["get", "--pd-addr", &first, "a"]);
-    assert!(started.elapsed().as_secs() < 20, "it waited {:?}", started.elapsed());
     let lines: Vec<&str> = said.lines().collect();
     assert_eq!(lines.len(), 2, "{said}");
     assert_eq!(lines[0], format!("nokv: note: still trying to reach the cluster: {first}"));
+    // A command that retries until its deadline fails with another message.
     assert!(lines[1].starts_with(&format!("nokv: no node listens there: {first}: ")), "{said}");
 }
 

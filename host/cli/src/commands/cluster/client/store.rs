@@ -32,6 +32,8 @@ const LOG_TARGET: &str = "nokv::cli::cluster::store";
 const DEADLINE_MS: u64 = 30_000;
 /// How long a command waits while every address refuses connections. A crashed node restarts within seconds.
 pub(crate) const REFUSED_TIMEOUT: Duration = Duration::from_secs(5);
+// A cluster that is down is reported well before the deadline.
+const _: () = assert!(REFUSED_TIMEOUT.as_secs() * 1000 <= DEADLINE_MS / 2);
 /// Timeout of the connection probe. If it expires, the client's own retries take over.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between connection attempts.
