@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use nokv::cluster::backup::{Backups, export};
+use nokv::cluster::backup::{BackupError, Backups, export};
 use nokv::cluster::{NodeOptions, Position, Span, space};
-use nokv_client::{Bytes, Client, ClusterOptions, put};
+use nokv_client::{Bytes, Client, ClusterError, ClusterOptions, put};
 use nokv_proto::attached;
 use nokv_proto::v1::Scan;
 use nokv_proto::v1::request::Command;
@@ -405,8 +405,22 @@ fn assert_copies_need_level_6(write: &str, read: &str, replies: &str) {
     let options = ClusterOptions { deadline_ms: 3000, ..ClusterOptions::default() };
     target.await_colocated();
     let (before, hasty) = (target.rows(), Client::new(&target.addresses, options).expect("a client"));
-    for refused in [backups.restore(&hasty, None, &mut |_| {}), feed.restore_at(&hasty, at, &mut |_| {})] {
-        let error = refused.expect_err("a refusal").to_string();
+    // The refusal comes at the deadline. On a loaded machine, a request may time out first.
+    let unless_timeout = |error: BackupError| match error {
+        BackupError::Cluster(
+            ClusterError::Unreachable { .. }
+            | ClusterError::Busy(_)
+            | ClusterError::NoLeader(_)
+            | ClusterError::NoTime(_),
+        ) => None,
+        error => Some(error.to_string()),
+    };
+    let restore = || backups.restore(&hasty, None, &mut |_| {}).expect_err("a refusal");
+    let restore_at = || feed.restore_at(&hasty, at, &mut |_| {}).expect_err("a refusal");
+    for error in [
+        until("a refusal", || unless_timeout(restore())),
+        until("a refusal", || unless_timeout(restore_at())),
+    ] {
         assert!(error.contains("needs cluster version 6") && error.contains("--cluster-version"), "{error}");
     }
     assert_eq!(target.rows(), before);
