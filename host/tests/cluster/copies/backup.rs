@@ -1,7 +1,5 @@
 //! Backups and restores.
 
-use std::time::Duration;
-
 use nokv::cluster::backup::{BackupError, Backups};
 use nokv::core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_client::{delete, put};
@@ -11,7 +9,7 @@ use super::{World, crashes, interrupt, key, mutations};
 
 #[test]
 fn a_backup_during_load_is_restored_into_another_size_and_equals_its_snapshot() {
-    let source = World::for_copies(3, None);
+    let source = World::for_copies(3);
     let dir = source.path("backups");
     source.write((0..1500).map(|n| put(key(n), n.to_string().repeat(250))).collect());
     let taken = std::thread::scope(|threads| {
@@ -32,7 +30,7 @@ fn a_backup_during_load_is_restored_into_another_size_and_equals_its_snapshot() 
     source.refuses(&["restore", &dir, "--number", "3"], "no finished backup 3");
 
     for (number, other, nodes) in [(1, "2", 1), (2, "1", 5)] {
-        let target = World::for_copies(nodes, None);
+        let target = World::for_copies(nodes);
         interrupt(|progress| Backups::new(&dir).restore(&target.client, Some(number), progress));
         if nodes == 1 {
             target.refuses(&["status", "--wait"], "is not finished");
@@ -49,25 +47,25 @@ fn a_backup_during_load_is_restored_into_another_size_and_equals_its_snapshot() 
 
 #[test]
 fn an_incremental_backup_needs_no_history() {
-    let source = World::for_copies(1, Some(Duration::from_secs(2)));
+    let source = World::for_copies(1);
     let backups = Backups::on(MemFs::new(), "backups");
     source.write((0..10).map(|n| put(key(n), "old")).collect());
     backups.take(&source.client, &mut |_| {}).unwrap();
     source.write(vec![delete(key(0)), put(key(3), "new"), delete(key(5)), delete(key(9))]);
-    source.wait_until_collected(&key(9));
+    source.collect_garbage(&key(9));
     let second = backups.take(&source.client, &mut |_| {}).unwrap();
     assert_eq!((second.number, second.keys, second.changes), (2, 7, 4));
     assert_eq!(backups.take(&source.client, &mut |_| {}).unwrap().bytes, 0);
     source.write(vec![put(key(5), "back")]);
     backups.take(&source.client, &mut |_| {}).unwrap();
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     assert_eq!(backups.restore(&target.client, None, &mut |_| {}).unwrap().keys, 8);
     assert_eq!(target.content(0), source.content(0));
 }
 
 #[test]
 fn neither_a_crash_nor_damage_is_taken_for_a_whole_backup() {
-    let (source, fs) = (World::for_copies(1, None), MemFs::new());
+    let (source, fs) = (World::for_copies(1), MemFs::new());
     let on = |fs: &MemFs| Backups::on(fs.clone(), "all/backups");
     source.write(vec![put(key(1), "one")]);
     on(&fs).take(&source.client, &mut |_| {}).unwrap();
@@ -118,7 +116,7 @@ fn a_manifest_of_format_1_is_read_and_a_later_format_is_refused() {
 
 #[test]
 fn a_restore_that_was_overtaken_writes_no_more() {
-    let (source, target) = (World::for_copies(1, None), World::for_copies(1, None));
+    let (source, target) = (World::for_copies(1), World::for_copies(1));
     let backups = Backups::on(MemFs::new(), "backups");
     source.write((0..5).map(|n| put(key(n), vec![7; 512 << 10])).collect());
     backups.take(&source.client, &mut |_| {}).unwrap();

@@ -91,7 +91,7 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
     assert_eq!(redis("--workdir", &part, read), "f v :9000000000000 1-1 k e m new :4");
 
     // A cluster on which a Redis server has only started counts as empty.
-    let (target, backups) = (World::for_copies(1, None), world.path("backups"));
+    let (target, backups) = (World::for_copies(1), world.path("backups"));
     assert_eq!(redis("--pd-addr", &target.address(), "DBSIZE"), ":0");
     world.json(&["backup", &backups]);
     target.json(&["restore", &backups]);

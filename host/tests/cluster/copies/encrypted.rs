@@ -50,7 +50,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 
 #[test]
 fn an_encrypted_backup_restores_to_a_point_in_time_and_holds_nothing_in_clear() {
-    let source = World::for_copies(1, None);
+    let source = World::for_copies(1);
     let (dir, right) = (source.path("backups"), source.key_file("right", KEY));
     source.back_up_and_follow(&dir, &[FLAG, &right]);
     let following = Following::start_with(Command::new(NOKV), &source, &dir, &[FLAG, &right]);
@@ -66,7 +66,7 @@ fn an_encrypted_backup_restores_to_a_point_in_time_and_holds_nothing_in_clear() 
     }
     let list = source.json(&["backups", &dir, "--verify", FLAG, &right]).remove(0);
     assert!(list["verified"] == 2 && list["periods"].as_array().unwrap().len() == 1, "{list}");
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     let restored = target.json(&["restore", &dir, "--at", &at.to_string(), FLAG, &right]).remove(0);
     assert_eq!(timestamp(&restored["at"]["timestamp"]), at);
     assert!(target.content(0) == source.content(at) && target.content(0) != source.content(0));
@@ -74,7 +74,7 @@ fn an_encrypted_backup_restores_to_a_point_in_time_and_holds_nothing_in_clear() 
 
 #[test]
 fn a_wrong_missing_or_needless_key_is_refused_and_changes_no_file() {
-    let (source, target) = (World::for_copies(1, None), World::for_copies(1, None));
+    let (source, target) = (World::for_copies(1), World::for_copies(1));
     let (dir, clear) = (source.path("backups"), source.path("clear"));
     let (right, wrong) = (source.key_file("right", KEY), source.key_file("wrong", OTHER_KEY));
     source.back_up_and_follow(&dir, &[FLAG, &right]);
@@ -108,7 +108,7 @@ fn a_wrong_missing_or_needless_key_is_refused_and_changes_no_file() {
 
 #[test]
 fn a_changed_truncated_swapped_or_clear_file_fails_a_restore_before_it_writes() {
-    let (source, target) = (World::for_copies(1, None), World::for_copies(1, None));
+    let (source, target) = (World::for_copies(1), World::for_copies(1));
     let (dir, clear, right) = (source.path("backups"), source.path("clear"), source.key_file("right", KEY));
     source.back_up_and_follow(&clear, &[]);
     source.back_up_and_follow(&dir, &[FLAG, &right]);

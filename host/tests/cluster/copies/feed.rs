@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nokv_client::{Change, ClusterError, Feed, Mutation, MutationKind, Position, Span, Wire, delete, put};
 
-use super::{World, key, mutations};
+use super::{SHORT_LIFETIME_MS, World, key, mutations};
 use crate::fixture::until;
 
 impl World {
@@ -57,7 +57,7 @@ fn assert_same(found: &[Change], model: &[Change]) {
 
 #[test]
 fn every_commit_comes_once_and_in_order_while_regions_change() {
-    let world = &World::for_copies(3, None);
+    let world = &World::for_copies(3);
     world.write(mutations(4));
     let (all, begin) = (Span::default(), Position::after(world.now()));
     let (mut feed, mut found) = (world.feed(&all, begin.clone()), Vec::new());
@@ -95,7 +95,7 @@ fn every_commit_comes_once_and_in_order_while_regions_change() {
 
 #[test]
 fn a_feed_goes_on_after_a_flush_and_after_a_restart() {
-    let mut world = World::for_copies(1, None);
+    let mut world = World::for_copies(1);
     let begin = Position::after(world.now());
     let mut feed = world.feed(&Span::default(), begin.clone());
     let model = world.change((100..2000).map(|n| put(key(n), vec![n as u8; 200])).collect());
@@ -115,7 +115,7 @@ fn a_feed_goes_on_after_a_flush_and_after_a_restart() {
 
 #[test]
 fn a_page_that_takes_longer_than_a_try_comes_all_the_same() {
-    let world = World::for_copies(1, None);
+    let world = World::for_copies(1);
     let begin = Position::after(world.now());
     // Above 100,000 keys the store also cuts the range into parts.
     let keys: u64 = std::env::var("NOKV_FEED_KEYS").map_or(8000, |keys| keys.parse().unwrap());
@@ -132,16 +132,20 @@ fn a_page_that_takes_longer_than_a_try_comes_all_the_same() {
 
 #[test]
 fn an_open_feed_holds_its_position_and_a_lost_one_is_an_error() {
-    let world = World::for_copies(1, Some(Duration::from_secs(2)));
+    let world = World::for_copies(1);
     let early = world.write(vec![put(key(1), "early")]);
-    world.write(vec![delete(key(1))]);
-    world.wait_until_collected(&key(1));
+    let outlive = |commit: u64| {
+        until("the GC lifetime passes", || {
+            (nokv_client::unix_ms(world.now() - commit) > SHORT_LIFETIME_MS).then_some(())
+        });
+    };
+    // A pin is rounded down by a part of the lifetime. The feed's pin must not cover this delete.
+    outlive(world.write(vec![delete(key(1))]));
     let mut feed = world.feed(&Span::default(), Position::after(world.now()));
     assert_eq!(world.drain(&mut feed), []);
     let model = [world.change(vec![put(key(2), "held")]), world.change(vec![delete(key(2))])].concat();
-    until("the GC lifetime passes", || {
-        (nokv_client::unix_ms(world.now() - model[1].commit) > 4000).then_some(())
-    });
+    outlive(model[1].commit);
+    world.collect_garbage(&key(1));
     assert_same(&world.drain(&mut feed), &model);
     let mut late = world.feed(&Span::default(), Position::after(early));
     assert_eq!(world.client.wait(late.next()), Err(ClusterError::HistoryGone(early)));
@@ -150,7 +154,7 @@ fn an_open_feed_holds_its_position_and_a_lost_one_is_an_error() {
 
 #[test]
 fn the_command_goes_on_behind_any_line() {
-    let world = World::for_copies(1, None);
+    let world = World::for_copies(1);
     let since =
         |line: &serde_json::Value| world.json(&["changes", "--since", line["position"].as_str().unwrap()]);
     let begin = world.json(&["changes"]).remove(0);

@@ -1,9 +1,7 @@
 //! Data that leaves a cluster or comes into it: backups, the change feed, export and promotion.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use nokv::cluster::NodeOptions;
 use nokv_client::{Bytes, Mutation, Span, delete, put};
 use serde_json::Value as Json;
 
@@ -26,6 +24,8 @@ mod s3;
 type Content = BTreeMap<Bytes, (Bytes, u32, u64)>;
 
 const DEADLINE_MS: u64 = 60_000;
+/// The GC lifetime during [`World::collect_garbage`].
+const SHORT_LIFETIME_MS: u64 = 1000;
 
 fn key(n: u64) -> Bytes {
     format!("\x01key-{n:04}").into()
@@ -49,13 +49,13 @@ fn mutations(seed: u64) -> Vec<Mutation> {
 
 impl World {
     /// Starts a cluster whose region boundary depends on `count`, so that a copy lands in other regions.
-    fn for_copies(count: u64, history: Option<Duration>) -> Self {
+    fn for_copies(count: u64) -> Self {
         let setup = Setup {
             splits: vec![key(100 * count)],
             client: client_options(DEADLINE_MS),
             ..Setup::new(count)
         };
-        Self::start(setup, |options| NodeOptions { history, ..options })
+        Self::start(setup, |options| options)
     }
 
     fn address(&self) -> String {
@@ -88,9 +88,13 @@ impl World {
         content
     }
 
-    /// Waits until the store has removed all versions of a deleted key.
-    fn wait_until_collected(&self, key: &[u8]) {
+    /// Shortens the GC lifetime until the store has removed all versions of a deleted key. The other steps of a test
+    /// run under the default lifetime, so their snapshots do not expire on a loaded machine.
+    fn collect_garbage(&self, key: &[u8]) {
+        let set_lifetime = |ms| self.client.wait(self.client.cluster().configure("gc-lifetime", ms));
+        until("the cluster version supports settings", || set_lifetime(Some(SHORT_LIFETIME_MS)).ok());
         until("garbage collection", || self.nodes[0].db().get(key).unwrap().is_none().then_some(()));
+        set_lifetime(None).unwrap();
     }
 
     /// The lines of `nokv cluster ARGS --json`.

@@ -22,7 +22,7 @@ fn assert_private(path: &Path) {
 
 #[test]
 fn a_new_node_backup_and_export_are_for_their_owner_only() {
-    let world = World::for_copies(1, None);
+    let world = World::for_copies(1);
     let [node, backups, export] = ["1", "backups", "export"].map(|name| world.path(name));
     world.write(vec![put(key(1), "value")]);
     Following::start(Command::new(NOKV), &world, &backups).stop();

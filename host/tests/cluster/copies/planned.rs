@@ -24,7 +24,7 @@ fn history(world: &World) -> (MemFs, u64) {
 
 #[test]
 fn verify_reports_the_loss_of_any_change_file_in_the_middle() {
-    let (fs, _) = history(&World::for_copies(1, None));
+    let (fs, _) = history(&World::for_copies(1));
     for number in ["0000000002", "0000000003", "none"] {
         let fs = fs.kill_clone();
         let lost = fs.list("b/changes").unwrap().into_iter().find(|file| file.name.starts_with(number));
@@ -38,7 +38,7 @@ fn verify_reports_the_loss_of_any_change_file_in_the_middle() {
 
 #[test]
 fn an_older_backup_stands_in_for_a_damaged_one_and_is_not_pruned() {
-    let (source, target) = (World::for_copies(1, None), World::for_copies(1, None));
+    let (source, target) = (World::for_copies(1), World::for_copies(1));
     let (fs, end) = history(&source);
     let (whole, backups) = (Backups::on(fs.kill_clone(), "b"), Backups::on(fs.clone(), "b"));
     fs.open("b/backup-000003.000000.sst", OpenMode::ReadWrite).unwrap().write_at(b"damage", 9).unwrap();
@@ -53,7 +53,7 @@ fn an_older_backup_stands_in_for_a_damaged_one_and_is_not_pruned() {
 
 #[test]
 fn a_prune_does_what_its_dry_run_says_and_a_crash_in_it_damages_nothing() {
-    let (fs, end) = history(&World::for_copies(1, None));
+    let (fs, end) = history(&World::for_copies(1));
     let backups = Backups::on(fs.clone(), "b");
     let (planned, first) =
         (backups.prune(u64::MAX, true, &mut |_| {}).unwrap(), backups.get(Some(3)).unwrap().timestamp);
@@ -68,7 +68,7 @@ fn a_prune_does_what_its_dry_run_says_and_a_crash_in_it_damages_nothing() {
 #[cfg(feature = "redis")]
 #[test]
 fn gateways_answer_loading_until_a_restore_is_finished_or_abandoned() {
-    let backups = Backups::on(history(&World::for_copies(1, None)).0, "b");
+    let backups = Backups::on(history(&World::for_copies(1)).0, "b");
     for abandons in [false, true] {
         let target = World::for_redis(1);
         let earlier = target.server();

@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use nokv::cluster::backup::{BackupError, Backups};
 use nokv::core::vfs::{OpenMode, Vfs, VfsFile};
@@ -93,7 +92,7 @@ fn fails(args: &[&str], words: &str) {
 
 #[test]
 fn every_command_with_at_sees_the_earlier_state() {
-    let world = World::for_copies(1, None);
+    let world = World::for_copies(1);
     let (address, copy, dir) = (world.address(), world.path("copy"), world.path("backups"));
     let at = world.write(vec![put(key(1), "old"), put(key(200), "gone")]).to_string();
     world.write(vec![put(key(1), "new"), delete(key(200)), put(key(3), "later")]);
@@ -113,7 +112,7 @@ fn every_command_with_at_sees_the_earlier_state() {
     assert_eq!(world.json(&["backup", &dir])[0]["changes"], 3);
     world.refuses(&["backup", &dir, "--at", &at], "backup 2 holds the same or a later state");
 
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     let before = target.now().to_string();
     target.json(&["restore", &dir, "--at", &at]);
     assert_eq!(target.export(&[]), old);
@@ -125,12 +124,12 @@ fn every_command_with_at_sees_the_earlier_state() {
 
 #[test]
 fn collected_history_is_an_error_for_reads_and_a_gap_in_the_stored_changes() {
-    let world = World::for_copies(1, Some(Duration::from_secs(2)));
+    let world = World::for_copies(1);
     let (backups, client) = (Backups::on(MemFs::new(), "backups"), &world.client);
     let first = world.write(vec![put(key(1), "one")]).to_string();
     let end = backups.follow(client, false, &mut |_| {}).unwrap().catch_up().unwrap();
     let lost = world.write(vec![delete(key(1))]);
-    world.wait_until_collected(&key(1));
+    world.collect_garbage(&key(1));
     for at in [&first, "1970-01-01", "1h ago"] {
         fails(&["get", "key-0001", "--at", at, "--pd-addr", &world.address()], "is too old");
     }
@@ -142,7 +141,7 @@ fn collected_history_is_an_error_for_reads_and_a_gap_in_the_stored_changes() {
     let (second, last) = (follower.backup().timestamp, follower.catch_up().unwrap());
     let periods: Vec<_> = backups.periods().unwrap().iter().map(|period| (period.from, period.to)).collect();
     assert_eq!(periods, [(backups.get(Some(1)).unwrap().timestamp, end), (second, last)]);
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     for at in [1, end + 1, lost, second - 1, last + 1] {
         let refused = backups.restore_at(&target.client, at, &mut |_| {});
         assert!(matches!(refused, Err(BackupError::NotCovered(_))), "{at}: {refused:?}");
@@ -153,7 +152,7 @@ fn collected_history_is_an_error_for_reads_and_a_gap_in_the_stored_changes() {
 
 #[test]
 fn a_restore_to_a_second_equals_the_snapshot_at_that_second() {
-    let source = World::for_copies(3, None);
+    let source = World::for_copies(3);
     let dir = source.path("backups");
     source.write((0..450).map(|n| put(key(n), "first")).collect());
     let killed = Following::start(Command::new(NOKV), &source, &dir);
@@ -170,7 +169,7 @@ fn a_restore_to_a_second_equals_the_snapshot_at_that_second() {
     let list = source.json(&["backups", &dir, "--verify"]).remove(0);
     assert_eq!(list["periods"].as_array().unwrap().len(), 1, "{list}");
     assert_eq!(list["periods"][0]["from_timestamp"], list["backups"][0]["timestamp"]);
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     target.refuses(&["restore", &dir, "--at", "1h ago"], "do not cover");
     let restored = target.json(&["restore", &dir, "--at", &second]).remove(0);
     assert!(restored["number"] == 1 && restored["at"]["changes"].as_u64() >= Some(10), "{restored}");
@@ -178,7 +177,7 @@ fn a_restore_to_a_second_equals_the_snapshot_at_that_second() {
     let date = restored["at"]["date"].as_str().unwrap();
     assert!(target.export(&[]) == source.export(&["--at", date]) && target.export(&[]) != source.export(&[]));
 
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     assert_eq!(target.json(&["restore", &dir, "--at", "latest"])[0]["number"], 2);
     assert!(target.content(0) == source.content(0));
     target.refuses(&["backup", &dir, "--follow"], "another cluster");
@@ -192,7 +191,7 @@ fn a_restore_to_a_second_equals_the_snapshot_at_that_second() {
 
 #[test]
 fn a_crash_of_the_follower_loses_no_change_and_damage_is_found() {
-    let (source, fs) = (World::for_copies(1, None), MemFs::new());
+    let (source, fs) = (World::for_copies(1), MemFs::new());
     let on = |fs: &MemFs| Backups::on(fs.clone(), "backups");
     let backups = on(&fs);
     let mut follower = backups.follow(&source.client, false, &mut |_| {}).unwrap();
@@ -211,7 +210,7 @@ fn a_crash_of_the_follower_loses_no_change_and_damage_is_found() {
     }
     assert_eq!((ends[1], ends[ends.len() - 1]), (durable, ends[0]));
 
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     let name = fs.list("backups/changes").unwrap().into_iter().find(|entry| entry.name.ends_with(".feed"));
     let path = format!("backups/changes/{}", name.unwrap().name);
     let file = fs.open(&path, OpenMode::ReadWrite).unwrap();
@@ -227,7 +226,7 @@ fn a_crash_of_the_follower_loses_no_change_and_damage_is_found() {
 
 #[test]
 fn a_follower_continues_without_a_backup_and_after_a_corrupt_file() {
-    let world = World::for_copies(1, None);
+    let world = World::for_copies(1);
     let dir = world.path("backups");
     let backups = Backups::new(&dir);
     let follow = |is_full| {
@@ -247,7 +246,7 @@ fn a_follower_continues_without_a_backup_and_after_a_corrupt_file() {
     let files = std::fs::read_dir(format!("{dir}/changes")).unwrap().map(|entry| entry.unwrap().path());
     let newest = files.filter(|path| path.extension().is_some_and(|end| end == "feed")).max().unwrap();
     std::fs::write(&newest, "corrupt").unwrap();
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     target.refuses(&["restore", &dir, "--at", "latest"], "checksum");
     assert!(matches!(follow(true), (2, true, _)));
     let listed = nokv(&["cluster", "backups", &dir, "--verify", "--json"]);
@@ -262,7 +261,7 @@ fn a_follower_continues_without_a_backup_and_after_a_corrupt_file() {
 
 #[test]
 fn a_transaction_that_spans_two_files_is_restored_whole_or_not_at_all() {
-    let (source, target, fs) = (World::for_copies(1, None), World::for_copies(1, None), MemFs::new());
+    let (source, target, fs) = (World::for_copies(1), World::for_copies(1), MemFs::new());
     let backups = Backups::on(fs.clone(), "backups");
     let mut follower = backups.follow(&source.client, false, &mut |_| {}).unwrap();
     let write = |fill| source.write((0..6).map(|n| put(key(n * 40), vec![fill; 1 << 20])).collect());
@@ -279,7 +278,7 @@ fn a_transaction_that_spans_two_files_is_restored_whole_or_not_at_all() {
     cut.restore_at(&target.client, second - 1, &mut |_| {}).unwrap();
     assert!(target.content(0) == source.content(first));
 
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     super::interrupt(|progress| backups.restore_at(&target.client, second, progress));
     assert!(matches!(
         backups.restore_at(&target.client, first, &mut |_| {}),
@@ -291,7 +290,7 @@ fn a_transaction_that_spans_two_files_is_restored_whole_or_not_at_all() {
 
 #[test]
 fn an_interrupted_backup_keeps_its_full_tables_and_still_holds_the_latest_state() {
-    let (source, fs) = (World::for_copies(1, None), MemFs::new());
+    let (source, fs) = (World::for_copies(1), MemFs::new());
     let on = |fs: &MemFs| Backups::on(fs.clone(), "backups");
     // A table is full after 64 of these.
     for n in (10..76).step_by(2) {
@@ -315,7 +314,7 @@ fn an_interrupted_backup_keeps_its_full_tables_and_still_holds_the_latest_state(
     assert!(fs.contents(first).unwrap() == kept);
     source.write((13..75).map(|n| delete(key(n))).collect());
     assert_eq!(on(&fs).take(&source.client, &mut |_| {}).unwrap().changes, 62);
-    let target = World::for_copies(1, None);
+    let target = World::for_copies(1);
     on(&fs).restore(&target.client, None, &mut |_| {}).unwrap();
     assert!(target.content(0) == source.content(0));
 

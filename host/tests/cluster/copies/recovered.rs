@@ -15,7 +15,7 @@ impl World {
 
 #[test]
 fn a_recovery_that_crashes_leaves_a_whole_backup_or_can_be_repeated() {
-    let (mut world, fs) = (World::for_copies(1, None), MemFs::new());
+    let (mut world, fs) = (World::for_copies(1), MemFs::new());
     world.write(mutations(4));
     let (keys, survivors) = (world.content(0).len() as u64, world.stop_and_open());
     let on = |fs: &MemFs| Backups::on(fs.clone(), "recovered");
@@ -33,7 +33,7 @@ fn a_recovery_that_crashes_leaves_a_whole_backup_or_can_be_repeated() {
 
 #[test]
 fn an_unfinished_restore_is_reported() {
-    let (source, mut target) = (World::for_copies(1, None), World::for_copies(1, None));
+    let (source, mut target) = (World::for_copies(1), World::for_copies(1));
     let backups = Backups::on(MemFs::new(), "backups");
     source.write(mutations(4));
     backups.take(&source.client, &mut |_| {}).unwrap();
@@ -44,7 +44,7 @@ fn an_unfinished_restore_is_reported() {
 
 #[test]
 fn a_transaction_with_more_parts_than_its_status_record_lists_is_reported() {
-    let mut world = World::for_copies(1, None);
+    let mut world = World::for_copies(1);
     for n in [200, 300] {
         world.client.wait(world.client.cluster().split_at(key(n))).unwrap();
     }

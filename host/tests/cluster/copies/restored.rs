@@ -48,7 +48,7 @@ impl World {
 
 #[test]
 fn a_position_of_another_cluster_is_refused() {
-    let (one, other) = (World::for_copies(1, None), World::for_copies(1, None));
+    let (one, other) = (World::for_copies(1), World::for_copies(1));
     let begin = one.json(&["changes"]).remove(0);
     one.write(vec![put(key(1), "one")]);
     for line in one.json(&["changes", "--since", begin["position"].as_str().unwrap()]) {
@@ -66,7 +66,7 @@ fn a_position_of_another_cluster_is_refused() {
 
 #[test]
 fn a_restored_cluster_refuses_earlier_timestamps_unless_they_name_it() {
-    let (source, target) = (World::for_copies(1, None), World::for_copies(1, None));
+    let (source, target) = (World::for_copies(1), World::for_copies(1));
     let (backups, all) = (Backups::on(MemFs::new(), "backups"), Span::default());
     source.write(vec![put(key(1), "one")]);
     backups.take(&source.client, &mut |_| {}).unwrap();

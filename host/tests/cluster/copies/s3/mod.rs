@@ -76,7 +76,7 @@ fn backups_and_checkpoints_go_to_s3_and_come_back() {
 fn an_encrypted_backup_is_restored_to_a_second_with_its_key_only(server: &Server) {
     use super::encrypted::{FLAG, KEY, OTHER_KEY};
 
-    let (source, target, to) = (World::for_copies(1, None), World::for_copies(1, None), "s3://bucket/secret");
+    let (source, target, to) = (World::for_copies(1), World::for_copies(1), "s3://bucket/secret");
     let (right, wrong) = (source.key_file("right", KEY), source.key_file("wrong", OTHER_KEY));
     let (from, into) = (source.address(), target.address());
     (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
@@ -138,7 +138,7 @@ fn a_checkpoint_resumes_in_both_directions(server: &Server) {
 }
 
 fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
-    let (source, target, to) = (World::for_copies(1, None), World::for_copies(1, None), "s3://bucket/orders");
+    let (source, target, to) = (World::for_copies(1), World::for_copies(1), "s3://bucket/orders");
     (0..10).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
     server.set_rule(unreliable());
     let replaced = Following::start(server.nokv(), &source, to);
@@ -178,7 +178,7 @@ fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
 }
 
 fn a_late_write_of_a_replaced_command_does_no_harm(server: &Server) {
-    let (source, target, to) = (World::for_copies(1, None), World::for_copies(1, None), "s3://bucket/late");
+    let (source, target, to) = (World::for_copies(1), World::for_copies(1), "s3://bucket/late");
     let address = source.address();
     let backup = ["cluster", "backup", to, "--cluster", &address];
     let verify = || json(server.nokv(), &["cluster", "backups", to, "--verify"]);
@@ -220,7 +220,7 @@ fn a_late_write_of_a_replaced_command_does_no_harm(server: &Server) {
 }
 
 fn an_upload_survives_the_loss_of_its_last_response(server: &Server) {
-    let (source, to, mut is_lost) = (World::for_copies(1, None), "s3://bucket/lost", false);
+    let (source, to, mut is_lost) = (World::for_copies(1), "s3://bucket/lost", false);
     (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
     server.set_rule(move |line| {
         let completes = line.starts_with("POST") && line.contains("uploadId");
@@ -232,8 +232,7 @@ fn an_upload_survives_the_loss_of_its_last_response(server: &Server) {
 }
 
 fn a_recovered_backup_is_restored(server: &Server) {
-    let (mut source, target, to) =
-        (World::for_copies(1, None), World::for_copies(1, None), "s3://bucket/rescue");
+    let (mut source, target, to) = (World::for_copies(1), World::for_copies(1), "s3://bucket/rescue");
     source.write(vec![put(key(1), "one"), put(key(200), "two")]);
     let content = source.content(0);
     source.nodes.clear();
