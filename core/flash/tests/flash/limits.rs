@@ -5,7 +5,7 @@ use nokv_flash::FlashVfs;
 
 use crate::chip::{Chip, Rewrite, Rng, Traffic};
 use crate::model::{Change, Model, blank, contents, key, open, write};
-use crate::{KIB, is_full_run};
+use crate::{KIB, is_full_run, sampled};
 
 fn traffic_of<const W: usize, const E: usize>(chip: &Chip<W, 1, E>, work: impl FnOnce()) -> Traffic {
     chip.state().traffic = Traffic::default();
@@ -41,7 +41,7 @@ fn check_wake_wear(rewrite: Rewrite, erases_max: u64) {
 
 #[test]
 fn a_log_that_deletes_its_oldest_record_wears_little_and_scans_quickly() {
-    for records_max in [1000, u64::MAX] {
+    for records_max in sampled(vec![1000], vec![1000, u64::MAX]) {
         let chip = blank::<4, 1, 4096>(256 * KIB);
         let (mut store, mut newest, mut oldest) = (open(&chip).unwrap(), 0u64, 0u64);
         let mut append = |count| {
@@ -145,18 +145,22 @@ fn every_geometry_holds_its_share_and_a_full_store_takes_what_adds_no_data() {
     let ascending = |number: usize| (number as u64).to_be_bytes().to_vec();
     let long = |number: usize| key(number).repeat(20);
     let mut results = vec![
-        (50, fill::<4, 4096>(256 * KIB, 24, key)),
-        (50, fill::<4, 4096>(256 * KIB, 24, ascending)),
-        (40, fill::<4, 4096>(64 * KIB, 24, key)),
         (25, fill::<1, 4096>(32 * KIB, 24, key)),
         (25, fill::<256, 4096>(32 * KIB, 256, key)),
-        (25, fill::<256, 4096>(256 * KIB, 1280, long)),
-        (25, fill::<4, 4096>(256 * KIB, 1000, key)),
-        (25, fill::<4, 4096>(256 * KIB, 0, long)),
         (25, fill::<8, 2048>(128 * KIB, 1024, key)),
         (25, fill::<16, 8192>(64 * KIB, 300, key)),
-        (25, fill::<32, { 128 * KIB }>(1024 * KIB, 1280, key)),
     ];
+    if sampled(false, true) {
+        results.extend([
+            (50, fill::<4, 4096>(256 * KIB, 24, key)),
+            (50, fill::<4, 4096>(256 * KIB, 24, ascending)),
+            (40, fill::<4, 4096>(64 * KIB, 24, key)),
+            (25, fill::<256, 4096>(256 * KIB, 1280, long)),
+            (25, fill::<4, 4096>(256 * KIB, 1000, key)),
+            (25, fill::<4, 4096>(256 * KIB, 0, long)),
+            (25, fill::<32, { 128 * KIB }>(1024 * KIB, 1280, key)),
+        ]);
+    }
     if is_full_run() {
         results.push((50, fill::<4, 4096>(1024 * KIB, 24, key)));
         results.push((25, fill::<4, 4096>(4096 * KIB, 1536, key)));
@@ -216,10 +220,12 @@ fn churn<const W: usize, const E: usize>(capacity: usize, seed: u64, resets_ofte
 
 #[test]
 fn a_full_store_with_mixed_sizes_takes_what_adds_no_data() {
-    for seed in 0..if is_full_run() { 12 } else { 3 } {
+    for seed in 0..if is_full_run() { 12 } else { sampled(1, 3) } {
         churn::<1, 4096>(32 * KIB, seed, false);
-        churn::<32, 4096>(64 * KIB, seed, false);
-        churn::<4, 4096>(160 * KIB, seed, false);
+        if sampled(false, true) {
+            churn::<32, 4096>(64 * KIB, seed, false);
+            churn::<4, 4096>(160 * KIB, seed, false);
+        }
         churn::<8, 2048>(64 * KIB, seed, true);
     }
 }

@@ -9,6 +9,8 @@ mod import;
 mod limits;
 mod model;
 mod mounting;
+#[path = "../../../../tests/support/kit/src/sample.rs"]
+mod sample;
 mod space;
 mod store;
 mod wrapper;
@@ -22,6 +24,11 @@ const KIB: usize = 1024;
 
 fn is_full_run() -> bool {
     std::env::var_os("NOKV_FLASH_FULL").is_some()
+}
+
+/// A full run is never sampled.
+fn sampled<T>(short: T, whole: T) -> T {
+    if is_full_run() { whole } else { sample::sampled(short, whole) }
 }
 
 /// A chip with all its claims.

@@ -5,7 +5,7 @@ use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_flash::{FlashVfs, Image, MountError};
 
 use crate::chip::{BLANK, Chip, NOISE, Operation, Rewrite, Rng, TEARS};
-use crate::{KIB, contents, put};
+use crate::{KIB, contents, put, sampled};
 
 const BLOCK: usize = 4096;
 /// Format version 1. Never rewrite it: a new version gets a new file.
@@ -182,7 +182,7 @@ fn cut_format_twice(rewrite: Rewrite) {
         all.filter(move |cut| rewrite == Rewrite::Panics || *cut != (0, NOISE))
     };
     for (seed, (first, second)) in
-        cuts().flat_map(|first| cuts().map(move |second| (first, second))).enumerate()
+        cuts().flat_map(|first| cuts().map(move |second| (first, second))).enumerate().step_by(sampled(13, 1))
     {
         let mut chip: Chip = Chip::blank(64 * KIB).with_rewrite(rewrite);
         chip.state().rng = Rng(seed as u64);

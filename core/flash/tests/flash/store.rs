@@ -5,7 +5,7 @@ use nokv_flash::{FlashStore, FlashVfs, MountError};
 
 use crate::chip::{BLANK, Chip, Rewrite, Rng, TEARS};
 use crate::model::{Change, Model, blank, changed, contents, key, mount, open, write};
-use crate::{KIB, is_full_run, put};
+use crate::{KIB, is_full_run, put, sampled};
 
 /// Restarts after a power cut between the states `before` and `after`, and cuts the power again during the recovery.
 fn check_recovery<const W: usize, const R: usize, const E: usize>(
@@ -120,7 +120,7 @@ fn survive_repeated_cuts<const W: usize, const R: usize, const E: usize>(
         let value_bytes = ram_bytes.min(capacity / 8) / 16;
         // The last acknowledged state, and those of the batches that were interrupted since.
         let mut allowed = vec![Model::new()];
-        for cut in 0..300 {
+        for cut in 0..sampled(60, 300) {
             let operations = [3, 10, 30, 300][rng.below(4)];
             chip.state().is_off = false;
             chip.state().cut = Some((rng.below(operations), rng.below(TEARS)));
@@ -156,7 +156,7 @@ fn survive_repeated_cuts<const W: usize, const R: usize, const E: usize>(
             }
             allowed.push(model);
         }
-        assert!(acknowledged > 100 && chip.state().odd_buffers == 0, "{acknowledged}");
+        assert!(acknowledged > sampled(5, 100) && chip.state().odd_buffers == 0, "{acknowledged}");
         if has_files {
             assert!(crate::contents(&FlashVfs::mount(chip.restarted()).unwrap(), "file") == [7; 5000]);
         }
@@ -213,9 +213,12 @@ fn survive_blank_tears<const W: usize>() {
 
 #[test]
 fn torn_words_that_read_as_blank_are_not_programmed_again() {
+    survive_blank_tears::<4>();
+    if sampled(true, false) {
+        return;
+    }
     survive_blank_tears::<1>();
     survive_blank_tears::<2>();
-    survive_blank_tears::<4>();
     survive_blank_tears::<8>();
     survive_blank_tears::<16>();
     survive_blank_tears::<32>();
@@ -359,6 +362,8 @@ fn check_wear(capacity: usize, keys: usize, hot: usize) {
 #[test]
 fn wear_is_level_with_and_without_cold_keys() {
     let (capacity, keys) = if is_full_run() { (1024 * KIB, 10_000) } else { (256 * KIB, 2500) };
-    check_wear(capacity, keys, keys);
+    if sampled(false, true) {
+        check_wear(capacity, keys, keys);
+    }
     check_wear(capacity, keys, 10);
 }

@@ -8,6 +8,7 @@ use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_db::{CfId, Db, IterOptions, Result, StdFs};
 use nokv_harness::campaign::Scale;
 use nokv_harness::small_db::{fill, options, read_only};
+use nokv_testkit::sampled;
 
 use super::alone;
 use super::counting::peak_of;
@@ -99,6 +100,7 @@ const LIES: [&[u8]; 5] = [
 #[test]
 fn a_number_anywhere_in_a_file_decides_no_allocation() {
     let _alone = alone();
+    let stride = sampled(23, 1);
     for log_too in [false, true] {
         let files = build(log_too);
         let (whole, is_fine) = files.peak();
@@ -108,7 +110,7 @@ fn a_number_anywhere_in_a_file_decides_no_allocation() {
             let used = bytes.iter().rposition(|b| *b != 0).map_or(0, |at| at + 1);
             // Heads and feet whole, the rest in steps that meet every alignment.
             let places = (0..used).filter(|at| *at < 100 || used - at < 90 || at.is_multiple_of(97));
-            for at in places {
+            for at in places.step_by(stride) {
                 let lie = LIES[(at + n) % LIES.len()];
                 let lie = &lie[..lie.len().min(bytes.len() - at)];
                 files.with(n, at as u64, lie, whole, "a number");
@@ -116,7 +118,7 @@ fn a_number_anywhere_in_a_file_decides_no_allocation() {
             }
         }
         println!("{cases} numbers; whole files take {whole} bytes");
-        assert!(cases > 1000, "{cases}");
+        assert!(cases > 1000 / stride, "{cases}");
     }
 }
 
@@ -125,7 +127,7 @@ fn a_number_below_a_right_checksum_decides_no_allocation() {
     let _alone = alone();
     let files = build(true);
     let (whole, _) = files.peak();
-    let stride = Scale::of_suite(7).stride() as usize;
+    let stride = Scale::of_suite(sampled(71, 7)).stride() as usize;
     let (mut cases, mut frames) = (0, 0);
     for (n, (path, bytes)) in files.files.iter().enumerate() {
         let name = path.file_name().unwrap().to_str().unwrap();
@@ -164,7 +166,7 @@ fn a_number_below_a_right_checksum_decides_no_allocation() {
             continue;
         }
         let footer = bytes.len() - 72;
-        for part in 0..5 {
+        for part in sampled(n % 5..n % 5 + 1, 0..5) {
             for end in [0, 1, footer as u64 / 2, footer as u64, u64::from(u32::MAX), u64::MAX >> 1, u64::MAX]
             {
                 let mut stored = bytes[footer..].to_vec();
@@ -184,7 +186,7 @@ fn a_number_below_a_right_checksum_decides_no_allocation() {
         }
     }
     println!("{cases} numbers below a right checksum");
-    assert!(cases > 300, "{cases}");
+    assert!(cases > sampled(20, 300), "{cases}");
 }
 
 #[test]
@@ -193,7 +195,7 @@ fn the_length_of_a_file_decides_no_allocation() {
     for log_too in [false, true] {
         let files = build(log_too);
         let (whole, _) = files.peak();
-        for (n, (_, bytes)) in files.files.iter().enumerate() {
+        for (n, (_, bytes)) in files.files.iter().enumerate().step_by(sampled(7, 1)) {
             // Sparse: it takes no space.
             let len = 64u64 << 20;
             files.with(n, len - 1, &[0], whole, "the end of a longer file");

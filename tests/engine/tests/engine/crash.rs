@@ -8,15 +8,21 @@ use nokv_harness::crash::suite::{all, run_named};
 use nokv_harness::crash::trace::TracedFs;
 use nokv_harness::crash::track::Track;
 use nokv_harness::crash::{points, workloads};
+use nokv_testkit::sampled;
 use nokv_vfs_mem::MemFs;
+
+/// The strides are primes, so that every kind of image has its turn.
+fn scale_of(workload: &str) -> Scale {
+    let is_long = ["collection", "levels", "log", "reclaim"].iter().any(|name| workload.starts_with(*name));
+    Scale::of_suite(if is_long { sampled(79, 17) } else { 17 })
+}
 
 /// One test for each workload, so that they run side by side.
 macro_rules! workloads {
     ($($test:ident $name:literal),* $(,)?) => {
         $(#[test]
         fn $test() {
-            // A prime, so that every kind of image has its turn.
-            run_named($name, Scale::of_suite(17));
+            run_named($name, scale_of($name));
         })*
 
         #[test]

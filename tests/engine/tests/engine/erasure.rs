@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use nokv_core::engine::{Erasure, ErasureStep};
 use nokv_db::{CfId, Compression, Options, Vfs};
-use nokv_testkit::{TestDb, open_db};
+use nokv_testkit::{TestDb, open_db, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
 
 const SECRET: &[u8] = b"personal data";
@@ -122,7 +122,7 @@ fn a_power_failure_during_an_erasure_loses_nothing_and_the_next_erasure_complete
     assert_eq!(erase(&db, &mut db.engine().begin_erasure().unwrap()), ErasureStep::Done);
     let images = std::mem::take(&mut images.lock().unwrap().1);
     assert!(images.len() > 25);
-    for image in images {
+    for image in images.into_iter().step_by(sampled(9, 1)) {
         let db = open(image.clone());
         assert_kept(&db);
         assert_eq!(erase(&db, &mut db.engine().begin_erasure().unwrap()), ErasureStep::Done);

@@ -3,10 +3,11 @@
 
 use nokv_harness::campaign::Scale;
 use nokv_harness::faults::{calls, space, syncs};
+use nokv_testkit::sampled;
 
 #[test]
 fn any_call_fails() {
-    let scale = Scale::of_suite(5);
+    let scale = Scale::of_suite(sampled(35, 5));
     assert!(calls::run_all(scale) > scale.share(500));
 }
 

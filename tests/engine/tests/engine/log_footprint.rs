@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use nokv_core::VfsFile;
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{Options, Seq, Vfs};
-use nokv_testkit::{Rng, TestDb, open_db};
+use nokv_testkit::{Rng, TestDb, open_db, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule};
 
 const MIB: u64 = 1 << 20;
@@ -37,7 +37,7 @@ fn log_bytes(fs: &MemFs) -> u64 {
 
 #[test]
 fn overwrites_on_a_small_volume_are_never_refused() {
-    for bytes in [8 * MIB, 16 * MIB, 64 * MIB] {
+    for bytes in sampled(vec![8 * MIB], vec![8 * MIB, 16 * MIB, 64 * MIB]) {
         for options in [inline(), Options::new("db")] {
             overwrite(&open_db(volume(bytes), options).unwrap(), 100, 3000, 2 * bytes);
         }
@@ -46,7 +46,7 @@ fn overwrites_on_a_small_volume_are_never_refused() {
 
 #[test]
 fn overwrites_of_a_quarter_of_a_small_volume_are_never_refused() {
-    overwrite(&open_db(volume(16 * MIB), Options::new("db")).unwrap(), 1400, 3000, 64 * MIB);
+    overwrite(&open_db(volume(16 * MIB), Options::new("db")).unwrap(), 1400, 3000, sampled(20, 64) * MIB);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use nokv_db::{BuiltinIndex, MemTableEngine, Options};
 use nokv_harness::campaign::Scale;
 use nokv_harness::model::{Setup, run};
+use nokv_testkit::sampled;
 use nokv_vfs_mem::MemFs;
 use nokv_vfs_std::StdFs;
 
@@ -38,39 +39,54 @@ fn files(name: &'static str, index: fn(&Options) -> MemTableEngine, seed: u64, o
 #[cfg(feature = "skiplist")]
 #[test]
 fn skiplist_in_memory() {
-    mem("skiplist in memory", |_| MemTableEngine::Skiplist, 1, Scale::of_suite(8).share(200_000));
+    mem(
+        "skiplist in memory",
+        |_| MemTableEngine::Skiplist,
+        1,
+        Scale::of_suite(sampled(120, 8)).share(200_000),
+    );
 }
 
 #[cfg(feature = "art")]
 #[test]
 fn radix_tree_in_memory() {
-    mem("radix tree in memory", |_| MemTableEngine::Art, 2, Scale::of_suite(8).share(200_000));
+    mem("radix tree in memory", |_| MemTableEngine::Art, 2, Scale::of_suite(sampled(120, 8)).share(200_000));
 }
 
 #[test]
 fn either_index_in_memory() {
     // From 100,000 operations on, a run also checks that flushes, kills, conflicts and the like have all happened.
-    mem("either index in memory", |options| options.mem_table_engine, 3, Scale::of_suite(2).share(200_000));
+    mem(
+        "either index in memory",
+        |options| options.mem_table_engine,
+        3,
+        Scale::of_suite(sampled(100, 2)).share(200_000),
+    );
 }
 
 #[cfg(feature = "skiplist")]
 #[test]
 fn skiplist_on_files() {
-    files("skiplist on files", |_| MemTableEngine::Skiplist, 4, Scale::of_suite(8).share(120_000));
+    files(
+        "skiplist on files",
+        |_| MemTableEngine::Skiplist,
+        4,
+        Scale::of_suite(sampled(120, 8)).share(120_000),
+    );
 }
 
 #[cfg(feature = "art")]
 #[test]
 fn radix_tree_on_files() {
-    files("radix tree on files", |_| MemTableEngine::Art, 5, Scale::of_suite(8).share(120_000));
+    files("radix tree on files", |_| MemTableEngine::Art, 5, Scale::of_suite(sampled(120, 8)).share(120_000));
 }
 
 #[test]
 fn one_history_under_many_option_sets() {
-    nokv_harness::model::metamorphic::run_all(Scale::Slice);
+    nokv_harness::model::metamorphic::run_all(sampled(Scale::Sample(8), Scale::Slice));
 }
 
 #[test]
 fn histories_with_crashes_errors_repairs_and_races_match_the_model() {
-    nokv_harness::model::stress::run_all(Scale::of_suite(4));
+    nokv_harness::model::stress::run_all(Scale::of_suite(sampled(48, 4)));
 }

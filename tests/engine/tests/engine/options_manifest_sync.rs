@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nokv_db::Options;
-use nokv_testkit::open_db;
+use nokv_testkit::{open_db, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 fn options() -> Options {
@@ -63,7 +63,7 @@ fn a_power_cut_at_any_deletion_keeps_what_was_synced() {
     fs.clear_call_hook();
     let images = std::mem::take(&mut *images.lock().unwrap());
     assert!(images.len() > 100, "{} images", images.len());
-    for (n, (floor, image)) in images.iter().enumerate() {
+    for (n, (floor, image)) in images.iter().enumerate().step_by(sampled(11, 1)) {
         let db = open_db(image.clone(), options()).unwrap_or_else(|e| panic!("image {n}: {e}"));
         for k in 0..*floor {
             let found = db.get(&k.to_be_bytes()).unwrap();

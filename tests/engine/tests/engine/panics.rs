@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nokv_core::formats::{EntryRef, KeyRef};
 use nokv_db::{BuiltinIndex, Clock, Db, Error, Event, EventListener, MemIndex, MemTableEngine, Options};
-use nokv_testkit::{AnyFs, TestDb, open_db};
+use nokv_testkit::{AnyFs, TestDb, open_db, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
 
 /// Panics in one call. A sticky one panics in all later calls too, like code behind a poisoned mutex.
@@ -70,9 +70,9 @@ fn workload<I: MemIndex>(db: &Db<AnyFs, I>) -> Vec<[u8; 2]> {
     keys
 }
 
-/// Runs the workload with a panic in call N, for every N.
+/// Runs the workload with a panic in call N, for every N of the sample.
 fn campaign<I: MemIndex>(calls_min: u64, open: fn(MemFs, Arc<Trigger>) -> nokv_db::Result<Db<AnyFs, I>>) {
-    for at in 0.. {
+    for at in (0..).step_by(sampled(13, 1)) {
         let mut has_fired = false;
         for is_sticky in [false, true] {
             let (fs, trigger) = (MemFs::new(), Arc::new(Trigger { calls: 0.into(), at, is_sticky }));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nokv_db::{CfId, Clock, Compression, Expiry, IterOptions, ManualClock, Options, Vfs};
 use nokv_harness::campaign::Scale;
-use nokv_testkit::{Rng, TestDb, open_db};
+use nokv_testkit::{Rng, TestDb, open_db, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
 
 struct World {
@@ -183,7 +183,7 @@ fn overwrites_of_inline_and_large_values() {
 
 #[test]
 fn large_values_that_expire_or_are_deleted_or_shrink() {
-    for how in 0..4 {
+    for how in 0..sampled(1, 4) {
         check_mix(|world, db, run| {
             world.set(db, run + 20, 200_000, (how == 0).then_some(20));
             match how {
@@ -267,9 +267,9 @@ fn dropped_column_families() {
 
 #[test]
 fn random_runs_with_kills_and_power_failures_also_while_closing() {
-    for seed in 1..=2 {
+    for seed in 1..=sampled(1, 2) {
         let mut world = World::new(seed);
-        for run in 0..runs() {
+        for run in 0..sampled(25, runs()) {
             world.tick();
             let fs = FaultFs::new(world.fs.clone());
             let db = world.open_on(fs.clone());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use nokv_core::engine::ReadMode;
 use nokv_core::read::ReadBudget;
 use nokv_db::{CfId, Expiry, Iter, IterOptions, ManualClock, Options, Result};
-use nokv_testkit::{AnyFs, Rng, TestDb, open_db};
+use nokv_testkit::{AnyFs, Rng, TestDb, open_db, sampled};
 use nokv_vfs_mem::MemFs;
 
 const CF: CfId = CfId::DEFAULT;
@@ -102,11 +102,11 @@ fn check_walk(mut iter: Iter<AnyFs, nokv_db::BuiltinIndex>, live: &Model, from: 
 #[test]
 fn scans_agree_with_a_model_at_every_snapshot() {
     const KEYS: u64 = 400;
-    for seed in 0..3 {
+    for seed in 0..sampled(1, 3) {
         let clock = Arc::new(ManualClock::new(1000));
         let db = open(Some(clock.clone()));
         let (mut rng, mut now, mut model, mut held) = (Rng::new(seed), 1000, Model::new(), Vec::new());
-        for _ in 0..400 {
+        for _ in 0..sampled(160, 400) {
             let [choice, start, length] = [20, KEYS, 120].map(|limit| rng.below(limit));
             let end = start + length + 1;
             match choice {

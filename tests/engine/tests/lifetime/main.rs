@@ -39,6 +39,7 @@ macro_rules! lives {
 lives! {
     #[ignore = "long: .ci/run runs it"]
     overwriting_strings_costs_the_same_with_ten_times_the_data: assert_cost_is_independent_of_size(Mix::Strings);
+    #[ignore = "long: .ci/run runs it"]
     overwriting_pages_costs_the_same_with_ten_times_the_data: assert_cost_is_independent_of_size(Mix::Pages);
 
     #[ignore = "long: .ci/run runs it"]

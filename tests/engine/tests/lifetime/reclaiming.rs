@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use nokv_core::engine::{GcTick, Stall};
 use nokv_db::{CfId, Error, Options, WriteBatch, WriteOptions};
-use nokv_testkit::{Rng, TestDb, open_db};
+use nokv_testkit::{Rng, TestDb, open_db, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op};
 
 use crate::life::{Life, Mix, Plan, key};
@@ -70,10 +70,12 @@ fn a_power_failure_at_any_sync_of_a_compaction_that_moves_values_loses_none() {
     [0, KEYS - 3].into_iter().for_each(|n| db.set(&key(n), &value(n)).unwrap());
     db.flush().unwrap();
     let disk = fs.inner().clone();
+    let (stride, images) = (sampled(11, 1), AtomicU64::new(0));
     fs.observe(move |op, _| {
         for image in [CrashImage::None, CrashImage::Random]
             .into_iter()
             .filter(|_| matches!(op, Op::Sync | Op::SyncDir | Op::Unlink))
+            .filter(|_| images.fetch_add(1, Ordering::Relaxed).is_multiple_of(stride))
         {
             assert_whole(
                 &open_db(disk.crash_clone(disk.calls(), CrashMode::Posix, image), options()).unwrap(),
@@ -114,6 +116,7 @@ fn a_write_does_not_wait_for_ever_for_a_sweep_that_waits_for_it() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn writes_that_an_iterator_has_stopped_resume_when_it_ends() {
     let mut life = Life::loaded(crate::on_tight_disk(Mix::Pages));
     let rows = life.db.iter(Default::default()).unwrap();
@@ -169,7 +172,7 @@ fn a_value_larger_than_the_spare_space_waits_for_gc() {
 
 #[test]
 fn writes_that_a_snapshot_has_stopped_resume_when_it_ends() {
-    for separates in [true, false] {
+    for separates in sampled(vec![true], vec![true, false]) {
         let mut life = Life::loaded(Plan { separates, ..crate::on_tight_disk(Mix::Pages) });
         let snapshot = life.db.snapshot().unwrap();
         assert!((0..2000).find_map(|_| life.overwrite().err()).unwrap().is_no_space());

@@ -11,6 +11,7 @@ use nokv_core::vfs::{IoErrorKind, Vfs};
 use nokv_core::wal::{
     BatchLog, BatchLogConfig, Position, RecoverFrom, RecoveryReport, Section, replay_read_only,
 };
+use nokv_testkit::sampled;
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule, SyncFailure, SyncFault};
 
 const CONFIG: BatchLogConfig = BatchLogConfig { segment_bytes: 8192, db_id: 77 };
@@ -144,7 +145,7 @@ fn crash_everywhere(maps: bool) {
     let images =
         images_of(&fs, &acknowledged, &appended, || workload(&fs, 1, &acknowledged, &appended, &batch_log));
     assert!(images.len() > 300, "{}", images.len());
-    for (n, (image, acknowledged, appended, what)) in images.iter().enumerate() {
+    for (n, (image, acknowledged, appended, what)) in images.iter().enumerate().step_by(sampled(11, 1)) {
         let (planned, would) = replay(image).unwrap_or_else(|e| panic!("{what}: {e}"));
         assert_prefix(&would, *acknowledged, *appended, what);
         if n % 9 == 0 {

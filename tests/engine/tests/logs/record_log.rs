@@ -4,6 +4,7 @@ use nokv_core::Error;
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_core::wal::record_log::{MAX_RECORD_DATA_LEN, Record, RecordIter};
 use nokv_core::wal::{Log, LogOptions, RecordLog};
+use nokv_testkit::sampled;
 use nokv_vfs_mem::MemFs;
 use nokv_vfs_std::StdFs;
 use proptest::prelude::*;
@@ -364,8 +365,8 @@ fn a_log_of_the_original_opens_and_goes_on() {
 
 #[test]
 fn a_crash_at_any_call_keeps_appends_cuts_whole_and_a_batch_a_prefix() {
-    let scale = nokv_harness::campaign::Scale::of_suite(7);
-    assert!(nokv_harness::record_log::run_all(scale) > scale.share(1_500));
+    let scale = nokv_harness::campaign::Scale::of_suite(sampled(29, 7));
+    assert!(nokv_harness::record_log::run_all(scale) > scale.share(sampled(750, 1_500)));
 }
 
 #[test]
@@ -491,7 +492,7 @@ fn live(fs: &MemFs, model: &mut Vec<(u64, usize)>, steps: &[Step]) -> usize {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(sampled(8, 48)))]
     #[test]
     fn any_history_gives_what_a_list_gives(steps in steps()) {
         let fs = MemFs::new();

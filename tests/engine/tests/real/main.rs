@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use nokv_harness::campaign::Scale;
 use nokv_harness::real;
+use nokv_testkit::sampled;
 
 /// One campaign at a time: what one leaves open, another would count.
 static TURN: Mutex<()> = Mutex::new(());
@@ -25,15 +26,15 @@ fn slice(run: fn(Scale) -> u64) -> u64 {
 
 #[test]
 fn what_was_acknowledged_survives_sigkill() {
-    let cases = slice(real::kills);
-    assert!(cases >= 12, "{cases}");
+    let cases = slice(|whole| real::kills(sampled(Scale::Sample(4), whole)));
+    assert!(cases >= sampled(3, 12), "{cases}");
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs SIGSTOP")]
 fn what_was_acknowledged_is_in_the_files_of_a_stopped_process() {
-    let cases = slice(real::images);
-    assert!(cases >= 60, "{cases}");
+    let cases = slice(|whole| real::images(sampled(Scale::Sample(6), whole)));
+    assert!(cases >= sampled(10, 60), "{cases}");
 }
 
 #[test]

@@ -40,12 +40,26 @@ fn check_overhead<I: MemIndex<Config = ()>>() {
     assert_eq!(index.len(), count as usize);
 }
 
-macro_rules! tests {
-    ($($law:ident)*) => {
-        $(#[test]
+macro_rules! law_test {
+    (writers_in_one_place) => {
+        law_test! {
+            // `.ci/miri` and `.ci/windows` run no ignored tests.
+            #[cfg_attr(not(any(miri, windows)), ignore = "long: .ci/run runs it")]
+            writers_in_one_place
+        }
+    };
+    ($(#[$attribute:meta])* $law:ident) => {
+        #[test]
+        $(#[$attribute])*
         fn $law() {
             nokv_harness::laws::index::$law(&super::make::<Index>);
-        })*
+        }
+    };
+}
+
+macro_rules! tests {
+    ($($law:ident)*) => {
+        $(law_test!($law);)*
 
         #[test]
         fn memory_stays_below_twice_the_payload() {
@@ -84,8 +98,14 @@ mod generated {
         check_ops(I::new(&Default::default(), 1 << 16), ops);
     }
 
+    fn config() -> ProptestConfig {
+        let config = ProptestConfig::default();
+        let cases = config.cases.div_ceil(nokv_testkit::sampled(4, 1));
+        ProptestConfig { cases, failure_persistence: None, ..config }
+    }
+
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+        #![proptest_config(config())]
 
         #[cfg(feature = "skiplist")]
         #[test]

@@ -126,6 +126,7 @@ fn check(quirk: Quirk) {
 }
 
 #[test]
+#[cfg_attr(not(windows), ignore = "long: .ci/run runs it")]
 fn check_accepts_an_index_that_preallocates() {
     check(Quirk::Preallocates);
 }

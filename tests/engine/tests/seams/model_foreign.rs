@@ -9,6 +9,7 @@ use nokv_harness::foreign::{MapFs, TreeIndex};
 use nokv_harness::laws::index::check_index;
 use nokv_harness::laws::vfs::check_vfs;
 use nokv_harness::model::{Setup, run};
+use nokv_testkit::sampled;
 use nokv_vfs_mem::MemFs;
 
 #[test]
@@ -39,7 +40,7 @@ fn foreign_file_system_and_index() {
         kill,
         seed: 6,
         option_set: 6,
-        ops: Scale::of_suite(8).share(150_000),
+        ops: Scale::of_suite(sampled(80, 8)).share(150_000),
     });
 }
 
@@ -56,7 +57,7 @@ fn foreign_file_system() {
         kill,
         seed: 7,
         option_set: 7,
-        ops: Scale::of_suite(8).share(100_000),
+        ops: Scale::of_suite(sampled(80, 8)).share(100_000),
     });
 }
 
@@ -72,6 +73,6 @@ fn foreign_index() {
         kill,
         seed: 8,
         option_set: 8,
-        ops: Scale::of_suite(8).share(100_000),
+        ops: Scale::of_suite(sampled(80, 8)).share(100_000),
     });
 }

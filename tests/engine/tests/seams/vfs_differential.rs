@@ -4,6 +4,7 @@
 //! whole directory with its contents, sizes and link counts.
 
 use nokv_core::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap, join};
+use nokv_testkit::sampled;
 use nokv_vfs_mem::MemFs;
 use nokv_vfs_std::StdFs;
 use proptest::prelude::*;
@@ -219,6 +220,7 @@ fn std_fs(dir: &str) -> StdFs {
 
 fn config() -> ProptestConfig {
     let config = ProptestConfig::default();
+    let config = ProptestConfig { cases: config.cases.div_ceil(sampled(8, 1)), ..config };
     // Under Wine a case takes about a second.
     if cfg!(windows) { ProptestConfig { cases: config.cases.min(32), ..config } } else { config }
 }

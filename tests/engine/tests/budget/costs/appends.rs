@@ -1,7 +1,7 @@
 //! Appended keys are written to tables once, wherever they arrive and whatever is written beside them.
 
 use nokv_db::{CfId, IterOptions, Options, WriteBatch, WriteOptions};
-use nokv_testkit::{Rng, open_db};
+use nokv_testkit::{Rng, open_db, sampled};
 use nokv_vfs_mem::MemFs;
 
 use crate::alone;
@@ -48,13 +48,14 @@ fn append(families: u32, prefixes: u8, markers: &[(u32, &[u8])], memtables: u64)
 
 #[test]
 fn appends_beside_progress_keys_are_written_once() {
-    for markers in [
+    let all = [
         &[(0, &b"tip"[..])][..],
         &[(2, b"tip")],
         &[(0, b"a"), (2, b"z")],
         &[(1, b"tip")],
         &[(1, b"a"), (1, b"z")],
-    ] {
+    ];
+    for markers in all.into_iter().skip(sampled(4, 0)) {
         let (percent, _) = append(1, 1, markers, 16);
         assert!(percent <= 105, "{markers:?}: {percent} %");
     }
@@ -62,7 +63,7 @@ fn appends_beside_progress_keys_are_written_once() {
 
 #[test]
 fn appends_to_many_column_families_are_written_once() {
-    for families in [5, 50] {
+    for families in sampled(vec![5], vec![5, 50]) {
         let (percent, _) = append(families, 1, &[], 16);
         assert!(percent <= 105, "{families}: {percent} %");
     }

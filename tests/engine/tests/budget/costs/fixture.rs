@@ -69,8 +69,7 @@ impl Fixture {
     /// Writes incompressible values. Those whose number `expires` last until [`Fixture::expire`].
     pub fn put(&mut self, keys: impl Iterator<Item = u64>, bytes: u64, expires: fn(u64) -> bool) {
         for n in keys {
-            let value: Vec<u8> =
-                (0..bytes / 8).flat_map(|_| self.rng.below(u64::MAX).to_le_bytes()).collect();
+            let value = self.rng.bytes(bytes as usize / 8 * 8);
             let mut batch = WriteBatch::new();
             let expires_at = if expires(n) { START_MS + TTL_MS } else { 0 };
             batch.put_expiring(self.data, &key(n), &value, expires_at).unwrap();

@@ -1,6 +1,7 @@
 //! The cost of an operation follows what it changes, not the size of the database.
 //!
 //! Each operation runs on a database of N and of 10 N keys, and then the background work ends. All costs are counts.
+//! A sample runs only the smaller database.
 
 mod appends;
 mod fixture;
@@ -10,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use fixture::{Fixture, MEMTABLE_BYTES, TABLE_BYTES, VALUE_BYTES};
 use nokv_db::IterOptions;
+use nokv_testkit::sampled;
 
 use crate::counting::peak_of;
 use crate::{alone, key};
@@ -30,7 +32,7 @@ use Cost::{Percent, Tables};
 /// Runs `operation` after `setup`, and checks the bytes read and written, and those that remain stored.
 fn check(setup: fn(&mut Fixture), operation: fn(&mut Fixture), bounds: [Cost; 3]) {
     let _alone = alone();
-    for keys in SIZES {
+    for keys in SIZES.into_iter().take(sampled(1, SIZES.len())) {
         let mut f = Fixture::new(keys);
         setup(&mut f);
         f.settle();

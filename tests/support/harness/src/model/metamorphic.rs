@@ -21,7 +21,7 @@ struct Case {
 /// When an answer is not the model's, two option sets saw different histories, or a seed came to nothing: no flush, no
 /// compaction, no collection, neither a reopening nor a kill.
 pub fn run_all(scale: Scale) -> u64 {
-    let (seeds, sets, ops) = scale.pick((1, 8, 3_000), (10, 64, 10_000));
+    let (seeds, sets, ops) = scale.pick((1, 8, scale.share(3_000)), (10, 64, 10_000));
     let cases: Vec<Case> =
         (1..=seeds).flat_map(|seed| (0..sets).map(move |option_set| Case { seed, option_set })).collect();
     // The history of each seed, and what all runs of it came to.
@@ -50,8 +50,8 @@ pub fn run_all(scale: Scale) -> u64 {
             all.merge(&seen);
         },
     );
-    // One case alone need not have everything.
-    if std::env::var_os("NOKV_CASE").is_none() {
+    // One case alone or a sample need not have everything.
+    if std::env::var_os("NOKV_CASE").is_none() && scale.stride() == 1 {
         let histories = histories.into_inner().unwrap_or_else(PoisonError::into_inner);
         assert_eq!(histories.len() as u64, seeds, "seeds that ran");
         for (seed, (_, seen)) in histories {

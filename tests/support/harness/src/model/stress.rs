@@ -42,7 +42,8 @@ pub fn run_all(scale: Scale) -> u64 {
         let (_, seen) = run_and_count::<_, BuiltinIndex>(setup, Mode::Stress { power_cut });
         all.lock().unwrap_or_else(PoisonError::into_inner).merge(&seen);
     });
-    if picked.is_none() {
+    // Less than a quarter of a slice need not have everything.
+    if picked.is_none() && scale.stride() <= 4 {
         let all = all.into_inner().unwrap_or_else(PoisonError::into_inner);
         say(&format!("{all:?}"));
         all.assert_has(&["crashes", "I/O errors", "repairs", "races", "read-only opens"]);

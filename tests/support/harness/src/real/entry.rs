@@ -67,7 +67,7 @@ fn campaigns(kind: u64, wanted: u64, cases: impl Fn(&Done) -> u64, plan: impl Fn
 /// # Panics
 /// When something acknowledged is gone, or anything else does not hold.
 pub fn kills(scale: Scale) -> u64 {
-    let wanted = scale.pick(12, 500);
+    let wanted = scale.share(scale.pick(12, 500));
     let done = campaigns(
         1,
         wanted,
@@ -86,7 +86,7 @@ pub fn images(scale: Scale) -> u64 {
     if cfg!(not(target_os = "linux")) {
         return not_run(NEEDS_LINUX);
     }
-    let wanted = scale.pick(60, 50_000);
+    let wanted = scale.share(scale.pick(60, 50_000));
     let stops = scale.pick(30, STOPS_OF_ONE);
     let started = std::time::Instant::now();
     let done = campaigns(
