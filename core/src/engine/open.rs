@@ -24,7 +24,7 @@ use crate::clock::Clock;
 use crate::compact::BusySet;
 use crate::engine::compaction::table_name;
 use crate::engine::gc::Collector;
-use crate::engine::replay::{Replay, recover_log};
+use crate::engine::replay::Replay;
 use crate::engine::space::Space;
 use crate::engine::state::{
     Catalog, CurrentView, Directory, Health, InFlight, Retired, ScanBuffers, Schedule, Snapshots, Wal,
@@ -186,20 +186,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 /// A database that is being opened. If a step fails, the fields drop in this order, so the lock outlasts the files.
-struct Recovery<'o, V: Vfs, I: MemIndex> {
-    options: &'o EngineOptions<I::Config>,
-    report: OpenReport,
+pub(super) struct Recovery<'o, V: Vfs, I: MemIndex> {
+    pub(super) options: &'o EngineOptions<I::Config>,
+    pub(super) report: OpenReport,
     /// The manifest's state before this open appended to it.
-    state: ManifestState,
-    clean: Option<CleanClose>,
+    pub(super) state: ManifestState,
+    pub(super) clean: Option<CleanClose>,
     retired: Retired<V, I>,
     /// `None` before the replay, and when read-only.
-    batch_log: Option<BatchLog<V>>,
-    replay: Replay<'o, I>,
-    tables: Tables<V>,
-    vlog: ValueLog<V>,
-    manifest: Manifest<V>,
-    directory: Directory<V>,
+    pub(super) batch_log: Option<BatchLog<V>>,
+    pub(super) replay: Replay<'o, I>,
+    pub(super) tables: Tables<V>,
+    pub(super) vlog: ValueLog<V>,
+    pub(super) manifest: Manifest<V>,
+    pub(super) directory: Directory<V>,
 }
 
 impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
@@ -258,24 +258,6 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             manifest,
             directory,
         })
-    }
-
-    /// Replays the WAL into memtables, or creates it: steps b to d.
-    fn replay_log(&mut self) -> Result<()> {
-        self.batch_log = recover_log(
-            self.directory.fs(),
-            self.directory.root(),
-            self.options,
-            &mut self.manifest,
-            &self.state,
-            self.clean.as_ref(),
-            (&self.vlog, &self.tables),
-            &mut self.replay,
-            &mut self.report,
-        )?;
-        self.report.replayed_batches = self.replay.batches;
-        self.report.replayed_ops = self.replay.ops;
-        Ok(())
     }
 
     /// The highest seq in use, according to the replay and the clean mark.

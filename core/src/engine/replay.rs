@@ -12,11 +12,11 @@ use nokv_formats::{CfId, Kind, Seq, ValuePtr};
 
 use crate::engine::gc::reuse::is_in_tables;
 use crate::engine::markers::Marker;
-use crate::engine::open::list_or_empty;
-use crate::engine::{EngineOptions, OpenReport, TABLE_DIR, WAL_DIR};
+use crate::engine::open::{Recovery, list_or_empty};
+use crate::engine::{EngineOptions, TABLE_DIR, WAL_DIR};
 use crate::error::{Error, IoContext, Result};
 use crate::index::MemIndex;
-use crate::manifest::{CleanClose, Manifest, ManifestState};
+use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::view::Tables;
@@ -138,79 +138,78 @@ impl<'o, I: MemIndex> Replay<'o, I> {
     }
 }
 
-#[expect(clippy::too_many_arguments, reason = "one step of open, called once")]
-pub(super) fn recover_log<V: Vfs, I: MemIndex>(
-    fs: &V,
-    dir: &str,
-    options: &EngineOptions<I::Config>,
-    manifest: &mut Manifest<V>,
-    state: &ManifestState,
-    clean: Option<&CleanClose>,
-    (vlog, tables): (&ValueLog<V>, &Tables<V>),
-    replay: &mut Replay<'_, I>,
-    report: &mut OpenReport,
-) -> Result<Option<BatchLog<V>>> {
-    let wal_dir = join(dir, WAL_DIR);
-    let config = BatchLogConfig { segment_bytes: options.wal_segment_bytes / 8 * 8, db_id: state.db_id };
-    if state.wal_floor == 0 {
-        if unknown_log(fs, &wal_dir, state.db_id)?.is_some() {
-            let what = "a log exists, but its start is not recorded: the end of the manifest is lost";
-            return Err(Error::corrupt(&replay.manifest, 0, what));
+impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
+    /// Replays the WAL into memtables, or creates it: steps b to d.
+    pub(super) fn replay_log(&mut self) -> Result<()> {
+        let Self { options, state, clean, vlog, tables, directory, .. } = self;
+        let (fs, dir, files) = (directory.fs(), directory.root(), (&*vlog, &*tables));
+        let (replay, report) = (&mut self.replay, &mut self.report);
+        let wal_dir = join(dir, WAL_DIR);
+        let config = BatchLogConfig { segment_bytes: options.wal_segment_bytes / 8 * 8, db_id: state.db_id };
+        if state.wal_floor == 0 {
+            if unknown_log(fs, &wal_dir, state.db_id)?.is_some() {
+                let what = "a log exists, but its start is not recorded: the end of the manifest is lost";
+                return Err(Error::corrupt(&replay.manifest, 0, what));
+            }
+            if !options.read_only {
+                vlog.sync()?;
+                self.batch_log = Some(make_log(fs, dir, &wal_dir, config, &mut self.manifest)?);
+            }
+            return Ok(());
         }
-        if options.read_only {
-            return Ok(None);
+        let mut from = RecoverFrom {
+            floor_segment: state.wal_floor,
+            clean_end: clean.as_ref().map(|c| Position { segment: c.wal_segment, offset: c.wal_offset }),
+            end_before: None,
+        };
+        let recover = |from: RecoverFrom, visit: &mut dyn FnMut(BatchLogRecord<'_>) -> Result<()>| {
+            if options.read_only {
+                return replay_read_only(fs, &wal_dir, config, from, visit).map(|report| (None, report));
+            }
+            // ORDER: sync values that the last process left in the page cache before the records that point to them.
+            let (batch_log, report) =
+                BatchLog::recover(fs, &wal_dir, config, from, visit, &mut || vlog.sync())?;
+            Ok((Some(batch_log), report))
+        };
+        let (mut value_lost, mut verified) = (false, BTreeSet::new());
+        // Nothing is written before the whole log was visited: an error in between leaves it as it is.
+        let first = recover(from, &mut |record| {
+            if clean.is_none() && !is_resolvable(&record, state.flushed_seq, files, &mut verified)? {
+                value_lost = true;
+                return Err(Error::corrupt(
+                    &wal_dir,
+                    record.start.offset,
+                    "a log record points to a value that is lost",
+                ));
+            }
+            replay.take(&record)
+        });
+        let (batch_log, recovery): (Option<BatchLog<V>>, RecoveryReport) = if value_lost {
+            replay.forget();
+            from.end_before = first_unresolvable(fs, &wal_dir, config, from, state.flushed_seq, files)?;
+            recover(from, &mut |record| replay.take(&record))?
+        } else {
+            first?
+        };
+        report.cut = recovery.cut;
+        report.replayed_records = recovery.records;
+        report.replayed_segments = recovery.segments;
+        report.replayed_bytes = recovery.bytes;
+        report.replayed_batches = replay.batches;
+        report.replayed_ops = replay.ops;
+        report.log_end = recovery.end;
+        replay.tally = recovery.tally;
+        replay.end = recovery.end;
+        // Records of removed groups must not pin the WAL.
+        for (group, before) in &state.raft_removed {
+            replay.tally.forget_group(*group, *before);
+            if let Some(batch_log) = &batch_log {
+                batch_log.forget_group(*group, *before);
+            }
         }
-        vlog.sync()?;
-        return make_log(fs, dir, &wal_dir, config, manifest).map(Some);
+        self.batch_log = batch_log;
+        Ok(())
     }
-    let mut from = RecoverFrom {
-        floor_segment: state.wal_floor,
-        clean_end: clean.map(|c| Position { segment: c.wal_segment, offset: c.wal_offset }),
-        end_before: None,
-    };
-    let recover = |from: RecoverFrom, visit: &mut dyn FnMut(BatchLogRecord<'_>) -> Result<()>| {
-        if options.read_only {
-            return replay_read_only(fs, &wal_dir, config, from, visit).map(|report| (None, report));
-        }
-        // ORDER: sync values that the last process left in the page cache before the records that point to them.
-        let (batch_log, report) = BatchLog::recover(fs, &wal_dir, config, from, visit, &mut || vlog.sync())?;
-        Ok((Some(batch_log), report))
-    };
-    let (mut value_lost, mut verified) = (false, BTreeSet::new());
-    // Nothing is written before the whole log was visited: an error in between leaves it as it is.
-    let first = recover(from, &mut |record| {
-        if clean.is_none() && !is_resolvable(&record, state.flushed_seq, (vlog, tables), &mut verified)? {
-            value_lost = true;
-            return Err(Error::corrupt(
-                &wal_dir,
-                record.start.offset,
-                "a log record points to a value that is lost",
-            ));
-        }
-        replay.take(&record)
-    });
-    let (batch_log, recovery): (Option<BatchLog<V>>, RecoveryReport) = if value_lost {
-        replay.forget();
-        from.end_before = first_unresolvable(fs, &wal_dir, config, from, state.flushed_seq, (vlog, tables))?;
-        recover(from, &mut |record| replay.take(&record))?
-    } else {
-        first?
-    };
-    report.cut = recovery.cut;
-    report.replayed_records = recovery.records;
-    report.replayed_segments = recovery.segments;
-    report.replayed_bytes = recovery.bytes;
-    report.log_end = recovery.end;
-    replay.tally = recovery.tally;
-    replay.end = recovery.end;
-    // Records of removed groups must not pin the WAL.
-    for (group, before) in &state.raft_removed {
-        replay.tally.forget_group(*group, *before);
-        if let Some(batch_log) = &batch_log {
-            batch_log.forget_group(*group, *before);
-        }
-    }
-    Ok(batch_log)
 }
 
 /// Returns the first segment of a WAL that holds batches of this database. If the manifest lists no WAL, its tail
