@@ -65,8 +65,8 @@ impl Server {
             Ok(_) => "this database has no record of reading or writing it".to_owned(),
             Err(fail) => fail.line().into_owned(),
         };
-        let next =
-            "start in a directory that has only the dump, or add its keys with nokv import and remove it";
+        let next = "it may be older than the database: move it away, and start in a directory that has only the \
+                    dump to see its keys, because nokv import would replace those of the same names";
         Ok(Some(format!(
             "{shown} is not loaded ({why}): only a new database loads a dump, and the next save replaces it; {next}"
         )))
