@@ -129,7 +129,7 @@ fn growth_spreads_bytes_and_load_with_few_moves_and_then_rests() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "slow: .ci/full slow"]
 fn growth_to_100_stores_with_20000_regions_converges() {
     grows_evenly(90, 100, 3, 20_000, 1000);
 }
