@@ -504,7 +504,7 @@ fn kill_in_the_middle_of_an_import_leaves_a_prefix() {
     let db = dir.path("db");
     let records = 30_000;
     let text = tsv(0..records);
-    for (round, seen) in [(0, 2), (1, 5), (2, 9)] {
+    for (round, seen) in [(0, 2), (1, 5), (2, 9)].into_iter().take(nokv_testkit::sampled(1, 3)) {
         let _ = fs::remove_dir_all(&db);
         let mut import = open_import(&db);
         let mut stdin = import.stdin.take().expect("a pipe");

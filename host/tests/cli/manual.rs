@@ -230,6 +230,9 @@ fn run_examples(with_redis_cli: bool, at_least: usize) {
             if lines.iter().any(|line| line.contains("redis-cli")) != with_redis_cli {
                 continue;
             }
+            if needs_cluster && !with_redis_cli && nokv_testkit::sampled(true, false) {
+                continue;
+            }
             ran += 1;
             failed.extend(run(&lines).err().map(|said| format!("{name}:{at}: {said}")));
         }

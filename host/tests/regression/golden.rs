@@ -75,16 +75,19 @@ fn compare_cluster(nodes: &Nodes, at: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_killed_cluster_opens_at_other_addresses() {
     open_cluster("127.0.0.91", "2c43f6e2/cluster");
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_killed_cluster_of_version_4_opens() {
     open_cluster("127.0.0.94", "adea1254/cluster-4");
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_killed_cluster_of_version_5_opens_with_its_settings() {
     let all = open_cluster("127.0.0.95", "adea1254/cluster-5").json("cluster settings --pd-addr @1");
     let rows = all["settings"].as_array().expect("settings");
@@ -97,6 +100,7 @@ fn a_killed_cluster_of_version_5_opens_with_its_settings() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn packed_collections_of_a_killed_cluster_and_its_backups_are_read() {
     drop(open_cluster("127.0.0.171", "packed/cluster-6"));
     restore("127.0.0.171", "packed/backup-format-3", "--number 2", "expected-2.txt");
@@ -104,6 +108,7 @@ fn packed_collections_of_a_killed_cluster_and_its_backups_are_read() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_killed_cluster_of_version_7_opens_with_its_counters_and_its_flush() {
     let nodes = open_cluster("127.0.0.207", "e1318dea/cluster-7");
     check_writes_to_0_3_0(&Server::start("--pd-addr", &nodes.expand("@1,@2,@3")));
@@ -145,6 +150,7 @@ fn restore(host: &str, archive: &str, flags: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn full_and_incremental_backups_of_both_formats_are_restored() {
     for (format, number) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
         let archive = format!("2c43f6e2/backup-format-{format}");
@@ -153,16 +159,19 @@ fn full_and_incremental_backups_of_both_formats_are_restored() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_resumed_backup_is_restored() {
     restore("127.0.0.96", "adea1254/backup-format-12", "--number 1", "expected.txt");
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_resumed_backup_of_cluster_version_2_is_restored() {
     restore("127.0.0.99", "adea1254/backup-format-11", "--number 1", "expected.txt");
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_continuous_backup_from_s3_is_restored_to_three_points_in_time() {
     let (archive, dir) = ("adea1254/s3-backups", tempfile::tempdir().expect("a directory"));
     unpack(archive, dir.path());
@@ -219,6 +228,7 @@ fn recover(host: &str, archive: &str, survivors: &[usize]) -> Json {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn the_nodes_of_a_killed_cluster_are_recovered() {
     for survivors in [&[2][..], &[1, 3]] {
         let report = recover("127.0.0.135", "2c43f6e2/cluster", survivors);
@@ -228,6 +238,7 @@ fn the_nodes_of_a_killed_cluster_are_recovered() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn the_nodes_of_version_5_are_recovered_with_all_transactions_checked() {
     let report = recover("127.0.0.98", "adea1254/cluster-5", &[1, 3]);
     for list in ["missing_ranges", "unchecked_ranges", "unchecked_transactions", "partial"] {
@@ -287,6 +298,7 @@ fn a_recycled_wal_segment_is_replayed_without_its_stale_records() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_cluster_with_two_voters_ends_with_one_and_survives_the_other_node() {
     let mut nodes = Nodes::new("127.0.0.93");
     unpack("2c43f6e2/two-voters", nodes.dir.path());

@@ -443,6 +443,7 @@ fn in_thirty_days_each_listed_moment_restores_to_its_state_and_costs_follow_the_
     let mut seen = BTreeSet::new();
     let seeds = std::env::var("NOKV_BACKUP_SEEDS").map_or(sampled(1, 4), |count| count.parse().unwrap());
     let first = std::env::var("NOKV_BACKUP_FIRST").map_or(0, |seed| seed.parse().unwrap());
+    let days = sampled(5, 30);
     for seed in first..first + seeds {
         println!("seed {seed}");
         let mut rng = Rng::new(seed);
@@ -465,7 +466,7 @@ fn in_thirty_days_each_listed_moment_restores_to_its_state_and_costs_follow_the_
             seen,
         };
         model.begin_process();
-        while model.age_ms < 30 * DAY_MS {
+        while model.age_ms < days * DAY_MS {
             model.step();
         }
         model.catch_up();

@@ -149,7 +149,8 @@ fn each_operation_stays_within_its_cost_class() {
         f
     });
     let mut failures = Vec::new();
-    for (steps, classes, stored_percent) in OPERATIONS {
+    for (steps, classes, stored_percent) in OPERATIONS.iter().take(nokv_testkit::sampled(5, OPERATIONS.len()))
+    {
         let [small, large] = loaded.each_ref().map(|loaded| {
             let mut f = Fixture::open(loaded.fs.kill_clone(), loaded.keys);
             f.run("pass");

@@ -67,7 +67,7 @@ fn run_random(bench: &mut Bench, rng: &mut Rng, template: &str) {
 fn counters_equal_a_recount_after_each_command_and_each_crash() {
     let commands: Vec<&str> = COMMANDS.split('|').collect();
     let (mut rng, mut fs) = (Rng::new(1), MemFs::new());
-    for round in 0..30 {
+    for round in 0..nokv_testkit::sampled(3, 30) {
         let (mut bench, db) = start(&fs);
         if round == 10 {
             bench.server.keys.allow_packing().expect("a commit");

@@ -155,8 +155,8 @@ fn flip_bits(count: usize) {
 }
 
 #[test]
-fn after_each_of_16_flipped_bits_keys_equal_their_source_or_are_reported() {
-    flip_bits(16);
+fn after_each_flipped_bit_keys_equal_their_source_or_are_reported() {
+    flip_bits(nokv_testkit::sampled(3, 16));
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn after_a_crash_at_any_point_of_a_repair_a_server_serves_no_lost_chunk() {
     assert!(String::from_utf8_lossy(&saved).contains("B11-B11-"));
     let images = std::mem::take(&mut *images.lock());
     assert!(images.len() > 20, "{}", images.len());
-    for (nth, image) in images.iter().enumerate() {
+    for (nth, image) in images.iter().enumerate().step_by(nokv_testkit::sampled(17, 1)) {
         repair_engine(image).expect("a repair");
         let mut bench = Bench::on(keyspace_with(open(image)));
         bench.run("SELECT 1");

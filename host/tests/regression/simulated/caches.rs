@@ -109,7 +109,9 @@ fn open_cache(lab: &mut Lab, options: &'static str) -> Cache {
 
 #[test]
 fn watch_delivers_owed_invalidations_wherever_the_writer_and_the_cache_are() {
-    for options in ["", "NOLOOP", "BCAST", "BCAST PREFIX n NOLOOP"] {
+    for options in
+        ["", "NOLOOP", "BCAST", "BCAST PREFIX n NOLOOP"].into_iter().take(nokv_testkit::sampled(1, 4))
+    {
         for (is_writer_apart, is_watcher_apart) in
             [(false, false), (true, false), (false, true), (true, true)]
         {

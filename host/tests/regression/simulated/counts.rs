@@ -158,6 +158,7 @@ fn a_cluster_of_version_6_scans_and_gets_counters_with_its_upgrade() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn random_keys_are_spread_over_the_regions_by_their_sizes() {
     let mut lab = Lab::with_regions(3);
     let (_, redis) = lab.gateway();

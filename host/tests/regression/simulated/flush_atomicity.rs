@@ -69,6 +69,7 @@ fn tombstones(lab: &Lab) -> usize {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_flush_whose_client_dies_at_any_request_deletes_all_keys_or_none() {
     let mut lab = Lab::with_regions(3);
     let (_, redis) = lab.gateway();
@@ -120,6 +121,7 @@ fn a_flush_waits_for_the_lock_of_a_dead_client_and_resets_a_counter_once() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_flush_makes_a_command_start_over_that_is_writing_a_collection_in_pieces() {
     const MEMBERS: u64 = 12_000;
     let mut lab = Lab::with_regions(3);

@@ -185,6 +185,7 @@ async fn mirror(cluster: Cluster<SimNet>, is_done: Arc<AtomicBool>) -> u64 {
 #[test]
 fn scans_counters_and_the_feed_agree_under_flushes_and_faults() {
     let seeds = if std::env::var_os("NOKV_WHOLE_SLICES").is_some() { 60 } else { sampled(1, 3) };
+    let power_cuts = sampled(2, 9);
     for seed in 1..=seeds {
         let (mut rng, cuts) = (Rng::new(seed), vec![account(50).into()]);
         let mut lab = Lab::with(WorldOptions {
@@ -204,13 +205,14 @@ fn scans_counters_and_the_feed_agree_under_flushes_and_faults() {
         ];
         for work in work {
             let net = lab.cluster.net().clone();
-            lab.clients.spawn(async move { drop(select(work, Box::pin(net.sleep(36_000))).await) });
+            lab.clients
+                .spawn(async move { drop(select(work, Box::pin(net.sleep(power_cuts * 4_000))).await) });
         }
         let (is_done, (give, compared)) = (Arc::<AtomicBool>::default(), tokio::sync::oneshot::channel());
         let mirror = mirror(client(), is_done.clone());
         lab.clients.spawn(async move { give.send(mirror.await).expect("the test waits") });
         lab.clients.world.set_faults(if seed % 2 == 0 { Faults::SOME } else { Faults::NONE });
-        for _ in 0..9 {
+        for _ in 0..power_cuts {
             let store = 1 + rng.below(4);
             lab.clients.run(3_000);
             lab.clients.world.power_cut(store);

@@ -54,7 +54,7 @@ fn a_running_command_is_answered_before_a_cut_off_gateway_disconnects() {
 fn an_election_after_a_silent_failure_cuts_no_gateway_off() {
     let mut lab = Lab::new();
     let (_, redis) = lab.gateway();
-    for phase_ms in (0..1000).step_by(100) {
+    for phase_ms in (0..1000).step_by(nokv_testkit::sampled(500, 100)) {
         lab.place_leaders(1);
         lab.clients.run(2_000 + phase_ms);
         lab.clients.world.pause(1);

@@ -27,7 +27,9 @@ fn refusals(lab: &Lab) -> u64 {
 #[test]
 fn writes_above_the_limit_are_delayed_and_take_effect_once() {
     const BOTH: &str = "EVAL \"redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])\" 2 a d";
-    for (faults, may_refuse) in [(Faults::NONE, false), (Faults::SOME, true)] {
+    for (faults, may_refuse) in
+        [(Faults::NONE, false), (Faults::SOME, true)].into_iter().take(nokv_testkit::sampled(1, 2))
+    {
         let mut lab = limited(3);
         let (_, redis) = lab.gateway();
         let clients = connect(&mut lab, 3);

@@ -42,7 +42,8 @@ fn messages(regions: u64) -> u64 {
 
 #[test]
 fn watching_ten_times_the_idle_regions_sends_at_most_half_as_many_messages_more() {
-    let (few, many) = (messages(12), messages(120));
+    let regions = nokv_testkit::sampled(4, 12);
+    let (few, many) = (messages(regions), messages(10 * regions));
     println!("{few} and {many} messages");
     assert!(2 * many <= 3 * few);
 }

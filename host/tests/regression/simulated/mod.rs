@@ -124,7 +124,7 @@ fn a_simulation_passes_and_its_seed_repeats_it() {
     use Part::{Delay, Doubling, Kill, LeaderMoves, LostCalls, Merges, Partition, PowerCut};
     let parts = vec![Merges, LeaderMoves, Kill, PowerCut, Partition, Doubling, Delay, LostCalls];
     let run = |seed| {
-        let plan = Plan { seed, operations: 300, parts: parts.clone() };
+        let plan = Plan { seed, operations: sampled(40, 300), parts: parts.clone() };
         workload::run(&plan, &KINDS).unwrap_or_else(|failure| panic!("{failure}"))
     };
     let report = run(1);

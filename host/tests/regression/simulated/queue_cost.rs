@@ -96,6 +96,7 @@ fn a_list() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_stream_that_is_trimmed() {
     assert_steady(&[], &["XADD jobs NEW-0 job 1", "XRANGE jobs - + COUNT 1", "XTRIM jobs MAXLEN 10"]);
 }
@@ -116,11 +117,13 @@ fn a_stream_with_a_consumer_group() {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_set() {
     assert_steady(&[&in_rows("SADD jobs")], &["SADD jobs job-NEW", "SPOP jobs"]);
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn a_sorted_set() {
     assert_steady(
         &[&in_rows("ZADD jobs 0")],

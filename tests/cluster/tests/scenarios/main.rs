@@ -147,10 +147,11 @@ scenarios! {
 
 #[test]
 fn simulations_pass_and_repeat_exactly() {
-    let simulate = |seed| Plan::from_seed(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
+    let operations = sampled(100, 400);
+    let simulate = |seed| Plan::from_seed(seed, operations).run().unwrap_or_else(|what| panic!("{what}"));
     let reports: Vec<_> =
         (1..=sampled(1, 6)).chain((Plan::TINY_LOG_CACHE_SEEDS..).take(sampled(1, 2))).map(simulate).collect();
-    assert!(reports.iter().all(|report| report.tally.get("all: operations") >= 400));
+    assert!(reports.iter().all(|report| report.tally.get("all: operations") >= operations));
     assert_eq!(simulate(1), reports[0]);
 }
 
@@ -174,8 +175,11 @@ fn simulations_are_not_hurt_by_copies() {
 fn simulations_pass_under_a_write_limit() {
     let seeds =
         std::env::var("NOKV_WRITE_LIMITS").map_or(sampled(1, 3), |seeds| seeds.parse().expect("a number"));
-    let run =
-        |seed| Plan::from_seed(seed, 400).run_with_write_limit().unwrap_or_else(|what| panic!("{what}"));
+    let run = |seed| {
+        Plan::from_seed(seed, sampled(100, 400))
+            .run_with_write_limit()
+            .unwrap_or_else(|what| panic!("{what}"))
+    };
     let delayed = |seed| run(seed).tally.get("cluster: attempts refused since the last start");
     let refused: u64 = (1..=seeds).map(delayed).sum();
     assert!(seeds == 1 || refused > 0);

@@ -155,7 +155,9 @@ impl Workload for Phantoms {
 #[test]
 fn range_checks_and_shared_versions_hold_under_faults() {
     let seeds = std::env::var("NOKV_SWARM").map_or(sampled(1, 4), |count| count.parse().expect("a number"));
-    let run = |seed| Plan::from_seed(seed, 400).run_with(&Phantoms).unwrap_or_else(|what| panic!("{what}"));
+    let run = |seed| {
+        Plan::from_seed(seed, sampled(100, 400)).run_with(&Phantoms).unwrap_or_else(|what| panic!("{what}"))
+    };
     let reports: Vec<_> = (1..=seeds).map(run).collect();
     for counter in ["phantoms: inserts", "phantoms: stale operations"] {
         assert!(seeds == 1 || reports.iter().any(|report| report.tally.get(counter) > 0), "{counter}");

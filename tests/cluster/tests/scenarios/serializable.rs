@@ -176,7 +176,7 @@ impl Workload for Transactions {
 #[test]
 fn random_transactions_are_serializable_under_faults() {
     let seeds = std::env::var("NOKV_SWARM").map_or(sampled(1, 4), |count| count.parse().expect("a number"));
-    let run = |seed| Plan::from_seed(seed, 400).run_with(&Transactions { checks_ranges: true });
+    let run = |seed| Plan::from_seed(seed, sampled(100, 400)).run_with(&Transactions { checks_ranges: true });
     let reports: Vec<_> = (1..=seeds).map(|seed| run(seed).unwrap_or_else(|what| panic!("{what}"))).collect();
     for counter in ["commits", "conflicts"] {
         let count: u64 = reports.iter().map(|report| report.tally.get(counter)).sum();

@@ -111,7 +111,7 @@ fn live(keys: Keys, zones: u64, regions: u64) {
         stores: 9,
         founders: 3,
         replicas: 3,
-        cuts: (1..FIRST_REGIONS).map(|number| key(number).to_vec()).collect(),
+        cuts: (1..regions.min(FIRST_REGIONS)).map(|number| key(number).to_vec()).collect(),
         zones: (1..=9_u64).filter_map(|store| Some(store.checked_rem(zones)?.to_string())).collect(),
         ..WorldOptions::default()
     }));
@@ -156,7 +156,7 @@ fn live(keys: Keys, zones: u64, regions: u64) {
 
 #[test]
 fn growing_and_shrinking_spreads_uniform_keys() {
-    live(Keys::Uniform, 0, 48);
+    live(Keys::Uniform, 0, nokv_testkit::sampled(27, 48));
 }
 
 #[test]

@@ -35,8 +35,20 @@ fn every_rust_example_of_the_pages_runs() {
         return run().unwrap_or_else(|error| panic!("{one}: {error}"));
     }
     assert!(PROGRAMS.len() >= 15, "the pages have more examples than {}", PROGRAMS.len());
+    run_examples(|name| !name.starts_with("porting"));
+}
+
+/// They run the conformance checks.
+#[test]
+#[ignore = "long: .ci/run runs it"]
+fn every_rust_example_of_the_porting_page_runs() {
+    run_examples(|name| name.starts_with("porting"));
+}
+
+fn run_examples(is_wanted: fn(&str) -> bool) {
+    assert!(PROGRAMS.iter().any(|(name, _)| is_wanted(name)));
     let mut failed = Vec::new();
-    for (name, _) in PROGRAMS {
+    for (name, _) in PROGRAMS.iter().filter(|(name, _)| is_wanted(name)) {
         let dir = tempfile::tempdir().expect("a directory");
         let output = Command::new(env::current_exe().expect("this program"))
             .args(["--exact", "every_rust_example_of_the_pages_runs", "--nocapture"])

@@ -11,7 +11,7 @@ fn number(name: &str) -> Option<u64> {
 
 fn killed(conf: &str, seed: u64) {
     nokv_harness::real::process::child_is_test("child");
-    let kills = number("NOKV_REDIS_KILLS").unwrap_or(KILLS);
+    let kills = number("NOKV_REDIS_KILLS").unwrap_or(nokv_testkit::sampled(2, KILLS));
     let done = kill::run(number("NOKV_REDIS_SEED").unwrap_or(seed), conf, kills);
     eprintln!(
         "{conf:?}: {} kills, {} steps acknowledged, {} more were there, {} keys at the end",

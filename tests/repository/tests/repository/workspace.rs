@@ -211,8 +211,13 @@ pub(crate) fn code_of(text: &str) -> String {
             0
         };
         if skipped == 0 {
-            code.push(c);
-            rest = &rest[c.len_utf8()..];
+            // Copies all up to the next byte that can start a comment or a literal.
+            let (bytes, mut end) = (rest.as_bytes(), c.len_utf8());
+            while end < bytes.len() && !matches!(bytes[end], b'/' | b'r' | b'"' | b'\'') {
+                end += 1;
+            }
+            code.push_str(&rest[..end]);
+            rest = &rest[end..];
         } else {
             code.extend(rest[..skipped].chars().filter(|c| *c == '\n'));
             code.push(' ');

@@ -219,7 +219,7 @@ fn both_forms_give_the_same_replies() {
     };
     let name = |n: u64| format!("{n}{}", "x".repeat(40 + n as usize));
     let mut changes = BTreeSet::new();
-    for step in 0..600_u64 {
+    for step in 0..nokv_testkit::sampled(300_u64, 600) {
         let (m, other, n) = (name(step % 50), name(below(50)), below(9));
         let side = if below(2) == 0 { "L" } else { "R" };
         let writes = if step / 150 % 2 == 0 {

@@ -293,7 +293,7 @@ fn queued_requests_get_the_limits_that_hold_after_auth_and_reset() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: nokv_testkit::sampled(20, 200), ..ProptestConfig::default() })]
 
     /// Whatever arrives together, replies, keys and counters are those of one command after another.
     #[test]

@@ -190,11 +190,13 @@ fn compare(seed: u64) -> Result<(), String> {
 /// `NOKV_PREPARED` sets the number of seeds.
 #[test]
 fn delayed_results_change_no_reply_message_or_counter() {
-    let seeds = std::env::var("NOKV_PREPARED").map_or(8, |seeds| seeds.parse().expect("a number"));
+    let seeds = std::env::var("NOKV_PREPARED")
+        .map_or(nokv_testkit::sampled(1, 8), |seeds| seeds.parse().expect("a number"));
     (1..=seeds).for_each(|seed| assert_eq!(compare(seed), Ok(())));
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn the_comparison_fails_without_any_one_rule() {
     use Rule::*;
     for rule in [Database, Spaces, Protocol, Settings, Writes, OwnWrites, Expiry, MissEvents, Tracking] {

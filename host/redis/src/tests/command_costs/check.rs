@@ -152,7 +152,7 @@ const fn is_within(cost: [u64; 2], bound: [u64; 2]) -> bool {
 pub fn assert_costs<T: Target>() {
     let (all, exceptions) = (cases(), exceptions(T::NAME));
     let (mut unneeded, mut failures) = (exceptions.iter().copied().collect::<BTreeSet<_>>(), Vec::new());
-    let size_count = nokv_testkit::sampled(3, ELEMENTS.len());
+    let size_count = nokv_testkit::sampled(2, ELEMENTS.len());
     for (object, setup) in definitions() {
         let cases: Vec<&Case> =
             all.iter().filter(|case| case.objects.split(", ").any(|of| of == object)).collect();

@@ -84,7 +84,10 @@ fn a_large_write_holds_no_snapshot_while_its_commit_waits() {
 
 #[test]
 fn eviction_of_cold_keys_parks_the_writer_and_reads_on_a_worker() {
-    for policy in ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-ttl"] {
+    for policy in ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-ttl"]
+        .into_iter()
+        .take(nokv_testkit::sampled(1, 5))
+    {
         let server = Server::start(&format!("maxmemory 200000\nmaxmemory-policy {policy}"));
         let hash = "redis.call('HSET', 'k' .. i, 'a', string.rep('a', 900), 'b', i) redis.call('EXPIRE', 'k' .. i, 9000)";
         server.store_cold(&[&repeat(180, hash)]);

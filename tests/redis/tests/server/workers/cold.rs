@@ -91,11 +91,12 @@ fn cold_writes_in_a_pipeline_and_in_a_transaction_take_effect_once() {
 
 #[test]
 fn pipelined_trims_of_cold_collections_overlap_their_reads_and_take_effect_once() {
-    for (add, trim, count, expected) in [
+    let cases = [
         ("ZADD z# 99 new", "ZREMRANGEBYRANK z# 0 -41", "ZCARD z#", ["1", "1", "40"]),
         ("ZADD z# 99 new", "ZREMRANGEBYSCORE z# 0 2", "ZCARD z#", ["1", "2", "39"]),
         ("HSET h# new 1", "HEXPIRE h# 0 FIELDS 1 1", "HLEN h#", ["1", "2", "20"]),
-    ] {
+    ];
+    for (add, trim, count, expected) in cases.into_iter().take(nokv_testkit::sampled(1, cases.len())) {
         let (server, fs) = server();
         let mut client = server.client();
         let requests: Vec<_> = each(add).into_iter().zip(each(trim)).flat_map(<[_; 2]>::from).collect();

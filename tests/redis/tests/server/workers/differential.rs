@@ -100,5 +100,5 @@ fn compare(seed: u64, steps: usize) {
 
 #[test]
 fn workers_give_the_same_replies_events_and_data_as_the_connection_thread() {
-    (1..=3).for_each(|seed| compare(seed, 400));
+    (1..=nokv_testkit::sampled(1, 3)).for_each(|seed| compare(seed, 400));
 }

@@ -67,6 +67,7 @@ impl Target for Cold {
 }
 
 #[test]
+#[ignore = "long: .ci/run runs it"]
 fn each_command_waits_for_the_disk_only_a_few_times_in_a_row() {
     let (all, mut failures, mut total) = (cases(), Vec::new(), 0);
     for (object, setup) in definitions() {

@@ -76,7 +76,7 @@ fn check(keys: &mut Keyspace, model: &BTreeSet<Vec<u8>>, rng: &mut Rng) {
 
 #[test]
 fn any_history_gives_the_ranks_of_a_model() {
-    for seed in 0..12 {
+    for seed in 0..nokv_testkit::sampled(1, 12) {
         let (mut keys, _) = open(SMALL);
         let mut rng = Rng::new(seed);
         let mut model = BTreeSet::new();

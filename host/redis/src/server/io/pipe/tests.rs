@@ -65,7 +65,11 @@ async fn pump(pipe: &Access, fatal: usize) -> Vec<u8> {
 fn a_pipe_passes_all_bytes_in_order_or_reports_a_dead_pump_under_any_schedule() {
     let all = [0, 0, 1, 1, 2, 2];
     for fatal in 0..=all.len() {
-        shuttle::Runner::new(RandomScheduler::new_from_seed(1, 500), shuttle::Config::new()).run(move || {
+        shuttle::Runner::new(
+            RandomScheduler::new_from_seed(1, nokv_testkit::sampled(50, 500)),
+            shuttle::Config::new(),
+        )
+        .run(move || {
             let (sender, wakers) = unbounded_channel();
             shuttle::thread::spawn(|| block_on(answer(wakers)));
             let near = Access(Arc::default(), sender);

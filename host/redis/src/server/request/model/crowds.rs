@@ -34,7 +34,8 @@ fn draw(world: &mut World, key: &str) -> (String, String) {
 
 fn run(seed: u64) {
     let world = &mut World::new(seed).with_io_threads(4 * (seed % 2) as usize);
-    let drawn = Vec::from_iter((0..1500 + world.below(1500)).map(|n| draw(world, &n.to_string())));
+    let clients = nokv_testkit::sampled(150, 1500);
+    let drawn = Vec::from_iter((0..clients + world.below(clients)).map(|n| draw(world, &n.to_string())));
     world.ask("CLIENT PAUSE 3600000 WRITE\n");
     let mut peers =
         Vec::from_iter(drawn.into_iter().map(|(request, reply)| world.connect(request.into(), reply.into())));
