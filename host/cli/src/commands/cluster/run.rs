@@ -168,7 +168,8 @@ impl<B: Backend> Session<'_, B> {
             text += &format!("  redis-cli -h {host} -p {port} set hello world\n");
             local.set_redis(at.clone()).map_err(system)?;
         }
-        text += &format!("  nokv get --cluster {first} hello\n");
+        // Scripts read the address from this line, so it keeps the flag's older name.
+        text += &format!("  nokv get --pd-addr {first} hello\n");
         text += &format!("  {} lists all addresses\n", dir.join(FILE).display());
         #[cfg(feature = "redis")]
         let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(client.clone());
