@@ -10,6 +10,7 @@ mod limits;
 mod model;
 mod mounting;
 #[path = "../../../../tests/support/kit/src/sample.rs"]
+#[expect(clippy::disallowed_types, reason = "it lists the sampled tests in a real file")]
 mod sample;
 mod space;
 mod store;
