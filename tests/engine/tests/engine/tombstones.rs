@@ -155,3 +155,8 @@ fn scans_agree_with_a_model_at_every_snapshot() {
         }
     }
 }
+
+#[test]
+fn a_snapshot_reads_a_table_that_a_later_range_delete_covers() {
+    assert!(nokv_harness::dead_tables::run() > 0);
+}

@@ -10,6 +10,8 @@ pub mod campaigns;
 pub mod crash;
 #[cfg(not(shuttle))]
 pub mod damage;
+#[cfg(not(shuttle))]
+pub mod dead_tables;
 #[cfg(all(feature = "skiplist", not(shuttle)))]
 pub mod faults;
 #[cfg(not(shuttle))]

@@ -12,7 +12,7 @@ use crate::campaign::Scale;
 use crate::crash::suite::run_named;
 use crate::faults::{calls, space, syncs};
 use crate::model::{Setup, run};
-use crate::{damage, glimpse, serializable};
+use crate::{damage, dead_tables, glimpse, serializable};
 use crate::{record_log, recycled_log};
 
 /// A run of a campaign.
@@ -38,6 +38,8 @@ pub enum Probe {
     RecycledLog,
     /// Random transactions with range reads, from several threads.
     Serializable,
+    /// A snapshot reads a table that a range delete covers.
+    DeadTables,
 }
 
 impl Probe {
@@ -73,6 +75,7 @@ impl Probe {
             Self::RecordLog => record_log::run_all(Scale::Slice),
             Self::RecycledLog => recycled_log::run_all(),
             Self::Serializable => serializable::run(1).committed,
+            Self::DeadTables => dead_tables::run(),
         }
     }
 
@@ -85,6 +88,7 @@ impl Probe {
             Self::Damage(_) => "flips",
             Self::Glimpse => "looks",
             Self::Serializable => "transactions",
+            Self::DeadTables => "reads",
         }
     }
 }
@@ -102,6 +106,7 @@ impl std::fmt::Display for Probe {
             Self::RecordLog => "record log".to_owned(),
             Self::RecycledLog => "recycled log".to_owned(),
             Self::Serializable => "serializable".to_owned(),
+            Self::DeadTables => "dead tables".to_owned(),
         };
         f.pad(&text)
     }
@@ -152,5 +157,5 @@ pub const PLANTED: &[(Bug, Probe)] = &[
     (Bug::CutBytesStay, Probe::RecordLog),
     (Bug::PhantomAfterLastKey, Probe::Serializable),
     (Bug::OldRecordsReplayed, Probe::RecycledLog),
-    (Bug::DeadTableIgnoresSnapshots, MODEL),
+    (Bug::DeadTableIgnoresSnapshots, Probe::DeadTables),
 ];
