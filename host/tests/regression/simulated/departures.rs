@@ -8,7 +8,7 @@
 
 use std::pin::pin;
 
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::{Either, join, join_all, select};
 use nokv_client::Net;
 use nokv_sim::{Rng, SimNet, WorldOptions};
 use nokv_testkit::sampled;
@@ -195,6 +195,7 @@ pub fn burst_of_pops(job_bytes: usize) -> Verdict {
         assert_eq!(lab.number(&redis, &push), 1);
     }
     lab.ask(&redis, "CONFIG SET maxmemory-clients 16mb").expect("a reply");
+    let keys = lab.number(&redis, "DBSIZE");
     let pops = (0..workers).map(|n| {
         let (mut connection, net) =
             (Connection::to(&lab.ports[0]).expect("it listens"), lab.cluster.net().clone());
@@ -204,7 +205,15 @@ pub fn burst_of_pops(job_bytes: usize) -> Verdict {
             connection.reply().await.map(|job| job.word().len())
         }
     });
-    let jobs = lab.wait(join_all(Vec::from_iter(pops)));
+    let (mut observer, net) = (Connection::to(&lab.ports[0]).expect("it listens"), lab.cluster.net().clone());
+    let queued = async move {
+        net.sleep(600).await;
+        observer.send("DBSIZE").await;
+        observer.reply().await.expect("a count").number()
+    };
+    let (jobs, queued) = lab.wait(join(join_all(Vec::from_iter(pops)), queued));
+    let unread_bytes = (keys - queued) as usize * job_bytes;
+    ensure(unread_bytes <= 16 << 20, "unread replies exceed the limit", unread_bytes)?;
     ensure(jobs.iter().all(|job| *job == Ok(job_bytes)), "a popped job was lost", jobs)?;
     let info = lab.ask(&redis, "INFO clients").expect("a reply");
     ensure(info.word().contains("request_pool_bytes:0\r"), "the pool is not empty", info)
