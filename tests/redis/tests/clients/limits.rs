@@ -137,8 +137,8 @@ fn a_client_that_never_reads_costs_no_more_than_its_limit() {
     for _ in 0..4096 {
         greedy.push(&words(&[b"GET", b"large"]));
     }
-    greedy.flush().expect("sent");
     let before = server.resident_bytes();
+    greedy.flush().expect("sent");
     let longest = others_are_served(server.at());
     let more = server.resident_bytes().saturating_sub(before);
     eprintln!(
