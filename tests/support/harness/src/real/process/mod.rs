@@ -57,10 +57,8 @@ fn spawn(args: &[String], errors: &Path) -> Child {
     let mut command = Command::new(program());
     add_child_args(&mut command, args);
     // Nothing is written to the pipe. Its end tells the child that its parent is gone.
-    command // Otherwise glibc keeps a varying share of freed buffers, which tests would count as memory in use.
-        .env("MALLOC_MMAP_THRESHOLD_", "1048576")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(file);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(file);
+    // Otherwise glibc keeps a varying share of freed buffers, which tests would count as memory in use.
+    command.env("MALLOC_MMAP_THRESHOLD_", "1048576");
     command.spawn().unwrap_or_else(|e| panic!("{}: {e}", program().display()))
 }
