@@ -7,6 +7,9 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import TypeVar
+
+T = TypeVar("T")
 
 MIB = 1 << 20
 CGROUPS = Path("/sys/fs/cgroup")
@@ -29,7 +32,7 @@ def heap_mib(pid: int) -> float:
 
 
 @contextlib.contextmanager
-def sampling(read: Callable[[], float], seconds: float = 0.05) -> Iterator[list[float]]:
+def sampling(read: Callable[[], T], seconds: float = 0.05) -> Iterator[list[T]]:
     """Yields a list, to which another thread appends `read()` at this interval."""
     samples, stop = [read()], threading.Event()
 
