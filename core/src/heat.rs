@@ -2,9 +2,9 @@
 
 use nokv_formats::{KeyBuf, KeyRef};
 
-use crate::sync::Arc;
-
 use crate::engine::ValueLogStep;
+use crate::pace::{Backlog, Priority};
+use crate::sync::Arc;
 
 /// Hot key detection.
 pub trait Heat: Send + Sync + 'static {
@@ -42,9 +42,16 @@ pub trait Signals: Send + Sync + 'static {
         self.background_io(bytes);
     }
 
-    /// A compaction holds no lock and offers the CPU to other threads. Called after each write of its output buffer.
+    /// A job that holds no lock has written `bytes`. A host with a [`Pacer`](crate::pace::Pacer) sleeps here.
+    /// Returns whether it has slept.
     #[doc(hidden)]
-    fn compaction_pause(&self) {}
+    fn pace(&self, _priority: Priority, _bytes: u64, _backlog: &dyn Fn() -> Backlog) -> bool {
+        false
+    }
+
+    /// Writers have appended large values. A host with threads calls `Engine::write_back_values` on one of them.
+    #[doc(hidden)]
+    fn write_back_due(&self) {}
 
     /// Reports a value-log event.
     fn value_log(&self, step: &ValueLogStep) {

@@ -45,6 +45,9 @@ pub mod limits;
 pub mod manifest;
 #[cfg(target_has_atomic = "ptr")]
 pub mod memtable;
+#[doc(hidden)]
+#[cfg(target_has_atomic = "ptr")]
+pub mod pace;
 #[cfg_attr(not(feature = "planted"), doc(hidden))]
 #[cfg(target_has_atomic = "ptr")]
 pub mod planted;
@@ -68,6 +71,9 @@ pub mod vlog;
 pub mod wal;
 #[cfg(target_has_atomic = "ptr")]
 pub mod write;
+#[doc(hidden)]
+#[cfg(target_has_atomic = "ptr")]
+pub mod write_back;
 
 #[cfg(target_has_atomic = "ptr")]
 pub use clock::Clock;

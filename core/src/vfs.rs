@@ -309,6 +309,12 @@ pub trait VfsFile: Send + Sync + 'static {
         false
     }
 
+    /// As [`VfsFile::is_exclusive`], for a file that has no name any more. Only such a file is freed in steps.
+    #[doc(hidden)]
+    fn is_last_reference(&self) -> bool {
+        false
+    }
+
     /// Makes bytes and length durable, whichever handle wrote them.
     fn sync(&self) -> IoResult<()>;
 

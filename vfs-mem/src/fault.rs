@@ -62,6 +62,8 @@ pub enum Op {
     Map,
     /// [`VfsMap::flush`].
     Flush,
+    /// [`VfsFile::write_back`].
+    WriteBack,
 }
 
 /// When a call fails, and how.
@@ -411,6 +413,10 @@ const fn touched(offset: u64, bytes: &[u8]) -> Range<u64> {
 }
 
 impl<F: VfsFile> VfsFile for FaultFile<F> {
+    fn is_last_reference(&self) -> bool {
+        self.inner.is_last_reference()
+    }
+
     fn is_exclusive(&self) -> bool {
         self.inner.is_exclusive()
     }
@@ -439,6 +445,10 @@ impl<F: VfsFile> VfsFile for FaultFile<F> {
 
     fn allocate(&self, offset: u64, len: u64) -> IoResult<()> {
         self.call(Op::Allocate, || self.inner.allocate(offset, len))
+    }
+
+    fn write_back(&self) -> IoResult<()> {
+        self.call(Op::WriteBack, || self.inner.write_back())
     }
 
     fn sync(&self) -> IoResult<()> {

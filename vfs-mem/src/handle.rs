@@ -107,6 +107,12 @@ impl VfsFile for MemFile {
         disk.grow(self.handle.id, offset, end, |file| file.allocate(offset, end))
     }
 
+    fn is_last_reference(&self) -> bool {
+        let disk = self.handle.fs.shared.disk.read();
+        let file = disk.file(self.handle.id);
+        file.links == 0 && file.open == 1
+    }
+
     fn is_exclusive(&self) -> bool {
         let disk = self.handle.fs.shared.disk.read();
         let file = disk.file(self.handle.id);

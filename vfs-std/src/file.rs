@@ -172,12 +172,17 @@ impl VfsFile for StdFile {
 
     #[cfg(target_os = "linux")]
     fn write_back(&self) -> IoResult<()> {
-        crate::write_back::write_back(&self.file)
+        crate::write_back::write_back(&self.file).map_err(from_io)
     }
 
     #[cfg(target_os = "linux")]
     fn is_exclusive(&self) -> bool {
-        crate::exclusive::is_exclusive(&self.file)
+        crate::exclusive::is_exclusive(&self.file, 1)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn is_last_reference(&self) -> bool {
+        crate::exclusive::is_exclusive(&self.file, 0)
     }
 
     /// `fdatasync` on Linux, `fcntl(F_FULLFSYNC)` on macOS, `FlushFileBuffers` on Windows.

@@ -5,12 +5,8 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 
-use nokv_core::vfs::IoResult;
-
-use crate::sys::from_io;
-
 /// See [`nokv_core::vfs::VfsFile::write_back`].
-pub(crate) fn write_back(file: &File) -> IoResult<()> {
+pub(crate) fn write_back(file: &File) -> io::Result<()> {
     let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
     // SAFETY: the call takes no pointer, and `file` keeps the descriptor open. A length of 0 means the whole file.
     if unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } == 0 {
@@ -18,8 +14,10 @@ pub(crate) fn write_back(file: &File) -> IoResult<()> {
     }
     let error = io::Error::last_os_error();
     match error.raw_os_error() {
-        // Some sandboxes and file systems lack the call. The sync then writes everything.
-        Some(libc::ENOSYS | libc::EPERM | libc::EOPNOTSUPP | libc::EINVAL | libc::EINTR) => Ok(()),
-        _ => Err(from_io(error)),
+        // Pipes, and some sandboxes and file systems, lack the call. The sync then writes everything.
+        Some(libc::ENOSYS | libc::EPERM | libc::EOPNOTSUPP | libc::EINVAL | libc::ESPIPE | libc::EINTR) => {
+            Ok(())
+        }
+        _ => Err(error),
     }
 }

@@ -90,6 +90,11 @@ pub trait Outputs {
     fn wrote(&mut self, bytes: u64) {
         let _ = bytes;
     }
+    /// Follows [`Outputs::wrote`] for an unfinished output. The job may sleep here.
+    #[doc(hidden)]
+    fn pace(&mut self, _output: &mut TableBuilder<Self::File>, _bytes: u64) -> Result<()> {
+        Ok(())
+    }
     /// Reports that each value of the output that is about to finish has an expiry time.
     #[doc(hidden)]
     fn all_values_expire(&mut self) {}
@@ -355,6 +360,7 @@ impl<O: Outputs> Writer<'_, O> {
         let written = builder.written_bytes();
         if written > self.reported_bytes {
             self.outputs.wrote(written - self.reported_bytes);
+            self.outputs.pace(builder, written - self.reported_bytes)?;
             self.reported_bytes = written;
         }
         Ok(())

@@ -133,6 +133,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.retired.limit_holds(free_bytes, reserve_bytes);
     }
 
+    /// What writers may add until all pending work should be done, so that its inputs are deleted in time.
+    pub(super) fn space_runway_bytes(&self) -> u64 {
+        if self.is_disk_small() || self.is_short_of_space() { 0 } else { self.account.usable_bytes() / 8 }
+    }
+
     /// Whether writers wait for space, or are refused.
     pub(super) fn lacks_spare_space(&self) -> bool {
         self.account.usable_bytes() == 0 || self.is_short_of_space()

@@ -238,6 +238,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// The first error of a step.
     pub fn run_all_work(&self) -> Result<()> {
+        let _full_speed = self.full_speed();
         while let Some(work) = self.next_work(false).or_else(|| self.next_collection()) {
             self.run_work(work)?;
         }

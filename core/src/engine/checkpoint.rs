@@ -20,6 +20,7 @@ use crate::engine::{Engine, TABLE_DIR, list_or_empty, sync_parents};
 use crate::error::{Error, IoContext, Result};
 use crate::index::MemIndex;
 use crate::vfs::{IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join, split};
+use crate::write_back::WriteBack;
 
 /// Two mounts count as one disk if their free space differs by less than this fraction.
 const SAME_DISK_SHARE: u64 = 32;
@@ -132,13 +133,14 @@ pub(crate) fn copy_file<V: Vfs>(
 ) -> Result<()> {
     let source = fs.open(from, OpenMode::Read).at("open", from)?;
     let target = fs.create(to).at("create", to)?;
+    let write_back = WriteBack::default();
     let mut buf = alloc::vec![0; COPY_BYTES.min(usize::try_from(bytes).unwrap_or(COPY_BYTES))];
     let mut at = 0;
     while at < bytes {
         let want = buf.len().min(usize::try_from(bytes - at).unwrap_or(usize::MAX));
         let part = buf.get_mut(..want).ok_or_else(|| Error::InvalidArgument("copy buffer".to_string()))?;
         source.read_exact_at(part, at).at("read", from)?;
-        target.write_at(part, at).at("write", to)?;
+        write_back.write_at(&target, part, at).at("write", to)?;
         progress(want as u64);
         at += want as u64;
     }

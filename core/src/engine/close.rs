@@ -37,6 +37,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(());
         }
         let result = self.close_inner();
+        self.free_deleted_files();
         self.health.mark_closed();
         self.directory.unlock();
         result
@@ -104,6 +105,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Returns the flush error, or [`Error::Busy`] if another thread is flushing.
     pub fn flush_all(&self) -> Result<()> {
+        let _full_speed = self.full_speed();
         loop {
             match self.rotate_memtable() {
                 Ok(()) => break,

@@ -17,11 +17,13 @@ use nokv_formats::{CfId, KeyRef, Seq, TableId};
 use crate::compact::run::{self, Job, OlderTables, Relocate};
 use crate::compact::{Choice, Input, LevelHeat, LevelSet, Picker, Pressure, Reason, Scores, Ticket, scores};
 use crate::engine::Engine;
+use crate::engine::backlog::PacedJob;
 use crate::engine::gc::Relocator;
 use crate::engine::outputs::NewTables;
 use crate::engine::tree::TreeChange;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
+use crate::pace::Priority;
 use crate::read::level_cursor::LevelCursor;
 use crate::read::range_set::RangeSet;
 use crate::read::scan::SourceCursor;
@@ -41,6 +43,8 @@ pub struct Claim {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Task {
     Compact,
+    /// Scans pay for every moment that this compaction takes, so it is not paced.
+    CompactForScans,
     /// Only sample this input, to learn whether the compaction is worthwhile.
     Survey(TableId),
     RemoveDeadTables,
@@ -85,9 +89,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .urgent(&pressure)
             .find(fits)
             .or_else(|| picker.most_urgent(&pressure).filter(|_| !has_run_out));
-        let optional = || picker.for_scans(&pressure).or_else(|| picker.join_small(self.table_bytes()));
-        let (choice, task) = match urgent.or_else(|| optional().filter(fits)) {
-            Some(choice) => (self.split_oversized(&view.tables, choice), Task::Compact),
+        let optional = || match picker.for_scans(&pressure) {
+            Some(choice) => Some((choice, Task::CompactForScans)),
+            None => Some((picker.join_small(self.table_bytes())?, Task::Compact)),
+        };
+        let urgent = urgent.map(|choice| (choice, Task::Compact));
+        let (choice, task) = match urgent.or_else(|| optional().filter(|(choice, _)| fits(choice))) {
+            Some((choice, task)) => (self.split_oversized(&view.tables, choice), task),
             None => match self.pick_reclaim(&view.tables, &picker, &pressure) {
                 Some(found) => found,
                 None => {
@@ -97,6 +105,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             },
         };
         let token = install.busy.claim(&view.tables, &choice)?;
+        self.update_compaction_debt(&install.busy);
         Some(Claim { choice, token: Some(token), task })
     }
 
@@ -139,14 +148,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         upper: Option<&[u8]>,
         up_to: Seq,
     ) -> Result<bool> {
-        let lower = KeyRef::new(cf, lower.unwrap_or_default());
-        let upper = match upper {
-            Some(upper) => KeyRef::new(cf, upper),
-            None => KeyRef::new(CfId(cf.0.saturating_add(1)), &[]),
-        };
-        let Some(claim) = self.claim_range(&(lower..=upper), up_to)? else { return Ok(true) };
+        let Some(claim) = self.claim_range(&key_range(cf, lower, upper), up_to)? else { return Ok(true) };
         self.run_work(crate::engine::Work::Compact(claim))?;
         Ok(false)
+    }
+
+    /// Whether the range's flushed writes up to `up_to` have all reached the deepest level in use.
+    #[doc(hidden)]
+    pub fn is_range_compacted(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>, up_to: Seq) -> bool {
+        let view = self.view.load();
+        let deepest =
+            view.tables.levels().iter().rposition(|level| level.file_bytes() > 0).unwrap_or(0).max(1);
+        view.tables
+            .sources_in(key_range(cf, Some(lower), upper))
+            .filter(|source| source.table.meta().props.seq_min <= up_to)
+            .all(|source| usize::from(source.level) == deepest && !source.ingest)
     }
 
     /// Claims the next step of a range compaction; `None` when it is complete.
@@ -183,17 +199,27 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(crate) fn run_compaction(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
         let result = match claim.task {
             Task::Compact => self.compact(&claim.choice, is_cancelled),
+            Task::CompactForScans => {
+                let _full_speed = self.full_speed();
+                self.compact(&claim.choice, is_cancelled)
+            }
             Task::Survey(table) => self.survey_table(table),
             Task::RemoveDeadTables => self.remove_dead_tables(),
             Task::ReviewSpace(stamp) => return self.review_space(stamp),
         };
         // ORDER: after the counters, because this ends the wait of a manual compaction.
         match claim.token {
-            Some(token) => self.install.lock().busy.release(token),
+            Some(token) => self.release_claim(token),
             None => self.schedule.dropping_tables.clear(),
         }
         self.signals.work_ready();
         result
+    }
+
+    pub(super) fn release_claim(&self, token: Ticket) {
+        let mut install = self.install.lock();
+        install.busy.release(token);
+        self.update_compaction_debt(&install.busy);
     }
 
     fn compact(&self, choice: &Choice, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
@@ -251,8 +277,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut older = OlderTables::new(Self::possibly_older(&view.tables, inputs, to));
         let low = taken.iter().map(|t| t.meta().props.seq_min).min().unwrap_or_default();
         let high = taken.iter().map(|t| t.meta().props.seq_max).max().unwrap_or_default();
+        let read: u64 = taken.iter().map(|t| t.meta().file_bytes).sum();
+        let paced = PacedJob::new(self, Priority::Merge, read);
         let mut outputs = NewTables::new(self, (low, high));
-        outputs.pauses = view.tables.levels()[0].tables.len() < self.options.level0_slowdown_tables;
+        outputs.paced = Some(&paced);
         let ranges = range_deletes_of(&taken)?;
         let (cuts, sources) =
             (self.cuts_of_merge(&view.tables, inputs, &taken, to), self.sources_of(&view.tables, inputs)?);
@@ -261,7 +289,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let stats =
             run::run_with_cuts::<_, V, _>(&job, &cuts, sources, &ranges, &mut older, relocate, &mut outputs)?;
         self.watermarks.note_dropped(stats.dropped);
-        let read: u64 = taken.iter().map(|t| t.meta().file_bytes).sum();
         // ORDER: sync relocated values before the manifest references the tables that point to them.
         let segments = self.sync_values()?;
         let (tables, opened) = outputs.commit_and_open()?;
@@ -327,9 +354,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Deletes obsolete files that no reader holds.
     pub(crate) fn remove_retired(&self) -> Result<()> {
-        self.retired.remove_tables(&self.directory)?;
-        self.retired.remove_segments(&self.vlog, &*self.signals)
+        let delete = |path: &str, bytes| self.delete_obsolete(path, bytes);
+        self.retired.remove_tables(&self.directory, &delete)?;
+        self.retired.remove_segments(&self.vlog, &*self.signals, &delete)
     }
+}
+
+fn key_range<'k>(cf: CfId, lower: Option<&'k [u8]>, upper: Option<&'k [u8]>) -> RangeInclusive<KeyRef<'k>> {
+    let upper = match upper {
+        Some(upper) => KeyRef::new(cf, upper),
+        None => KeyRef::new(CfId(cf.0.saturating_add(1)), &[]),
+    };
+    KeyRef::new(cf, lower.unwrap_or_default())..=upper
 }
 
 fn find<V: Vfs>(tables: &Tables<V>, id: TableId) -> Result<Arc<Table<V>>> {

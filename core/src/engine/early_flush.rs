@@ -15,6 +15,8 @@
 //!
 //! Flushing one entry costs about as much as scanning a few, so the cost is proportional to the saving.
 
+use nokv_formats::Seq;
+
 use crate::engine::{Commit, Engine};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
@@ -97,21 +99,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Errors are ignored: they are transient, or the next writer sees them.
     pub(super) fn seal_if_slowing_scans(&self) {
         let view = self.view.load();
-        let switches = view.active.switches();
-        let may_be = view.active.skipped() >= SKIPPED_MIN
-            || view.active.gone() >= CHURN_MIN
-            || switches >= SWITCHES_MIN;
-        let slows_scans = may_be && view.sealed.is_empty() && {
-            let triggers = triggers_of(&view.active, self.publisher.published().0 + 1);
-            let entries = || view.tables.tables().map(|table| table.meta().props.entries()).sum::<u64>();
-            triggers.slows_scans()
-                || triggers.is_mostly_deleted()
-                || (switches >= SWITCHES_MIN && switches >= triggers.ops.saturating_add(entries()))
-        };
+        let slows_scans = view.sealed.is_empty() && self.slows_scans(&view.active, self.published());
         drop(view);
         if slows_scans {
             let _ = self.rotate_memtable();
         }
+    }
+
+    /// Whether scans would gain much from the flush of `memtable`, which ends at `last`.
+    pub(super) fn slows_scans(&self, memtable: &Memtable<I>, last: Seq) -> bool {
+        let triggers = triggers_of(memtable, last.0 + 1);
+        let switches = memtable.switches();
+        let entries =
+            || self.view.load().tables.tables().map(|table| table.meta().props.entries()).sum::<u64>();
+        triggers.slows_scans()
+            || triggers.is_mostly_deleted()
+            || (switches >= SWITCHES_MIN && switches >= triggers.ops.saturating_add(entries()))
     }
 
     fn memtable_value_bytes_max(&self) -> u64 {

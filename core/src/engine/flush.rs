@@ -22,6 +22,7 @@ use crate::compact::cuts::Cuts;
 use crate::compact::run::{self, Job, OlderTables};
 use crate::engine::appends::Append;
 use crate::engine::background::Work;
+use crate::engine::backlog::PacedJob;
 use crate::engine::flush_values::FlushValues;
 use crate::engine::outputs::{Finished, NewTables};
 use crate::engine::state::Horizon;
@@ -31,6 +32,7 @@ use crate::engine::{Engine, Install};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
+use crate::pace::Priority;
 use crate::planted::{self, Bug};
 use crate::read::view::{Tables, View};
 use crate::sync::Arc;
@@ -108,7 +110,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let value_sync = watch.lap();
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
-        let mut values = FlushValues::new(self);
+        let _full_speed = self.slows_scans(memtable, memtable.last_seq()).then(|| self.full_speed());
+        let paced = PacedJob::new(self, Priority::Flush, memtable.memory_bytes() as u64);
+        let mut values = FlushValues::new(self, &paced);
         let (tables, opened) = self.build_from_memtable(memtable, &mut values, &horizon, &view, appends)?;
         if values.has_appended() {
             segments = self.sync_values().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
@@ -139,6 +143,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         self.retire_memtable(memtable, next);
+        self.update_compaction_debt(&install.busy);
         self.watermarks.note_flushed(memtable.last_seq());
         let bytes = tables.iter().map(|t| t.file_bytes).sum();
         let installed = watch.lap();
@@ -175,6 +180,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut older = OlderTables::<V>::new(view.tables.tables().cloned().collect());
         let seqs = (memtable.first_seq(), memtable.last_seq());
         let mut outputs = NewTables::new(self, seqs);
+        outputs.paced = Some(values.paced);
         let sources = Vec::from([memtable.index().cursor()]);
         let cuts = Cuts {
             separate: appends.iter().map(|append| append.keys.clone()).collect(),

@@ -8,6 +8,7 @@ use alloc::collections::BTreeMap;
 use nokv_formats::vlog::record_len;
 use nokv_formats::{CfId, EntryRef, KeyRef, Kind, ValuePtr, Version};
 
+use super::backlog::PacedJob;
 use super::separate::Separator;
 use crate::compact::run::Relocate;
 use crate::engine::Engine;
@@ -32,20 +33,21 @@ fn has_space_to_separate<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> bool {
 /// The values that one flush separates. Keep it until the flush's tables are in the view, or given up.
 pub(super) struct FlushValues<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
+    pub(super) paced: &'e PacedJob<'e, V, I>,
     thresholds: BTreeMap<CfId, usize>,
     /// Set from the first value on.
     started: Option<(Separator<'e, V, I>, Uninstalled<'e, V, I>)>,
     /// The bytes that the rate limit has yet to count.
-    unpaced_bytes: u64,
+    unreported_bytes: u64,
 }
 
 impl<'e, V: Vfs, I: MemIndex> FlushValues<'e, V, I> {
-    pub(super) fn new(engine: &'e Engine<V, I>) -> Self {
+    pub(super) fn new(engine: &'e Engine<V, I>, paced: &'e PacedJob<'e, V, I>) -> Self {
         let mut thresholds = engine.family_options.flush_thresholds();
         if !thresholds.is_empty() && !has_space_to_separate(engine) {
             thresholds.clear();
         }
-        Self { engine, thresholds, started: None, unpaced_bytes: 0 }
+        Self { engine, paced, thresholds, started: None, unreported_bytes: 0 }
     }
 
     pub(super) const fn has_appended(&self) -> bool {
@@ -72,9 +74,11 @@ impl<V: Vfs, I: MemIndex> Relocate for FlushValues<'_, V, I> {
             (Separator::buffered(engine, engine.options.io_buffer_bytes), Uninstalled::new(engine))
         });
         let ptr = separator.append(key, entry.version, entry.value)?;
-        self.unpaced_bytes += record_len(key.user_key.len(), ptr.stored_len());
-        if self.unpaced_bytes >= engine.options.io_buffer_bytes as u64 {
-            engine.signals.background_io(core::mem::take(&mut self.unpaced_bytes));
+        let bytes = record_len(key.user_key.len(), ptr.stored_len());
+        self.paced.wrote_values(bytes)?;
+        self.unreported_bytes += bytes;
+        if self.unreported_bytes >= engine.options.io_buffer_bytes as u64 {
+            engine.signals.background_io(core::mem::take(&mut self.unreported_bytes));
         }
         Ok(Some(ptr))
     }

@@ -53,6 +53,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// the remaining work to a later call.
     #[doc(hidden)]
     pub fn maintain(&self, budget: u64, collects_values: bool) -> Result<()> {
+        let _full_speed = self.full_speed();
         self.health.set_stopping(false);
         let run = || {
             self.flush_all()?;

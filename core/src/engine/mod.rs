@@ -39,6 +39,7 @@ use crate::write::publish::Publisher;
 mod account;
 mod appends;
 mod background;
+mod backlog;
 #[doc(hidden)]
 pub mod backup_notes;
 mod changes;
@@ -48,6 +49,7 @@ mod close;
 mod compaction;
 #[cfg(feature = "std")]
 mod compressed_ahead;
+mod deletion;
 mod early_flush;
 mod erase;
 mod families;
@@ -94,6 +96,8 @@ mod writes;
 
 pub use crate::table::family::CfOptions;
 pub use background::{Stall, Work};
+#[doc(hidden)]
+pub use backlog::FullSpeed;
 pub use check::CheckReport;
 pub use compaction::table_name;
 #[cfg(feature = "std")]
@@ -159,8 +163,12 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     watermarks: Watermarks,
     watchdog: watchdog::Counters,
     retired: Retired<V, I>,
+    deleted_files: deletion::DeletedFiles<V>,
     in_flight: InFlight,
     schedule: Schedule,
+    debts: backlog::Debts,
+    /// The published seq after the recovery.
+    opened_at: Seq,
     health: Health,
     gc: Collector,
     compaction_counters: stats_compaction::CompactionCounters,

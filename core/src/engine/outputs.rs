@@ -8,6 +8,7 @@ use nokv_formats::{KeyBuf, Seq, TableId, TableMeta};
 use crate::compact::cuts::{Cut, Cuts, overlap_cuts};
 use crate::compact::run::Outputs;
 use crate::compact::{Input, LevelSet};
+use crate::engine::backlog::{PacedJob, STEP_BYTES};
 use crate::engine::{Engine, TABLE_DIR};
 use crate::error::{IoContext, Result};
 use crate::index::MemIndex;
@@ -36,8 +37,8 @@ pub(crate) struct NewTables<'e, V: Vfs, I: MemIndex> {
     done: Vec<TableMeta>,
     /// Those whose values all have an expiry time.
     expiring: Vec<TableId>,
-    /// Whether to offer the CPU after each write. Only compactions that delay no writer do.
-    pub(super) pauses: bool,
+    /// `None` for the tables of a writer.
+    pub(super) paced: Option<&'e PacedJob<'e, V, I>>,
 }
 
 impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
@@ -49,7 +50,7 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
             unfinished: Vec::new(),
             done: Vec::new(),
             expiring: Vec::new(),
-            pauses: false,
+            paced: None,
         }
     }
 
@@ -99,7 +100,8 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
         let uid = u128::from(self.engine.database_id()) << 64 | u128::from(id.0);
         let options = crate::table::TableOptions {
             seqs: self.seqs,
-            write_bytes: self.engine.options.io_buffer_bytes,
+            // A job can leave the CPU to requests only after a write.
+            write_bytes: self.engine.options.io_buffer_bytes.min(STEP_BYTES as usize),
             ..self.engine.options.table.clone()
         };
         Ok(TableBuilder::new(file, &path, options, uid)?.with_families(self.engine.family_options.all()))
@@ -107,9 +109,10 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
 
     fn wrote(&mut self, bytes: u64) {
         self.engine.signals.background_io(bytes);
-        if self.pauses {
-            self.engine.signals.compaction_pause();
-        }
+    }
+
+    fn pace(&mut self, output: &mut TableBuilder<V::File>, bytes: u64) -> Result<()> {
+        self.paced.map_or(Ok(()), |job| job.wrote(bytes, || output.sync_written()))
     }
 
     fn all_values_expire(&mut self) {

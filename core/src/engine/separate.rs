@@ -41,6 +41,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.value_segments().sync().inspect_err(|error| self.note_value_log_error(error))
     }
 
+    /// Starts the due write-backs of the value log. It can wait for the disk.
+    ///
+    /// # Errors
+    /// A value could not be written. The database is then read-only.
+    #[doc(hidden)]
+    pub fn write_back_values(&self) -> Result<()> {
+        self.vlog.write_back().inspect_err(|error| self.note_value_log_error(error))
+    }
+
     /// A failed value log stays failed, even if the cause was transient or another thread has yet to report it.
     pub(super) fn note_value_log_error(&self, error: &Error) {
         if self.vlog.has_failed() { self.health.poison(error) } else { self.health.poison_if_fatal(error) }
@@ -86,8 +95,12 @@ impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
         if !self.is_large(op) {
             return Ok(store(op));
         }
+        let was_due = self.engine.vlog.is_write_back_due();
         let ptr = self.append(op.key, op.version, op.value)?;
         self.engine.vlog.note_logged();
+        if !was_due && self.engine.vlog.is_write_back_due() {
+            self.engine.signals.write_back_due();
+        }
         Ok(store(&Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..*op }))
     }
 

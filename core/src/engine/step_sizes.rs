@@ -14,6 +14,9 @@ use crate::vfs::Vfs;
 /// A table or value-log segment takes at most this fraction of the stored and the free bytes.
 const FILE_SHARE: u64 = 64;
 const FILE_BYTES_MIN: u64 = 128 << 10;
+/// Segments grow with the data from this size on, so that a sweep can take just the oldest part of the value log.
+const SEGMENT_BYTES_MIN: u64 = 8 << 20;
+const SEGMENT_SHARE: u64 = 32;
 /// The room for a step is this fraction of the stored bytes, up to [`STEP_TABLES`] full tables or [`STEP_SEGMENTS`].
 const STEP_SHARE: u64 = 8;
 const STEP_TABLES: u64 = 8;
@@ -30,7 +33,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The free space that one compaction or collection needs.
     pub(super) fn step_bytes(&self) -> u64 {
         let for_tables = self.options.table_bytes.saturating_mul(STEP_TABLES);
-        let for_values = self.segment_bytes().saturating_mul(STEP_SEGMENTS).min(self.last_value_log_bytes());
+        let for_values =
+            self.segment_bytes_max().saturating_mul(STEP_SEGMENTS).min(self.last_value_log_bytes());
         (self.space.last_stored_bytes() / STEP_SHARE).min(for_tables.max(for_values))
     }
 
@@ -61,9 +65,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// The size at which a value-log segment is full.
-    pub(super) fn segment_bytes(&self) -> u64 {
+    /// The size of a value-log segment that steps must allow for.
+    pub(super) fn segment_bytes_max(&self) -> u64 {
         self.options.value_log_segment_bytes.min(self.file_bytes_max())
+    }
+
+    /// The size at which a new segment is full.
+    pub(super) fn segment_bytes(&self) -> u64 {
+        let by_data = (self.space.last_stored_bytes() / SEGMENT_SHARE).max(SEGMENT_BYTES_MIN);
+        // The stored bytes are measured only with the free space.
+        let is_measured = self.space.last_free_bytes() != u64::MAX;
+        if is_measured { self.segment_bytes_max().min(by_data) } else { self.segment_bytes_max() }
     }
 
     /// Whether a copy of the inputs would fit.

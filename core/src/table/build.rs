@@ -20,9 +20,7 @@ use crate::error::{Error, IoContext, Result};
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
 use crate::vfs::VfsFile;
-
-/// A table goes to the disk in steps of this size, so that a sync of the WAL never queues behind all of it.
-const WRITE_BACK_BYTES: u64 = 1 << 20;
+use crate::write_back::WriteBack;
 
 /// How to build a table.
 #[derive(Debug, Clone)]
@@ -62,6 +60,7 @@ impl TableOptions {
 /// Writes one table into a new file. After an error the file is of no use.
 pub struct TableBuilder<F: VfsFile> {
     file: F,
+    write_back: WriteBack,
     path: String,
     options: TableOptions,
     families: Option<Arc<ByFamily>>,
@@ -121,6 +120,7 @@ impl<F: VfsFile> TableBuilder<F> {
         };
         Ok(Self {
             file,
+            write_back: WriteBack::default(),
             path: path.to_string(),
             uid,
             out: Vec::with_capacity(options.write_bytes + 2 * options.block_bytes),
@@ -320,11 +320,8 @@ impl<F: VfsFile> TableBuilder<F> {
     }
 
     fn write_out(&mut self) -> Result<()> {
-        let mut written = self.file.write_at(&self.out, self.written).at("write", &self.path);
-        if (self.written + self.out.len() as u64) / WRITE_BACK_BYTES > self.written / WRITE_BACK_BYTES {
-            written = written.and_then(|()| self.file.write_back().at("write", &self.path));
-        }
-        if let Err(e) = written {
+        if let Err(e) = self.write_back.write_at(&self.file, &self.out, self.written).at("write", &self.path)
+        {
             self.failed = Some(e.clone());
             return Err(e);
         }
@@ -332,6 +329,12 @@ impl<F: VfsFile> TableBuilder<F> {
         self.written += self.out.len() as u64;
         self.out.clear();
         Ok(())
+    }
+
+    /// Syncs the part that is written.
+    pub(crate) fn sync_written(&mut self) -> Result<()> {
+        self.write_back.reset();
+        self.file.sync().at("sync", &self.path).inspect_err(|error| self.failed = Some(error.clone()))
     }
 
     /// Adds a range delete; in any order, at any time before `finish`.

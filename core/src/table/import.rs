@@ -13,6 +13,7 @@ use super::open::{read, read_footer, read_tail};
 use super::{Compression, Table};
 use crate::error::{Error, IoContext, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile};
+use crate::write_back::WriteBack;
 
 const COPY_BYTES: u64 = 256 << 10;
 
@@ -38,6 +39,7 @@ impl Import {
         let footer = read_footer(&*file, from)?;
         let index = read_tail(&*file, from)?.section(from, footer.index())?.to_vec();
         let target = source.fs().create(to).at("create", to)?;
+        let write_back = WriteBack::default();
         let mut buffer = alloc::vec![0; COPY_BYTES.min(meta.file_bytes) as usize];
         let (mut at, mut whole, mut checksum) = (0, 0, 0);
         while at < meta.file_bytes {
@@ -47,7 +49,7 @@ impl Import {
             read(&*file, from, at, part)?;
             whole = crc::extend(whole, part);
             if at < footer.ranges_end {
-                target.write_at(part, at).at("write", to)?;
+                write_back.write_at(&target, part, at).at("write", to)?;
                 checksum = whole;
             }
             at += len as u64;

@@ -142,6 +142,10 @@ impl<V: Vfs> ValueLog<V> {
     fn write(&self, bucket: u16, segment: &Segment<V>, offset: u64, bytes: &[u8]) -> Result<()> {
         let written = segment.file.write_at(bytes, offset).at("write", &segment.path);
         segment.written.fetch_add(1, Ordering::Release);
+        segment.write_back.count(bytes.len());
+        if segment.write_back.is_due() {
+            self.write_back_due.store(true, Ordering::Release);
+        }
         written.inspect_err(|error| {
             if !error.is_no_space() {
                 self.dead.store(true, Ordering::Release);

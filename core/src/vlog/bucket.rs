@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use crate::sync::{Arc, AtomicU64, Ordering};
 use crate::vfs::Vfs;
+use crate::write_back::WriteBack;
 
 /// About how many marks a segment gets.
 const MARKS: u64 = 64;
@@ -37,6 +38,7 @@ pub(super) struct Segment<V: Vfs> {
     pub(super) number: u32,
     pub(super) path: String,
     pub(super) file: V::File,
+    pub(super) write_back: WriteBack,
     /// Where the next record goes.
     pub(super) end: AtomicU64,
     /// Number of completed appends. The segment is dirty if it differs from `synced`.
@@ -67,6 +69,11 @@ impl<V: Vfs> Bucket<V> {
         {
             self.marks.push(offset);
         }
+    }
+
+    /// The segments that may have unsynced records.
+    pub(super) fn open_segments(&self) -> Vec<Arc<Segment<V>>> {
+        self.head.iter().chain(&self.unsynced).cloned().collect()
     }
 
     /// Seals the head. In-flight appends still complete.

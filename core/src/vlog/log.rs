@@ -25,6 +25,7 @@ use crate::planted::{self, Bug};
 use crate::read::budget::{Loader, ReadTier};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile};
+use crate::write_back::WriteBack;
 
 /// The number of pooled encoding buffers.
 const SPARE_BUFFERS: usize = 8;
@@ -117,7 +118,9 @@ pub struct ValueLog<V: Vfs> {
     head_updates: AtomicU64,
     /// The size at which a head is full.
     size_limit: AtomicU64,
-    /// Serialises syncs: the second finds most of the work done. Appends and reads never take it.
+    /// Whether a segment has a step for [`ValueLog::write_back`].
+    pub(super) write_back_due: AtomicBool,
+    /// Serialises syncs and write-backs. Reads and the appends of writers never take it.
     pub(super) sync_lock: Mutex<()>,
 }
 
@@ -194,6 +197,7 @@ impl<V: Vfs> ValueLog<V> {
             has_rotations: AtomicBool::new(false),
             head_updates: AtomicU64::new(0),
             size_limit: AtomicU64::new(opts.segment_bytes),
+            write_back_due: AtomicBool::new(false),
             sync_lock: Mutex::new(()),
         })
     }
@@ -331,6 +335,7 @@ impl<V: Vfs> ValueLog<V> {
             number,
             path,
             file,
+            write_back: WriteBack::default(),
             end: AtomicU64::new(SEGMENT_HEADER_BYTES),
             written: AtomicU64::new(1),
             synced: AtomicU64::new(0),
@@ -439,6 +444,15 @@ impl<V: Vfs> ValueLog<V> {
     /// # Errors
     /// `InvalidArgument` for a head, `Io`; a file that is gone already is fine.
     pub fn remove_segment(&self, bucket: u16, segment: u32) -> Result<()> {
+        let path = self.forget_segment(bucket, segment)?;
+        match self.fs.unlink(&path) {
+            Err(error) if error.kind != IoErrorKind::NotFound => Err(Error::io("unlink", path, error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// As [`ValueLog::remove_segment`], but returns the path for the caller to delete.
+    pub(crate) fn forget_segment(&self, bucket: u16, segment: u32) -> Result<String> {
         if self.read_only {
             return Err(Error::ReadOnly("it was opened read-only".to_string()));
         }
@@ -457,11 +471,7 @@ impl<V: Vfs> ValueLog<V> {
             }
         }
         self.sealed.remove((bucket, segment));
-        let path = segment_path(&self.dir, bucket, segment);
-        match self.fs.unlink(&path) {
-            Err(error) if error.kind != IoErrorKind::NotFound => Err(Error::io("unlink", path, error)),
-            _ => Ok(()),
-        }
+        Ok(segment_path(&self.dir, bucket, segment))
     }
 
     /// Whether a failed write or sync has closed the log to appends.

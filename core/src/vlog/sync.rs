@@ -47,6 +47,52 @@ impl<V: Vfs> ValueLog<V> {
         if is_durable { self.check_alive() } else { self.sync() }
     }
 
+    #[inline]
+    pub(crate) fn is_write_back_due(&self) -> bool {
+        self.write_back_due.load(Ordering::Acquire)
+    }
+
+    /// Starts the write-backs that are due. It can wait for the disk, so writers leave it to a background step.
+    ///
+    /// # Errors
+    /// As [`ValueLog::sync`].
+    pub(crate) fn write_back(&self) -> Result<()> {
+        if !self.is_write_back_due() {
+            return Ok(());
+        }
+        // The system reports a failed write only once. A sync beside this call could succeed although its data is lost.
+        let _turn = self.sync_lock.lock();
+        self.write_back_due.store(false, Ordering::Release);
+        self.check_alive()?;
+        let unfinished = Unfinished(&self.dead);
+        for bucket in &self.buckets {
+            let open = bucket.lock().open_segments();
+            for segment in open {
+                segment.write_back.start_if_due(|| segment.file.write_back()).at("write", &segment.path)?;
+            }
+        }
+        core::mem::forget(unfinished);
+        Ok(())
+    }
+
+    /// Syncs the one segment with the most unsynced appends.
+    ///
+    /// # Errors
+    /// As [`ValueLog::sync`].
+    pub(crate) fn sync_dirtiest(&self) -> Result<()> {
+        let _turn = self.sync_lock.lock();
+        self.check_alive()?;
+        let unfinished = Unfinished(&self.dead);
+        let open = self.buckets.iter().flat_map(|bucket| bucket.lock().open_segments());
+        let unsynced =
+            |s: &Arc<Segment<V>>| s.written.load(Ordering::Acquire) - s.synced.load(Ordering::Acquire);
+        if let Some(segment) = open.max_by_key(unsynced) {
+            sync_segment(&segment)?;
+        }
+        core::mem::forget(unfinished);
+        Ok(())
+    }
+
     fn sync_all(&self) -> Result<()> {
         let mut new_names = Vec::new();
         for ((bucket, segment), from) in core::mem::take(&mut *self.not_settled.lock()) {
@@ -74,16 +120,9 @@ impl<V: Vfs> ValueLog<V> {
                 if core::mem::take(&mut state.new_names) {
                     new_names.push(bucket);
                 }
-                state.head.iter().chain(&state.unsynced).cloned().collect()
+                state.open_segments()
             };
-            for segment in &dirty {
-                let written = segment.written.load(Ordering::Acquire);
-                if written == segment.synced.load(Ordering::Acquire) {
-                    continue;
-                }
-                segment.file.sync().at("sync", &segment.path)?;
-                segment.synced.store(written, Ordering::Release);
-            }
+            dirty.iter().try_for_each(|segment| sync_segment(segment))?;
             dirty.iter().try_for_each(|segment| settle(state, segment))?;
         }
         // ORDER: sync data before directory entries. An entry without data is an empty segment.
@@ -98,6 +137,17 @@ impl<V: Vfs> ValueLog<V> {
         }
         Ok(())
     }
+}
+
+/// The caller holds `sync_lock`.
+fn sync_segment<V: Vfs>(segment: &Segment<V>) -> Result<()> {
+    let written = segment.written.load(Ordering::Acquire);
+    if written != segment.synced.load(Ordering::Acquire) {
+        segment.write_back.reset();
+        segment.file.sync().at("sync", &segment.path)?;
+        segment.synced.store(written, Ordering::Release);
+    }
+    Ok(())
 }
 
 /// Records the final length of a sealed segment whose appends are all synced. The caller holds one reference to it.

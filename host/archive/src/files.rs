@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use nokv_core::vfs::{DirEntry, IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join, sync_parent};
+use nokv_core::write_back::WriteBack;
 use nokv_db::{Error, Result};
 
 /// The number of files that [`read_ahead`] reads at once.
@@ -46,7 +47,9 @@ pub fn write_file(fs: &impl Vfs, dir: &str, name: &str, bytes: &[u8]) -> Result<
     let (path, new) = (join(dir, name), join(dir, &format!("{name}.tmp")));
     // Remove a temporary file left by a crash. If the removal fails, the creation below reports the error.
     let _ = fs.unlink(&new);
-    let written = fs.create(&new).and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync()));
+    let written = fs
+        .create(&new)
+        .and_then(|file| WriteBack::default().write_at(&file, bytes, 0).and_then(|()| file.sync()));
     written.and_then(|()| fs.rename(&new, &path)).map_err(|e| Error::io("write", &new, e))?;
     sync_dir(fs, dir)
 }

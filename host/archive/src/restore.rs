@@ -14,6 +14,7 @@ use std::time::Duration;
 use nokv_core::engine::write_manifest;
 use nokv_core::formats::batch::Ops;
 use nokv_core::vfs::{Vfs, VfsFile, join};
+use nokv_core::write_back::WriteBack;
 use nokv_db::{CfId, Db, Error, Kind, Options, Result, WriteBatch};
 
 use crate::Progress;
@@ -206,6 +207,7 @@ impl<D: Vfs> Archive<D> {
     ) -> Attempt<()> {
         create_parents(fs, dir, base.files.iter().map(|file| &file.path))?;
         let mut unfinished = None;
+        let write_back = WriteBack::default();
         let pieces =
             base.files.iter().flat_map(|file| (0..file.pieces.len()).map(move |index| (file, index)));
         read_ahead(
@@ -218,7 +220,7 @@ impl<D: Vfs> Archive<D> {
                     .take()
                     .map_or_else(|| fs.create(&path).map(|new| (new, 0)), Ok)
                     .map_err(failed)?;
-                opened.write_at(&piece, at).and_then(|()| opened.write_back()).map_err(failed)?;
+                write_back.write_at(&opened, &piece, at).map_err(failed)?;
                 if index + 1 == file.pieces.len() {
                     opened.sync().map_err(failed)?;
                 } else {

@@ -75,22 +75,17 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn flush(&self) -> Result<()> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
-        let target = self.inner.engine.published();
-        loop {
-            let epoch = self.inner.signals.epoch();
-            match self.inner.engine.rotate_memtable() {
-                Ok(()) => break,
-                Err(Error::Busy(_)) => self.target().wait_for_work(epoch, None)?,
-                Err(error) => return Err(error),
-            }
-        }
-        loop {
-            let epoch = self.inner.signals.epoch();
-            if self.inner.engine.is_flushed_up_to(target) {
-                return Ok(());
-            }
-            self.target().wait_for_work(epoch, None)?;
-        }
+        let _full_speed = self.inner.engine.full_speed();
+        self.flush_up_to(self.published_seq())
+    }
+
+    pub(crate) fn flush_up_to(&self, target: Seq) -> Result<()> {
+        let engine = &self.inner.engine;
+        self.retry_at_pace(|| engine.rotate_memtable())?;
+        self.retry_at_pace(|| match engine.is_flushed_up_to(target) {
+            true => Ok(()),
+            false => Err(Error::Busy("a flush is pending")),
+        })
     }
 
     /// Runs all pending background work on the calling thread: flushes, compactions, value-log GC, and the periodic
@@ -102,6 +97,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Also [`Error::ReadOnly`] and [`Error::Closed`].
     pub fn run_background_work(&self) -> Result<()> {
         let _entered = self.enter_with_callback()?;
+        let _full_speed = self.inner.engine.full_speed();
         let target = self.target();
         loop {
             while target.run_step()? {}
@@ -120,18 +116,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn compact_range(&self, cf: CfId, lower: Option<&[u8]>, upper: Option<&[u8]>) -> Result<()> {
         let _entered = self.enter()?;
         self.check(cf)?;
+        let _full_speed = self.inner.engine.full_speed();
         // Compact only the writes made so far: under a steady write load the compaction would otherwise never finish.
         let up_to = self.published_seq();
         self.flush()?;
-        loop {
-            let epoch = self.inner.signals.epoch();
-            match self.inner.engine.compact_range_step_to(cf, lower, upper, up_to) {
-                Ok(true) => return Ok(()),
-                Ok(false) => {}
-                Err(Error::Busy(_)) => self.target().wait_for_work(epoch, None)?,
-                Err(error) => return Err(error),
-            }
-        }
+        while !self.retry_at_pace(|| self.inner.engine.compact_range_step_to(cf, lower, upper, up_to))? {}
+        Ok(())
     }
 
     /// Runs value-log GC on the segments in which at least `discard_ratio` (between 0 and 1) of the bytes are dead.
@@ -143,6 +133,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn run_value_log_gc(&self, discard_ratio: f64) -> Result<GcReport> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
+        let _full_speed = self.inner.engine.full_speed();
         background::collect(&self.target(), discard_ratio)
     }
 
@@ -152,6 +143,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// [`Error::ReadOnly`] with the cause if background work failed.
     pub fn wait_idle(&self) -> Result<()> {
         self.check(CfId::DEFAULT)?;
+        let _full_speed = self.inner.engine.full_speed();
         if self.inner.periodic.is_some() {
             self.run_background_work()?;
         }
@@ -202,6 +194,17 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             let epoch = self.inner.signals.epoch();
             match step() {
                 Err(Error::Busy(_)) => self.target().wait_for_work(epoch, deadline)?,
+                other => return other,
+            }
+        }
+    }
+
+    /// As [`Db::retry_while_busy`], but leaves the speed of background work to the caller.
+    pub(crate) fn retry_at_pace<T>(&self, step: impl Fn() -> Result<T>) -> Result<T> {
+        loop {
+            let epoch = self.inner.signals.epoch();
+            match step() {
+                Err(Error::Busy(_)) => self.target().wait_at_pace(epoch, None)?,
                 other => return other,
             }
         }

@@ -25,6 +25,8 @@ const GC_POLL: Duration = Duration::from_millis(10);
 /// Delay before a failed background step is retried, for example after a full disk.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
+/// The pause between two steps of freeing a deleted file.
+const DELETION_PAUSE: Duration = Duration::from_millis(20);
 /// Minimum time between two maintenance steps of the hot-key trackers.
 const HOT_STEP_PAUSE: Duration = Duration::from_millis(100);
 
@@ -50,7 +52,12 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
         let (engine, listener) = (engine.clone(), options.listener.clone());
         let workers =
             Arc::new(Self { engine, signals: signals.clone(), listener, stop: AtomicBool::new(false) });
-        let mut jobs = vec![workers.work_job(Role::Log), workers.work_job(Role::Flush)];
+        let mut jobs = vec![
+            workers.work_job(Role::Log),
+            workers.work_job(Role::Flush),
+            workers.write_back_job(),
+            workers.deletion_job(),
+        ];
         jobs.extend((0..options.compactor_threads()).map(|_| workers.work_job(Role::Compact)));
         jobs.extend(options.watchdog_interval().map(|interval| workers.watchdog_job(interval)));
         jobs.extend(hot.step_interval().map(|interval| workers.hot_job(interval, hot.clone())));
@@ -109,8 +116,6 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
     }
 
     fn run(&self, work: Work<I>) -> Retry {
-        // Throttle value-log GC while a flush runs.
-        let _urgent = matches!(work, Work::Flush(_)).then(|| self.signals.urgent());
         let has_failed = !run_step(&self.engine, &self.signals, work, self.listener.as_deref());
         has_failed.then(|| (self.signals.epoch(), now() + RETRY_AFTER))
     }
@@ -130,6 +135,7 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
             }
             if role == Role::Flush && next_look <= now() && !engine.has_flush_work() {
                 engine.look_when_idle();
+                workers.signals.pace.sample(&engine.backlog());
                 next_look = now() + IDLE_POLL;
             }
             Some(now() + IDLE_POLL)
@@ -163,6 +169,32 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
             // A GC job may be waiting for in-flight writes. Their completion signals no event, so poll.
             let soon = engine.has_collections().then(|| now + GC_POLL);
             Some([soon, next].into_iter().flatten().fold(now + IDLE_POLL, Instant::min))
+        })
+    }
+
+    fn write_back_job(self: &Arc<Self>) -> (Role, Run) {
+        self.job(Role::Periodic, |workers, _| {
+            if let Err(error) = workers.engine.write_back_values() {
+                tracing::error!(%error, "writing the value log failed");
+                workers.signals.bump();
+            }
+            Some(now() + IDLE_POLL)
+        })
+    }
+
+    fn deletion_job(self: &Arc<Self>) -> (Role, Run) {
+        let mut next = now();
+        self.job(Role::Periodic, move |workers, _| {
+            if now() < next {
+                return Some(next);
+            }
+            match workers.engine.shrink_deleted_file() {
+                Ok(false) => return Some(now() + IDLE_POLL),
+                Ok(true) => {}
+                Err(error) => tracing::warn!(%error, "a deleted file was freed at once instead of gradually"),
+            }
+            next = now() + DELETION_PAUSE;
+            Some(next)
         })
     }
 

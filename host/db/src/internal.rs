@@ -1,5 +1,7 @@
 //! For the other packages of NoKV. Not part of the API: any release may change it.
 
+pub use nokv_vfs_std::bulk::BulkFile;
+
 pub use crate::hot::ClientKeys;
 pub use crate::options::hosts::{Host, NODE_MEM_TABLE_BYTES_MIN};
 pub use crate::options::size::{parse_size, show_size};

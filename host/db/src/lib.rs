@@ -18,6 +18,7 @@ use crate::sync::{CloseLock, Mutex};
 mod admin;
 mod api;
 mod background;
+mod background_pace;
 mod chunked;
 mod commit;
 mod compat;

@@ -1,6 +1,7 @@
 //! Reclaims space outside the background threads: on request, and a bounded share for each run of a program.
 
 use nokv_core::engine::{Engine, Erasure, ErasureStep};
+use nokv_core::formats::{CfId, Seq};
 use nokv_core::{MemIndex, Result, Vfs};
 
 use super::{Db, Inner, Options};
@@ -62,9 +63,41 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// As [`Db::compact`].
     pub fn compact_until(&self, is_cancelled: impl Fn() -> bool) -> Result<bool> {
         let _entered = self.enter_with_callback()?;
+        let _full_speed = self.inner.engine.full_speed();
         self.flush()?;
         let wait = || self.target().wait_for_work(self.inner.signals.epoch(), None);
         self.inner.engine.compact_all(&is_cancelled, &wait)
+    }
+
+    /// As [`Db::compact_range`], but at the pace of background work, and only for the writes up to `up_to`. Calls with
+    /// the same `up_to` thus share one flush, and none repeats the work of another.
+    ///
+    /// # Errors
+    /// As [`Db::compact`].
+    #[doc(hidden)]
+    pub fn reclaim_range(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>, up_to: Seq) -> Result<()> {
+        let _entered = self.enter()?;
+        self.check(cf)?;
+        let engine = &self.inner.engine;
+        if engine.flushed_seq() < up_to {
+            self.flush_up_to(up_to)?;
+        }
+        let step = || {
+            // Otherwise the last step would wait for the compactions of other ranges.
+            if engine.is_range_compacted(cf, lower, upper, up_to) {
+                return Ok(true);
+            }
+            engine.compact_range_step_to(cf, Some(lower), upper, up_to)
+        };
+        while !self.retry_at_pace(step)? {}
+        Ok(())
+    }
+
+    /// The bytes a second that background work may write now; `None` if the pace sets no limit.
+    #[doc(hidden)]
+    pub fn background_pace(&self) -> Option<u64> {
+        self.inner.workers.as_ref()?;
+        self.inner.signals.pace.sample(&self.inner.engine.backlog())
     }
 
     /// One step of an erasure that `Engine::begin_erasure` has returned.
@@ -75,6 +108,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn erase_step(&self, erasure: &mut Erasure, is_cancelled: &dyn Fn() -> bool) -> Result<ErasureStep> {
         let _entered = self.enter_with_callback()?;
         let wait = || self.target().wait_for_work(self.inner.signals.epoch(), None);
+        let _full_speed = self.inner.engine.full_speed();
         self.inner.engine.erase_step(erasure, is_cancelled, &wait)
     }
 }

@@ -80,6 +80,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             WritePace::Stopped => now() + DEBT_MAX,
         };
         self.inner.signals.note_throttle(self.inner.engine.monotonic_ns());
+        let _full_speed = self.inner.engine.full_speed();
         self.inner.signals.wait_change(epoch, Some(until));
     }
 }

@@ -337,6 +337,15 @@ impl Jobs {
         self.ids.clone().for_each(|id| self.shared.wake(&mut state, id));
     }
 
+    pub(crate) fn wake_role(&self, role: Role) {
+        let mut state = self.shared.state.lock();
+        for id in self.ids.clone() {
+            if state.jobs.get(&id).is_some_and(|job| job.role == role) {
+                self.shared.wake(&mut state, id);
+            }
+        }
+    }
+
     /// Whether all jobs with one of these roles sleep, except one that runs on this thread.
     fn are_asleep(&self, state: &State, roles: impl Fn(Role) -> bool) -> bool {
         state.jobs.range(self.ids.clone()).filter(|(_, job)| roles(job.role)).all(|(_, job)| {

@@ -9,15 +9,13 @@ use std::time::{Duration, Instant};
 
 use nokv_core::engine::ValueLogStep;
 use nokv_core::heat::Signals;
+use nokv_core::pace::{Backlog, Priority};
 
+use super::background_pace::BackgroundPace;
 use super::limit::RateLimit;
-use super::pool::Jobs;
-use crate::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
-use crate::sync::{Condvar, Mutex, spin_loop, spins, thread};
-
-/// During a flush, value-log GC sleeps this long after every `YIELD_BYTES` moved, which limits it to about 64 MiB/s.
-const YIELD: Duration = Duration::from_millis(4);
-const YIELD_BYTES: u64 = 256 << 10;
+use super::pool::{Jobs, Role};
+use crate::sync::atomic::{AtomicUsize, Ordering, fence};
+use crate::sync::{Condvar, Mutex, spin_loop, spins};
 
 /// A step that fails repeatedly, for example on a full disk, is logged as an error at most once in this interval.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -25,7 +23,7 @@ const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 const FAILING_MAX: usize = 64;
 
 /// Coordinates the threads of one database: wakes them on engine events, lets writers wait until their writes are
-/// visible, and rate-limits background I/O.
+/// visible, and paces background I/O.
 #[derive(Debug, Default)]
 pub(crate) struct HostSignals {
     epoch: Mutex<u64>,
@@ -36,10 +34,7 @@ pub(crate) struct HostSignals {
     publish_lock: Mutex<()>,
     published: Condvar,
     io: RateLimit,
-    /// The number of running flushes. Value-log GC is throttled while it is nonzero.
-    urgent: AtomicUsize,
-    /// Bytes moved by value-log GC since it last checked for a running flush.
-    moved: AtomicU64,
+    pub(crate) pace: BackgroundPace,
     /// Log value-log events at level `info` instead of `debug`.
     verbose: bool,
     /// For each failing step, when its failure was last logged, in nanoseconds of the engine's clock.
@@ -75,12 +70,6 @@ impl HostSignals {
     /// Records that a background step succeeded, so that its next failure is logged as an error.
     pub(crate) fn succeeded(&self, step: &str) {
         self.failing.lock().remove(step);
-    }
-
-    /// Throttles value-log GC until the returned guard is dropped.
-    pub(crate) fn urgent(&self) -> Urgent<'_> {
-        self.urgent.fetch_add(1, Ordering::Relaxed);
-        Urgent(self)
     }
 
     /// Disables the background I/O limit. Called when the database closes.
@@ -155,15 +144,6 @@ impl HostSignals {
     }
 }
 
-/// The guard that [`HostSignals::urgent`] returns. Value-log GC is throttled until it is dropped.
-pub(crate) struct Urgent<'a>(&'a HostSignals);
-
-impl Drop for Urgent<'_> {
-    fn drop(&mut self) {
-        self.0.urgent.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 impl Signals for HostSignals {
     fn work_ready(&self) {
         self.bump();
@@ -173,21 +153,14 @@ impl Signals for HostSignals {
         self.io.take(bytes);
     }
 
-    fn collection_io(&self, bytes: u64) {
-        self.io.take(bytes);
-        let moved = self.moved.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
-        if moved >= YIELD_BYTES {
-            self.moved.store(0, Ordering::Relaxed);
-            if self.urgent.load(Ordering::Relaxed) > 0 {
-                thread::sleep(YIELD);
-            }
-        }
+    fn pace(&self, priority: Priority, bytes: u64, backlog: &dyn Fn() -> Backlog) -> bool {
+        // Without jobs, the work runs on a caller's thread.
+        self.jobs.get().is_some() && self.pace.wait(priority, bytes, backlog)
     }
 
-    // This is what gives compactions low priority. A nice value would also slow the threads that wait for a lock of
-    // theirs, and a sandbox such as systemd's `~@resources` kills a process that sets one.
-    fn compaction_pause(&self) {
-        std::thread::yield_now();
+    // No new epoch, which would cut the delay of a throttled writer short.
+    fn write_back_due(&self) {
+        self.jobs.get().inspect(|jobs| jobs.wake_role(Role::Periodic));
     }
 
     fn value_log(&self, step: &ValueLogStep) {

@@ -48,6 +48,12 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
 
     /// Waits for background work to make progress. `epoch` must have been read before the engine returned `Busy`.
     pub(crate) fn wait_for_work(&self, epoch: u64, deadline: Option<Instant>) -> Result<()> {
+        let _full_speed = self.engine.full_speed();
+        self.wait_at_pace(epoch, deadline)
+    }
+
+    /// As [`WaitContext::wait_for_work`], but does not speed the work up.
+    pub(crate) fn wait_at_pace(&self, epoch: u64, deadline: Option<Instant>) -> Result<()> {
         self.check()?;
         if let Some(periodic) = self.periodic {
             return self.work(periodic, epoch);

@@ -22,6 +22,7 @@ use nokv_db::core::formats::crc::crc32c;
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_db::core::formats::{KeyRef, Kind, NEVER};
 use nokv_db::core::vfs::{OpenMode, VfsFile, join};
+use nokv_db::core::write_back::WriteBack;
 use nokv_db::{CfId, Db, Error, MemIndex, Result, Snapshot, Version, Vfs, WriteBatch};
 use nokv_proto::v1::{AppliedState, PeerState, Region, SnapshotEntry, SnapshotHead};
 use nokv_proto::{Bytes, Message};
@@ -35,8 +36,6 @@ const FRAME_HEAD: usize = 8;
 /// Sanity limit on the length of a frame in a snapshot file, in bytes. A data frame exceeds [`PIECE_BYTES`] by at most
 /// one entry.
 const FRAME_BYTES_MAX: usize = 2 << 30;
-/// A received file is written back in steps of this size. One sync of gigabytes would stall the Raft log.
-const WRITE_BACK_BYTES: u64 = 4 << 20;
 /// The subdirectory of the database that holds received snapshots.
 const FOLDER: &str = "snapshots";
 const ENDING: &str = ".snapshot";
@@ -142,6 +141,7 @@ pub fn is_here<V: Vfs, I: MemIndex>(db: &Db<V, I>, peer: u64, file: u64) -> bool
 /// Writes the chunks of an incoming snapshot to a temporary file, which is deleted if this is dropped unfinished.
 pub struct Receive<V: Vfs> {
     file: V::File,
+    write_back: WriteBack,
     fs: V,
     /// The database's directory.
     dir: String,
@@ -164,7 +164,7 @@ impl<V: Vfs> Receive<V> {
         fs.create_dir_all(&folder).map_err(|e| Error::io("create", &folder, e))?;
         let _ = fs.unlink(&part);
         let file = fs.create(&part).map_err(|e| Error::io("create", &part, e))?;
-        Ok(Self { file, fs, dir, folder, part, path, bytes: 0 })
+        Ok(Self { file, fs, dir, folder, write_back: WriteBack::default(), part, path, bytes: 0 })
     }
 
     /// Returns the number of bytes received so far.
@@ -183,11 +183,8 @@ impl<V: Vfs> Receive<V> {
                 self.bytes
             )));
         }
-        self.file.write_at(bytes, offset).map_err(|e| Error::io("write", &self.part, e))?;
+        self.write_back.write_at(&self.file, bytes, offset).map_err(|e| Error::io("write", &self.part, e))?;
         self.bytes += bytes.len() as u64;
-        if offset / WRITE_BACK_BYTES != self.bytes / WRITE_BACK_BYTES {
-            self.file.write_back().map_err(|e| Error::io("write", &self.part, e))?;
-        }
         Ok(())
     }
 

@@ -50,6 +50,12 @@ impl Growth {
         self.appended.load(Ordering::Relaxed)
     }
 
+    /// The growth after which a running sweep should have ended: three quarters of what starts to throttle writers.
+    pub(crate) fn runway_bytes(&self) -> u64 {
+        let throttled_from = self.threshold.load(Ordering::Relaxed).saturating_mul(THROTTLE_START);
+        (throttled_from / 4 * 3).saturating_sub(self.appended())
+    }
+
     pub(super) fn exceeds_threshold(&self) -> bool {
         self.appended.load(Ordering::Relaxed) >= self.threshold.load(Ordering::Relaxed)
     }

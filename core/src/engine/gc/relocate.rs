@@ -14,8 +14,10 @@ use super::{SegmentId, Uninstalled};
 use crate::compact::Input;
 use crate::compact::run::Relocate;
 use crate::engine::Engine;
+use crate::engine::backlog::PacedJob;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
+use crate::pace::Priority;
 use crate::vfs::Vfs;
 use crate::vlog::BulkAppender;
 
@@ -33,6 +35,7 @@ pub(in crate::engine) struct Relocator<'e, V: Vfs, I: MemIndex> {
     pub(super) moved_bytes: u64,
     /// Reusable read buffer.
     record: Vec<u8>,
+    paced: PacedJob<'e, V, I>,
     appender: BulkAppender<'e, V>,
     /// Set from the first value on.
     uninstalled: Option<Uninstalled<'e, V, I>>,
@@ -57,12 +60,14 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
             }
         }
         let mut room = (table_bytes.saturating_mul(MOVED_PER_TABLE_BYTE))
-            .max(engine.segment_bytes().saturating_mul(MOVED_SEGMENTS))
+            .max(engine.segment_bytes_max().saturating_mul(MOVED_SEGMENTS))
             .min(engine.space.last_free_bytes().saturating_sub(table_bytes) / 2);
         let mut victims = BTreeSet::new();
+        let mut planned_bytes = 0;
         for (id, bytes) in candidates.iter().filter_map(|id| live.remove_entry(id)) {
             if bytes <= room || (is_gc_step && victims.is_empty()) {
                 room = room.saturating_sub(bytes);
+                planned_bytes += bytes;
                 victims.insert(id);
             }
         }
@@ -75,6 +80,8 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
             table_bytes,
             moved_bytes: 0,
             record: Vec::new(),
+            // The values of a GC step are already the debt of its sweep.
+            paced: PacedJob::new(engine, Priority::Merge, if is_gc_step { 0 } else { planned_bytes }),
             appender,
             uninstalled: None,
         }
@@ -121,6 +128,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
             .appender
             .append(key, version, value, hot)
             .inspect_err(|error| engine.note_value_log_error(error))?;
+        self.paced.wrote_values(bytes)?;
         self.moved_bytes += bytes;
         engine.gc.counters.moved(bytes);
         engine.gc.note_moved(record_len(key.user_key.len(), ptr.stored_len()));

@@ -111,7 +111,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let result = self.merge_tables(&[input], level_set, &mut relocator, is_cancelled);
         let moved_bytes = relocator.moved_bytes;
         drop(relocator);
-        self.install.lock().busy.release(token);
+        self.release_claim(token);
         result?;
         job.report.moved_bytes += moved_bytes;
         self.signals.value_log(&ValueLogStep::Merged { moved_bytes });

@@ -12,7 +12,7 @@ use nokv_formats::{Seq, TableId};
 use crate::engine::gc::SegmentId;
 use crate::engine::state::Directory;
 use crate::engine::{LevelStats, ValueLogStep};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::heat::Signals;
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
@@ -40,12 +40,16 @@ struct Lists<V: Vfs, I> {
     pins: Vec<PinSlot<V>>,
 }
 
+#[derive(Clone, Copy)]
 struct Segment {
     id: SegmentId,
     bytes: u64,
     /// No later log record points to it.
     logged_up_to: Seq,
 }
+
+/// Deletes the file at a path, given its size.
+type Delete<'d> = &'d dyn Fn(&str, u64) -> Result<()>;
 
 type PinSlot<V> = Arc<Mutex<Option<Arc<Tables<V>>>>>;
 
@@ -60,11 +64,8 @@ impl<V: Vfs> Drop for TablePin<V> {
 
 impl<V: Vfs, I> Lists<V, I> {
     /// The segments that no backup has yet to read.
-    fn passed_segments(&self) -> impl Iterator<Item = &SegmentId> {
-        self.segments
-            .iter()
-            .filter(|segment| segment.logged_up_to <= self.followed)
-            .map(|segment| &segment.id)
+    fn passed_segments(&self) -> impl Iterator<Item = &Segment> {
+        self.segments.iter().filter(|segment| segment.logged_up_to <= self.followed)
     }
 }
 
@@ -171,7 +172,7 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
     }
 
     /// Frees the memtables and deletes the tables that no reader holds.
-    pub(crate) fn remove_tables(&self, directory: &Directory<V>) -> Result<()> {
+    pub(crate) fn remove_tables(&self, directory: &Directory<V>, delete: Delete<'_>) -> Result<()> {
         self.free_memtables();
         let mut gone = {
             let mut retired = self.lists.lock();
@@ -184,14 +185,10 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         while let Some(table) = gone.last() {
             let path = directory.table_path(table.meta().id);
             table.forget();
-            match directory.fs().unlink(&path) {
-                Ok(()) => {}
-                Err(e) if e.kind == crate::vfs::IoErrorKind::NotFound => {}
-                Err(e) => {
-                    // Their retry also ends the report of a full disk.
-                    self.add_tables(gone);
-                    return Err(Error::io("unlink", path, e));
-                }
+            if let Err(error) = delete(&path, table.meta().file_bytes) {
+                // Their retry also ends the report of a full disk.
+                self.add_tables(gone);
+                return Err(error);
             }
             gone.pop();
         }
@@ -199,8 +196,13 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
     }
 
     /// Deletes retired segments once no retired table or memtable references them.
-    pub(crate) fn remove_segments(&self, vlog: &ValueLog<V>, signals: &dyn Signals) -> Result<()> {
-        let free: Vec<SegmentId> = {
+    pub(crate) fn remove_segments(
+        &self,
+        vlog: &ValueLog<V>,
+        signals: &dyn Signals,
+        delete: Delete<'_>,
+    ) -> Result<()> {
+        let free: Vec<Segment> = {
             let retired = self.lists.lock();
             let by_tables = |id: &SegmentId| {
                 retired
@@ -209,12 +211,13 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
                     .any(|t| t.meta().props.live.iter().any(|l| (l.bucket, l.segment) == *id))
             };
             let by_memtables = |id: &SegmentId| retired.memtables.iter().any(|m| m.names_segment(id.0, id.1));
-            let is_read = |id: &&SegmentId| by_tables(id) || by_memtables(id);
-            let is_free = |id: &&SegmentId| planted::is(Bug::SegmentRemovedUnderReader) || !is_read(id);
+            let is_read = |id: &SegmentId| by_tables(id) || by_memtables(id);
+            let is_free =
+                |segment: &&Segment| planted::is(Bug::SegmentRemovedUnderReader) || !is_read(&segment.id);
             retired.passed_segments().filter(is_free).copied().collect()
         };
-        for id in free {
-            vlog.remove_segment(id.0, id.1)?;
+        for Segment { id, bytes, .. } in free {
+            delete(&vlog.forget_segment(id.0, id.1)?, bytes)?;
             signals.value_log(&ValueLogStep::Removed { bucket: id.0, segment: id.1 });
             self.lists.lock().segments.retain(|s| s.id != id);
         }

@@ -199,7 +199,7 @@ options! {
     /// Values of at least this many bytes go to the value log. Values above an eighth of a WAL segment always do; 0 =
     /// only those.
     value_threshold_bytes: usize = 4 << 10, "ValueThreshold";
-    /// Value-log segment size in bytes. More than 8 GiB has no effect.
+    /// Maximum value-log segment size in bytes; segments grow with the data. More than 8 GiB has no effect.
     value_log_segment_bytes: u64 = 256 << 20, "ValueLogFileSize";
     /// Maximum values per value-log segment; 0 = no limit.
     value_log_max_entries: u32 = 0, "ValueLogMaxEntries";

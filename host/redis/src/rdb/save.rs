@@ -20,6 +20,7 @@ use std::time::Instant;
 
 use nokv_core::vfs::Vfs;
 use nokv_db::StdFs;
+use nokv_db::internal::BulkFile;
 
 use super::dump::{Source, Written, not_written, write};
 use super::known::fingerprint;
@@ -118,10 +119,10 @@ fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> A
     name.push(suffix);
     let temporary = PathBuf::from(name);
     let written = create_private(&temporary).map_err(failed).and_then(|file| {
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, BulkFile::new(file));
         let written = write(source, &mut out, stop)?;
         // ORDER: sync the contents before the rename.
-        out.get_ref().sync_all().map_err(failed)?;
+        out.get_ref().file.sync_all().map_err(failed)?;
         std::fs::rename(&temporary, path).map_err(failed)?;
         Ok(written)
     });

@@ -21,7 +21,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use nokv_db::internal::{WritePace, within_budget};
+use nokv_core::write_back::WriteBack;
+use nokv_db::internal::{BulkFile, WritePace, within_budget};
 use tokio::io::AsyncReadExt;
 
 use super::LinkState;
@@ -375,7 +376,8 @@ pub async fn receive(
         return Err(wrong());
     }
     let mut left: u64 = if mark.is_some() { u64::MAX } else { length.parse().map_err(|_| wrong())? };
-    let mut file = create(path).map_err(failed)?;
+    let mut out = BulkFile::new(create(path).map_err(failed)?);
+    let mut unwritten = Vec::new();
     let (mut bytes, mut tail) = (0, Vec::new());
     while left > 0 {
         if wire.input.is_empty() {
@@ -383,18 +385,27 @@ pub async fn receive(
             shared.server.borrow_mut().state.replication.link.heard = Some(Instant::now());
         }
         let piece = usize::try_from(left).map_or(wire.input.len(), |left| left.min(wire.input.len()));
-        file.write_all(&wire.input[..piece]).map_err(failed)?;
+        unwritten.extend_from_slice(&wire.input[..piece]);
         (bytes, left) = (bytes + piece as u64, left - piece as u64);
         if let Some(mark) = mark {
             // The master waits for an acknowledgement before streaming, so nothing follows the mark.
             tail.extend_from_slice(&wire.input[piece.saturating_sub(MARK_BYTES)..piece]);
             tail.drain(..tail.len().saturating_sub(MARK_BYTES));
             if tail == mark {
-                file.set_len(bytes - MARK_BYTES as u64).map_err(failed)?;
+                bytes -= MARK_BYTES as u64;
                 left = 0;
             }
         }
         wire.input.drain(..piece);
+        if left == 0 || unwritten.len() >= WriteBack::STEP_BYTES {
+            out = write_in_background(out, std::mem::take(&mut unwritten)).await.map_err(failed)?;
+        }
     }
-    Ok(file)
+    out.file.set_len(bytes).map_err(failed)?;
+    Ok(out.file)
+}
+
+/// The connection thread must not wait for the disk.
+async fn write_in_background(mut out: BulkFile, bytes: Vec<u8>) -> std::io::Result<BulkFile> {
+    tokio::task::spawn_blocking(move || out.write_all(&bytes).map(|()| out)).await?
 }

@@ -15,6 +15,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{TryRecvError, channel};
 use std::time::{Duration, Instant};
 
+use nokv_db::internal::BulkFile;
+
 use super::backlog::Backlog;
 use super::new_id;
 use super::replicas::{Feed, Replica, Stage, Waiting, push_command};
@@ -169,9 +171,9 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
             .map_err(failed)?;
         // The unlinked file stays usable until it is closed.
         let _ = std::fs::remove_file(&path);
-        let mut out = std::io::BufWriter::with_capacity(BUFFER_BYTES, file);
+        let mut out = std::io::BufWriter::with_capacity(BUFFER_BYTES, BulkFile::new(file));
         let written = write(&source, &mut out, &replication_form)?;
-        let mut file = out.into_inner().map_err(|error| not_written(error.error()))?;
+        let mut file = out.into_inner().map_err(|error| not_written(error.error()))?.file;
         file.rewind().map_err(failed)?;
         Ok((file, written.bytes))
     };

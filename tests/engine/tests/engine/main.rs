@@ -1,6 +1,7 @@
 //! Suites of the engine and the handle. One program: the engine is compiled once for all of them.
 #![allow(missing_docs)]
 
+mod background_pace;
 mod cache_loan;
 mod cache_warming;
 mod call_order;
@@ -68,3 +69,4 @@ mod value_log_gc;
 mod value_log_shrink;
 mod value_reuse;
 mod watchdog_log;
+mod write_back;

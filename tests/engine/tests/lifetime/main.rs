@@ -4,6 +4,7 @@
 #![allow(missing_docs)]
 
 mod life;
+mod pace;
 mod reclaiming;
 mod sizes;
 

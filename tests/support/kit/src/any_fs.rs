@@ -87,6 +87,7 @@ impl VfsFile for AnyFile {
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
         fn write_back() -> IoResult<()>;
         fn is_exclusive() -> bool;
+        fn is_last_reference() -> bool;
         fn sync() -> IoResult<()>;
         fn size() -> IoResult<u64>;
         fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;

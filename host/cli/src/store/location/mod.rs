@@ -192,6 +192,7 @@ impl VfsFile for File {
         fn write_at(bytes: &[u8], offset: u64) -> IoResult<()>;
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
+        fn write_back() -> IoResult<()>;
         fn sync() -> IoResult<()>;
         fn size() -> IoResult<u64>;
         fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;

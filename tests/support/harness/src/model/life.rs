@@ -76,7 +76,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         match roll {
             0..4 => self.flush(),
             4..8 => self.collect(),
-            8..11 => self.compact_range(),
+            8..10 => self.compact_range(),
+            10 => self.reclaim_range(),
             11 => self.db().compact(),
             12 => self.db().compact_until(|| checks.replace(checks.get().saturating_sub(1)) == 0).map(drop),
             13 => self.db().wal_watchdog_step().map(drop),
@@ -89,6 +90,15 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         let cf = self.family();
         let (lower, upper) = (self.one_in(2).then(|| self.key()), self.one_in(2).then(|| self.key()));
         self.db().compact_range(cf, lower.as_deref(), upper.as_deref()).map(|()| self.flushed())
+    }
+
+    fn reclaim_range(&mut self) -> Result<()> {
+        let cf = self.family();
+        let lower = if self.one_in(2) { self.key() } else { Vec::new() };
+        let upper = self.one_in(2).then(|| self.key());
+        self.db().reclaim_range(cf, &lower, upper.as_deref(), self.model.seq())?;
+        self.flushed();
+        Ok(())
     }
 
     fn collect(&mut self) -> Result<()> {

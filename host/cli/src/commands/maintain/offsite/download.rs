@@ -8,6 +8,7 @@
 //! | d. remove the marker | as after c |
 
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join, sync_parent};
+use nokv_core::write_back::WriteBack;
 use nokv_db::{Error, Result};
 
 use super::manifest::{File, Manifest, NAME, PIECE, PIECE_BYTES, hash, pieces, read};
@@ -107,6 +108,7 @@ fn fill(
     progress: &mut dyn FnMut(u64),
 ) -> Result<u64> {
     let (opened, mut fetched) = (open_or_create(target, path)?, 0);
+    let write_back = WriteBack::default();
     for ((at, length), expected) in pieces(file.bytes).zip(&file.pieces) {
         let mut piece = vec![0; length];
         let found = opened.read_at(&mut piece, at).map_err(|e| Error::io("read", path, e))?;
@@ -116,7 +118,7 @@ fn fill(
             if piece.len() != length || hash(&piece) != *expected {
                 return Err(Error::corrupt(name, 0, "content that matches the hash in the file's name"));
             }
-            opened.write_at(&piece, at).map_err(|e| Error::io("write", path, e))?;
+            write_back.write_at(&opened, &piece, at).map_err(|e| Error::io("write", path, e))?;
             fetched += length as u64;
         }
         progress(length as u64);
