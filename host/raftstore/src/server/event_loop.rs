@@ -237,7 +237,9 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             let lock =
                 if reclaim.is_short() { Default::default() } else { self.reclaiming.clone() }.lock_owned();
             tokio::spawn(async move {
+                let full_speed = reclaim.hurry_earlier_tasks();
                 let _guard = lock.await;
+                drop(full_speed);
                 spawn_blocking(|| reclaim.run()).await
             });
         }

@@ -4,12 +4,16 @@
 //! keys. Leaders therefore report through the Raft log how many bytes they have deleted, and each store compacts
 //! a region, or a subrange of a large one, once those are a large share of it.
 //! The counts are hints: after a crash, regular compactions free the space.
+//!
+//! 1. These compactions run at the engine's pace, unless the disk is short of space.
+//! 2. Tables span regions, so one compaction often frees the garbage of others too. Their counts then fall with it.
+//! 3. All replicas get the same counts at the same time. They take turns, so that a quorum has quiet disks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_db::{CfId, Db, Error, MemIndex, Position, Result, Vfs};
+use nokv_db::{CfId, Db, Error, MemIndex, Position, Result, Seq, Vfs};
 use nokv_proto::v1::Region;
 
 use super::erase::EraseJob;
@@ -32,6 +36,11 @@ const WORTH: (u64, u64) = (8 << 20, 4);
 const WORTH_WHEN_SHORT: (u64, u64) = (256 << 10, 16);
 /// On a disk that is short of space, value-log segments with this share of dead bytes are collected at once.
 const DISCARD_RATIO: f64 = 0.2;
+/// The column families that hold versions.
+const FAMILIES: [CfId; 2] = [CfId::DEFAULT, CfId::WRITE];
+/// A replica's turn lasts one tick for this many bytes of its region: about the lowest pace, with the default tick.
+const TURN_BYTES_PER_TICK: u64 = 400 << 10;
+const TURN_TICKS_MAX: u64 = 200;
 
 /// A background task that finds garbage, or compacts a key range to free its space. Regular compactions would do that
 /// only after many more writes.
@@ -42,11 +51,10 @@ pub struct Reclaim<V: Vfs, I: MemIndex> {
 
 enum Task {
     Removed(Region),
-    /// `bytes` is the region's count of deleted bytes. A successful compaction subtracts `deleted`, the part in `range`.
+    /// Compacts `target`. `others` is the garbage of all other regions.
     Collected {
-        range: Region,
-        deleted: u64,
-        bytes: Arc<AtomicU64>,
+        target: Garbage,
+        others: Vec<Garbage>,
         is_short: bool,
     },
     /// A probe holds a handle of [`Space::probes`] until it ends.
@@ -55,6 +63,23 @@ enum Task {
     Log(Position),
     /// One step of an erasure.
     Erase(EraseJob),
+}
+
+/// The bytes that GC has deleted in a range.
+struct Garbage {
+    range: Region,
+    bytes: u64,
+    /// The count of its region, which includes `bytes`.
+    count: Arc<AtomicU64>,
+}
+
+impl Garbage {
+    fn is_compacted<V: Vfs, I: MemIndex>(&self, db: &Db<V, I>, up_to: Seq) -> bool {
+        let range = &self.range;
+        FAMILIES
+            .iter()
+            .all(|family| db.engine().is_range_compacted(*family, &range.start, upper(range), up_to))
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
@@ -80,6 +105,13 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         matches!(self.task, Task::Scan(..) | Task::Log(_))
     }
 
+    /// For a task that must not queue behind paced ones: lifts the pace until the guard is dropped.
+    #[cfg(feature = "server")]
+    pub(crate) fn hurry_earlier_tasks(&self) -> Option<nokv_db::core::engine::FullSpeed<'_>> {
+        let is_urgent = matches!(self.task, Task::Erase(_) | Task::Collected { is_short: true, .. });
+        is_urgent.then(|| self.db.engine().full_speed())
+    }
+
     /// Runs the task. A failed compaction is only logged: the space is then reclaimed later.
     pub fn run(self) {
         let db = &self.db;
@@ -95,17 +127,21 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
             Task::Removed(range) => {
                 let (start, end) = (&range.start[..], upper(&range));
                 if db.engine().approximate_size(CfId::DEFAULT, start, end) >= REMOVED_BYTES_MIN
-                    && let Err(error) = db.compact_range(CfId::DEFAULT, Some(start), end)
+                    && let Err(error) = db.reclaim_range(CfId::DEFAULT, start, end, db.published_seq())
                 {
                     tracing::warn!(region = range.id, %error, "failed to reclaim the space of a removed replica");
                 }
             }
-            Task::Collected { range, deleted, bytes, is_short } => {
-                bytes.fetch_sub(deleted, Ordering::Relaxed);
-                if let Err(error) = compact(db, &range, is_short) {
-                    tracing::warn!(region = range.id, %error, "failed to reclaim the space of old versions");
+            Task::Collected { target, others, is_short } => {
+                let up_to = db.published_seq();
+                if let Err(error) = compact(db, &target.range, up_to, is_short) {
+                    tracing::warn!(region = target.range.id, %error, "failed to reclaim the space of old versions");
                     // Large amounts are tried again, but not for ever.
-                    bytes.fetch_add(deleted / 2, Ordering::Relaxed);
+                    target.count.fetch_sub(target.bytes.div_ceil(2), Ordering::Relaxed);
+                    return;
+                }
+                for freed in others.iter().filter(|other| other.is_compacted(db, up_to)).chain([&target]) {
+                    freed.count.fetch_sub(freed.bytes, Ordering::Relaxed);
                 }
             }
         }
@@ -123,14 +159,29 @@ fn release_log<V: Vfs, I: MemIndex>(db: &Db<V, I>, before: Position) -> Result<(
     Ok(())
 }
 
-fn compact<V: Vfs, I: MemIndex>(db: &Db<V, I>, range: &Region, is_short: bool) -> Result<()> {
-    for family in [CfId::DEFAULT, CfId::WRITE] {
-        db.compact_range(family, Some(&range.start), upper(range))?;
+fn compact<V: Vfs, I: MemIndex>(db: &Db<V, I>, range: &Region, up_to: Seq, is_short: bool) -> Result<()> {
+    let _full_speed = is_short.then(|| db.engine().full_speed());
+    for family in FAMILIES {
+        db.reclaim_range(family, &range.start, upper(range), up_to)?;
     }
     match is_short.then(|| db.run_value_log_gc(DISCARD_RATIO)) {
         None | Some(Ok(_) | Err(Error::NothingToCollect | Error::GcRejected)) => Ok(()),
         Some(Err(error)) => Err(error),
     }
+}
+
+struct Plan {
+    region: u64,
+    /// The garbage bytes and the subrange, unless the whole region is compacted.
+    part: Option<(u64, Region)>,
+    start_tick: u64,
+}
+
+/// How long `store` leaves to the replicas before it. All regions use the order of the stores' ids, because they share
+/// tables.
+fn ticks_until_turn(region: &Region, store: u64, range_bytes: u64) -> u64 {
+    let earlier = region.peers.iter().filter(|peer| peer.store < store).count() as u64;
+    earlier * (range_bytes / TURN_BYTES_PER_TICK).min(TURN_TICKS_MAX)
 }
 
 /// The space that a store could free.
@@ -142,6 +193,8 @@ pub(super) struct Space {
     bytes: BTreeMap<u64, Arc<AtomicU64>>,
     /// Where in each region those bytes are.
     samples: BTreeMap<u64, Samples>,
+    /// The next compaction, while it waits for this replica's turn.
+    planned: Option<Plan>,
     /// The WAL's active segment at the last look.
     segment: u64,
     /// Has one more handle for each unfinished probe.
@@ -230,30 +283,77 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if std::mem::replace(&mut self.space.segment, segment) != segment && is_short {
             self.flush_at_next_tick();
         }
-        let (counts, groups) = (&mut self.space.bytes, &self.groups);
-        if counts.values().any(|bytes| Arc::strong_count(bytes) > 1) {
+        let counts = &mut self.space.bytes;
+        let is_running = counts.values().any(|count| Arc::strong_count(count) > 1);
+        if is_running {
             return;
         }
+        counts.retain(|region, count| self.groups.contains_key(region) && count.load(Ordering::Relaxed) > 0);
+        self.space.samples.retain(|region, _| counts.contains_key(region));
+        if self.space.planned.is_none() {
+            self.space.planned = self.plan_compaction(is_short);
+        }
+        if let Some(plan) = self.space.planned.take_if(|plan| is_short || plan.start_tick <= self.ticks)
+            && let Some(task) = self.start_compaction(plan, is_short)
+        {
+            out.reclaims.push(Reclaim { db: self.db.clone(), task });
+        }
+    }
+
+    /// Chooses the region with the most garbage among those in which a compaction pays.
+    fn plan_compaction(&mut self, is_short: bool) -> Option<Plan> {
         let (bytes_min, parts) = if is_short { WORTH_WHEN_SHORT } else { WORTH };
-        counts.retain(|region, bytes| groups.contains_key(region) && bytes.load(Ordering::Relaxed) > 0);
-        let samples = &mut self.space.samples;
-        samples.retain(|region, _| counts.contains_key(region));
+        let store = self.id();
         let size =
             |range: &Region| self.db.engine().approximate_size(CfId::DEFAULT, &range.start, upper(range));
-        let candidates = counts.iter().filter_map(|(region, bytes)| {
-            Some((bytes.load(Ordering::Relaxed), groups.get(region)?.region(), bytes))
-        });
-        let mut candidates: Vec<_> = candidates.filter(|(deleted, ..)| *deleted >= bytes_min).collect();
-        candidates.sort_by_key(|(deleted, ..)| *deleted);
-        let task = candidates.into_iter().rev().find_map(|(all, region, bytes)| {
-            let (deleted, range) = if all >= size(region) / parts {
-                samples.remove(&region.id);
-                (all, region.clone())
+        let counts = self.space.bytes.iter().map(|(region, count)| (count.load(Ordering::Relaxed), region));
+        let mut candidates = Vec::from_iter(counts.filter(|(bytes, _)| *bytes >= bytes_min));
+        candidates.sort_unstable();
+        candidates.into_iter().rev().find_map(|(bytes, id)| {
+            let region = self.groups.get(id)?.region();
+            let part = if bytes >= size(region) / parts {
+                None
             } else {
-                samples.get_mut(&region.id)?.take_dense(region, parts, size)?
+                Some(self.space.samples.get_mut(id)?.take_dense(region, parts, size)?)
             };
-            Some(Task::Collected { range, deleted: deleted.min(all), bytes: bytes.clone(), is_short })
-        });
-        out.reclaims.extend(task.map(|task| Reclaim { db: self.db.clone(), task }));
+            let range_bytes = size(part.as_ref().map_or(region, |(_, range)| range));
+            Some(Plan {
+                region: *id,
+                part,
+                start_tick: self.ticks + ticks_until_turn(region, store, range_bytes),
+            })
+        })
+    }
+
+    /// Returns `None` if the region has left the store meanwhile.
+    fn start_compaction(&mut self, plan: Plan, is_short: bool) -> Option<Task> {
+        let mut others = Vec::from_iter(self.space.bytes.iter().filter_map(|(region, count)| {
+            let range = self.groups.get(region)?.region().clone();
+            Some(Garbage { range, bytes: count.load(Ordering::Relaxed), count: count.clone() })
+        }));
+        let mut target = others.swap_remove(others.iter().position(|other| other.range.id == plan.region)?);
+        if let Some((bytes, range)) = plan.part {
+            target.bytes = target.bytes.min(bytes);
+            target.range = range;
+        } else {
+            self.space.samples.remove(&plan.region);
+        }
+        Some(Task::Collected { target, others, is_short })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_proto::v1::Peer;
+
+    use super::*;
+
+    #[test]
+    fn replicas_take_turns_by_store_id_for_a_bounded_time() {
+        let peers = [7, 2, 5].map(|store| Peer { store, ..Peer::default() });
+        let region = Region { peers: peers.to_vec(), ..Region::default() };
+        let waits = |bytes| [2, 5, 7].map(|store| ticks_until_turn(&region, store, bytes));
+        assert_eq!(waits(30 * TURN_BYTES_PER_TICK), [0, 30, 60]);
+        assert_eq!(waits(u64::MAX), [0, TURN_TICKS_MAX, 2 * TURN_TICKS_MAX]);
     }
 }
