@@ -44,6 +44,12 @@ pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
             "Memory of large Redis requests and replies.",
             vec![(None, waits.pool_bytes as f64)],
         ),
+        (
+            "nokv_redis_longest_pause_seconds",
+            "gauge",
+            "Longest pause of the Redis connection thread since the start or CONFIG RESETSTAT.",
+            vec![(None, waits.longest_pause_ms as f64 / 1e3)],
+        ),
     ] {
         // Writing to a string does not fail.
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");

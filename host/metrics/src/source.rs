@@ -138,6 +138,12 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
             let help = "Free space on the file system of the database.";
             super::prometheus::gauge(text, "nokv_disk_free_bytes", help, "", &[(0, free as f64)]);
         }
+        let pace = self.db.background_pace().unwrap_or(0) as f64;
+        let help = "Bytes a second that the pace lets background work write; 0 while it sets no limit.";
+        super::prometheus::gauge(text, "nokv_background_pace_bytes_per_second", help, "", &[(0, pace)]);
+        let debt = self.db.engine().backlog().debt_bytes() as f64;
+        let help = "Estimated bytes that flushes, compactions and value-log GC have yet to write.";
+        super::prometheus::gauge(text, "nokv_background_debt_bytes", help, "", &[(0, debt)]);
         super::redis::render_redis(text, self.db.info().redis_metrics().as_deref());
     }
 

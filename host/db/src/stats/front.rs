@@ -60,6 +60,8 @@ pub struct RedisWaits {
     pub cancelled: u64,
     /// The memory of large requests and replies.
     pub pool_bytes: u64,
+    /// The longest time for which the connection thread did not get to new work.
+    pub longest_pause_ms: u64,
 }
 
 /// The clients that wait for one cause, and the time that all have waited for it.

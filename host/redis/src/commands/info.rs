@@ -185,6 +185,7 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("prepared_reads_dropped:{}", state.prepared_reads.dropped));
     let waits = state.waits();
     line(out, format_args!("cancelled_requests:{}", waits.cancelled));
+    line(out, format_args!("longest_pause_ms:{}", waits.longest_pause_ms));
     for wait in &waits.by_cause {
         line(out, format_args!("total_wait_ms_{}:{}", wait.cause, wait.total_ms));
     }

@@ -315,6 +315,7 @@ impl Bound {
         };
         shared.threads.replace(Threads::start(&shared, io_threads)?);
         let mut saturation = (io_threads == 0).then(Saturation::default);
+        let measuring = tokio::task::spawn_local(super::pauses::measure(shared.clone()));
         let mut accepting = Vec::new();
         shared.server.borrow_mut().state.listeners.add(self.listeners);
         serve_fresh(&shared)?;
@@ -350,6 +351,7 @@ impl Bound {
         }
         accepting.iter().for_each(tokio::task::JoinHandle::abort);
         following.abort();
+        measuring.abort();
         shared.server.borrow_mut().state.listeners.close();
         let clients: Vec<_> = shared.server.borrow().state.clients.values().cloned().collect();
         clients.iter().for_each(|client| client.borrow_mut().end(Close::AfterReplies));

@@ -50,6 +50,7 @@ mod metrics;
 pub mod monitor;
 pub mod oom;
 mod parsed;
+mod pauses;
 pub mod pipeline;
 pub(crate) mod prefetch;
 pub(crate) mod prepare;

@@ -26,6 +26,7 @@ pub(crate) struct Watch {
     /// By cause.
     waited_ms: [u64; Cause::NAMES.len()],
     pub(super) cancelled: u64,
+    pub(in crate::server) longest_pause_ms: u64,
 }
 
 impl Watch {
@@ -35,7 +36,9 @@ impl Watch {
 
     /// `CONFIG RESETSTAT`.
     pub(crate) fn reset_statistics(&mut self) {
-        (self.waited_ms, self.cancelled) = Default::default();
+        self.waited_ms = Default::default();
+        self.cancelled = 0;
+        self.longest_pause_ms = 0;
     }
 }
 
@@ -114,6 +117,11 @@ impl State {
         {
             by_cause[cause as usize].clients += 1;
         }
-        RedisWaits { by_cause, cancelled: self.watch.cancelled, pool_bytes: self.pool.bytes() as u64 }
+        RedisWaits {
+            by_cause,
+            cancelled: self.watch.cancelled,
+            pool_bytes: self.pool.bytes() as u64,
+            longest_pause_ms: self.watch.longest_pause_ms,
+        }
     }
 }
