@@ -38,8 +38,16 @@ pub(crate) struct Workers<V: Vfs, I: MemIndex> {
     stop: AtomicBool,
 }
 
-/// The epoch after a job's last failed step, and when to retry if no event comes first.
-type Retry = Option<(u64, Instant)>;
+/// The pause of a job whose step has failed. It ends early once another step succeeds, which may have freed space.
+/// Other events do not count: two failing jobs would end each other's pause.
+#[derive(Clone, Copy)]
+struct Backoff {
+    /// [`HostSignals::successes`] before the step.
+    successes: u64,
+    until: Instant,
+}
+
+type Retry = Option<Backoff>;
 
 impl<V: Vfs, I: MemIndex> Workers<V, I> {
     /// Starts the jobs for the WAL, flushes and compactions, and the enabled periodic ones.
@@ -95,9 +103,11 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
         let (workers, mut retry): (_, Retry) = (self.clone(), None);
         let run = move || {
             while !workers.stop.load(Ordering::Acquire) && !workers.engine.has_panicked() {
-                retry = retry.filter(|(epoch, at)| *epoch == workers.signals.epoch() && now() < *at);
-                if let Some((_, at)) = retry {
-                    return at;
+                if let Some(backoff) = retry
+                    && backoff.successes == workers.signals.successes()
+                    && now() < backoff.until
+                {
+                    return backoff.until;
                 }
                 match catch_unwind(AssertUnwindSafe(|| step(&workers, &mut retry))) {
                     Ok(Some(poll)) => return poll,
@@ -116,8 +126,11 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
     }
 
     fn run(&self, work: Work<I>) -> Retry {
-        let has_failed = !run_step(&self.engine, &self.signals, work, self.listener.as_deref());
-        has_failed.then(|| (self.signals.epoch(), now() + RETRY_AFTER))
+        let successes = self.signals.successes();
+        if !run_step(&self.engine, &self.signals, work, self.listener.as_deref()) {
+            return Some(Backoff { successes, until: now() + RETRY_AFTER });
+        }
+        None
     }
 
     fn work_job(self: &Arc<Self>, role: Role) -> (Role, Run) {

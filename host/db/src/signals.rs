@@ -14,7 +14,7 @@ use nokv_core::pace::{Backlog, Priority};
 use super::background_pace::BackgroundPace;
 use super::limit::RateLimit;
 use super::pool::{Jobs, Role};
-use crate::sync::atomic::{AtomicUsize, Ordering, fence};
+use crate::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 use crate::sync::{Condvar, Mutex, spin_loop, spins};
 
 /// A step that fails repeatedly, for example on a full disk, is logged as an error at most once in this interval.
@@ -39,6 +39,7 @@ pub(crate) struct HostSignals {
     verbose: bool,
     /// For each failing step, when its failure was last logged, in nanoseconds of the engine's clock.
     failing: Mutex<BTreeMap<String, u64>>,
+    successes: AtomicU64,
 }
 
 impl HostSignals {
@@ -70,6 +71,12 @@ impl HostSignals {
     /// Records that a background step succeeded, so that its next failure is logged as an error.
     pub(crate) fn succeeded(&self, step: &str) {
         self.failing.lock().remove(step);
+        self.successes.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// The number of background steps that have succeeded.
+    pub(crate) fn successes(&self) -> u64 {
+        self.successes.load(Ordering::Acquire)
     }
 
     /// Disables the background I/O limit. Called when the database closes.
