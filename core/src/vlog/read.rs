@@ -13,7 +13,7 @@ use super::value::{StoredValue, decode_value, verify};
 use crate::error::{Error, IoContext, Result};
 use crate::read::budget::{ReadTier, read_closed, read_from_memory};
 use crate::table::values::TAG_BYTES;
-use crate::vfs::{Vfs, VfsFile};
+use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
 impl<V: Vfs> ValueLog<V> {
     /// Reads the value at `ptr` and checks that it belongs to `key` at `version`.
@@ -87,6 +87,31 @@ impl<V: Vfs> ValueLog<V> {
         let source = self.reader(ptr.bucket, ptr.segment, ReadTier::Disk)?;
         self.read_record(&source, ptr, key, buf, ReadTier::Disk)?;
         verify(source.parts().1, ptr, key, version, buf)
+    }
+
+    /// Whether a read's `error` means that a part of the segment is lost: a wrong checksum, or a bad sector. Unlike an
+    /// outage of the disk, a bad sector fails again while another part of the file can be read.
+    pub(crate) fn is_damage(
+        &self,
+        id: (u16, u32),
+        error: &Error,
+        fails_again: impl FnOnce() -> bool,
+    ) -> bool {
+        match error {
+            Error::Corrupt { .. } => true,
+            Error::Io { source, .. } if source.kind == IoErrorKind::Other => {
+                self.has_readable_end(id) && fails_again()
+            }
+            _ => false,
+        }
+    }
+
+    fn has_readable_end(&self, (bucket, segment): (u16, u32)) -> bool {
+        let Ok(file) = self.fs.open(&segment_path(&self.dir, bucket, segment), OpenMode::Read) else {
+            return false;
+        };
+        let is_readable = |offset| file.read_exact_at(&mut [0], offset).is_ok();
+        is_readable(0) || file.size().is_ok_and(|size| is_readable(size.saturating_sub(1)))
     }
 
     /// Fills `buf` with the unverified record.

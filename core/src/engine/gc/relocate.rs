@@ -110,9 +110,10 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
             self.victims.clear();
             return Ok(None);
         }
+        let fails_again = || engine.vlog.read_stored(ptr, key, version, &mut Vec::new()).is_err();
         let value = match engine.vlog.read_stored(ptr, key, version, &mut self.record) {
             // The segment stays, with all pointers into it, and the health report names it.
-            Err(error @ Error::Corrupt { .. }) => {
+            Err(error) if engine.vlog.is_damage(from, &error, fails_again) => {
                 engine.counters.background_error();
                 engine.note_value_error(ptr, &error);
                 Verifier::new(engine).refuse_corrupt(from, &error);

@@ -144,7 +144,9 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
             }
             Ok(())
         };
-        let sampled = self.vlog.sample(bucket, segment, self.sample_limit(victim), &mut visit);
+        let limit = self.sample_limit(victim);
+        let sampled = self.vlog.sample(bucket, segment, limit, &mut visit);
+        let fails_again = || self.vlog.sample(bucket, segment, limit, &mut |_, _, _| Ok(())).is_err();
         let refuse = |sampled: u64, what| Refusal {
             bucket,
             segment,
@@ -162,10 +164,9 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
                 let distinct = live.min(measured.max(live_counts(&view, victim.id).max().unwrap_or(0)));
                 Ok(check_sample(bytes, distinct, span, measured).map(|what| refuse(span, what)))
             }
-            // A power failure can leave a new segment without its header. No entry points into it.
-            (Err(Error::Corrupt { .. }), None) if live == 0 => Ok(None),
-            (Err(error), None) if matches!(error, Error::Corrupt { .. }) => {
-                Ok(Some(refuse(0, Contradiction::Damaged(error.to_string()))))
+            (Err(error), None) if self.vlog.is_damage(victim.id, &error, fails_again) => {
+                // Damage that no entry points to is harmless. A power failure can leave a new segment without its header.
+                Ok((live > 0).then(|| refuse(0, Contradiction::Damaged(error.to_string()))))
             }
             (Err(error), _) => Err(error),
         }

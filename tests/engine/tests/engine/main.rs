@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod background_pace;
+mod bad_sectors;
 mod cache_loan;
 mod cache_warming;
 mod call_order;
