@@ -222,13 +222,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let by_garbage = match self.gc.unmoved_bytes() {
             0 => self.gc.growth.debt(replaced),
             // What was written since the sweep began is the next one's garbage.
-            _ => self.gc.growth.debt(replaced.max(self.gc.growth.appended())).max(self.sweep_debt()),
+            _ => self.gc.growth.debt(replaced.max(self.gc.growth.appended())),
         };
-        let share = by_level0.max(by_sealed).max(by_garbage).min(1.0);
+        let share = by_level0.max(by_sealed).max(by_garbage).min(1.0).max(self.space.slowdown());
         if share <= 0.0 {
             return Stall::None;
         }
-        // From 0 to 64 us per KiB (16 MiB/s).
+        // From 0 to 64 us per KiB (16 MiB/s). To keep the disk's margin, up to 1 ms.
         Stall::Slow { ns_per_kib: (share * share * 64_000.0) as u64 }
     }
 

@@ -125,10 +125,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let view = self.view.load();
         let options = &self.options;
         let running_bytes = |priority| self.debts.running_bytes[priority as usize].load(Ordering::Relaxed);
-        let debt = |bytes, runway_bytes: u64| Debt {
-            bytes,
-            runway_bytes: runway_bytes.min(self.space_runway_bytes()),
-        };
+        let space_runway = self.space_runway_bytes();
+        let debt = |bytes, runway_bytes: u64| Debt { bytes, runway_bytes: runway_bytes.min(space_runway) };
 
         let memtable_bytes = (options.memtable_bytes as u64).min(self.space_share());
         let active_bytes = self.unflushed_bytes(&view.active);

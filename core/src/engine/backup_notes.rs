@@ -23,7 +23,7 @@ use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 pub const NOTES_FILE: &str = "BACKUP-NOTES";
 /// Says which of the database's files are stored. A repair removes it.
 pub const STORED_FILES_FILE: &str = "BACKUP-FILES";
-/// The most of the log that is kept for an absent destination. The next open reads all of it.
+/// The most that is kept for an absent destination, of the log and its values. The next open reads all of that log.
 pub const RETAINED_BYTES: u64 = 1 << 30;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const CLAIM_NS: u64 = 60_000_000_000;
@@ -112,6 +112,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.retired.follow_from(stored);
         if self.retired.has_removable() {
             self.signals.work_ready();
+        }
+    }
+
+    /// The values that a backup keeps get what its part of the log leaves of the limit. Called when either has grown.
+    pub(super) fn limit_backup_values(&self) {
+        let limit = self.wal.retention.backup_bytes();
+        if let Some(log) = self.wal.log()
+            && limit > 0
+        {
+            let first = log.segment_of(Seq(self.retired.followed().0.saturating_add(1)));
+            let log_bytes = log.segments().iter().filter(|s| s.number >= first).map(|s| s.end).sum();
+            self.retired.limit_followed_segments(limit.saturating_sub(log_bytes));
         }
     }
 

@@ -47,7 +47,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.wal.retention.state(bytes);
     }
 
-    /// For a backup, which must be the only follower: keeps the writes after `seq` readable, in at most `bytes` of the log.
+    /// For a backup, which must be the only follower: keeps the writes after `seq` readable, in at most `bytes` of log and values.
     /// [`Seq::MAX`] and 0 end that.
     #[doc(hidden)]
     pub fn retain_changes(&self, seq: Seq, bytes: u64) {

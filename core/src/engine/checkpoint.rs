@@ -22,8 +22,6 @@ use crate::index::MemIndex;
 use crate::vfs::{IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join, split};
 use crate::write_back::WriteBack;
 
-/// Two mounts count as one disk if their free space differs by less than this fraction.
-const SAME_DISK_SHARE: u64 = 32;
 /// Bytes copied at a time.
 const COPY_BYTES: usize = 256 << 10;
 
@@ -95,13 +93,24 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         sync_parents(fs, target)
     }
 
-    /// Whether a copy of `bytes` fits a destination with `free` bytes. On the database's own disk, it must leave the
-    /// reserve, and as much again for writers.
+    /// Fails with [`Error::Busy`] while garbage makes room for the files that a checkpoint in `target` cannot link. That
+    /// must happen first, because a checkpoint keeps the garbage.
     #[doc(hidden)]
-    pub fn has_room_for_copy(&self, free: u64, bytes: u64) -> bool {
-        let own = self.measure_free_bytes();
-        let is_same_disk = own.abs_diff(free) <= own / SAME_DISK_SHARE;
-        free >= bytes.saturating_add(if is_same_disk { self.reserve_bytes().saturating_mul(2) } else { 0 })
+    pub fn poll_space_for_checkpoint(&self, target: &str) -> Result<()> {
+        let plan = self.measure_space();
+        let copied_bytes = if self.fs().capabilities().hard_links {
+            Some(self.vlog.segments().iter().filter(|segment| segment.head).map(|head| head.size).sum())
+        } else {
+            self.copy_bytes_in_reach()
+        };
+        let mut ancestors = core::iter::successors(Some(target), |dir| Some(split(dir)?.0));
+        let free = ancestors.find_map(|dir| self.fs().free_space(dir).ok());
+        let (Some(free), Some(bytes @ 1..)) = (free, copied_bytes) else { return Ok(()) };
+        match self.admit_copy(free, bytes + plan.reserve_bytes) {
+            // The checkpoint itself decides, by the exact sizes.
+            Err(error) if error.is_no_space() => Ok(()),
+            polled => polled,
+        }
     }
 
     fn check_room_for_copy(&self, fs: &V, target: &str, bytes: u64) -> Result<()> {

@@ -14,6 +14,7 @@ use core::ops::RangeInclusive;
 pub use nokv_formats::names::table as table_name;
 use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
+use crate::compact::garbage::sum;
 use crate::compact::run::{self, Job, OlderTables, Relocate};
 use crate::compact::{Choice, Input, LevelHeat, LevelSet, Picker, Pressure, Reason, Scores, Ticket, scores};
 use crate::engine::Engine;
@@ -66,7 +67,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     pub(crate) fn claim_compaction(&self) -> Option<Claim> {
         if self.space.has_merge_run_out() {
-            self.measure_free_bytes();
+            self.measure_space();
         }
         let has_run_out = self.space.has_merge_run_out();
         let mut install = self.install.lock();
@@ -100,7 +101,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 Some(found) => found,
                 None => {
                     let claim = Claim { choice: Choice::Idle, token: None, task: Task::ReviewSpace(stamp) };
-                    return (install.busy.running() == 0 && self.account.claim_review()).then_some(claim);
+                    return (install.busy.running() == 0 && self.claim_review()).then_some(claim);
                 }
             },
         };
@@ -296,6 +297,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !self.health.is_stopping() {
             opened.iter().for_each(|table| table.warm_after_merge(&taken));
         }
+        let value_bytes = |tables: &[Arc<Table<V>>]| sum(tables.iter().map(|table| table.value_bytes()));
+        let dropped_value_bytes = value_bytes(&taken).saturating_sub(value_bytes(&opened));
         let mut install = self.install.lock();
         let mut edits = Vec::new();
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
@@ -307,6 +310,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         self.view.replace(|old| old.with_tables(next));
         self.retired.add_tables(taken);
+        self.gc.growth.add_dropped(dropped_value_bytes);
         self.counters.merged(read, written, stats.entries_in, stats.entries_out);
         Ok(())
     }

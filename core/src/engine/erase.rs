@@ -185,7 +185,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 let mut victims = self.collectable_segments();
                 victims.retain(|segment| is_old((segment.bucket, segment.segment)));
                 if !victims.is_empty() {
-                    return self.collect_now(self.limit_to_free_space(victims), is_cancelled, wait);
+                    return self.collect_now(self.limit_to_free_space(victims)?, is_cancelled, wait);
                 }
                 if let Some((bucket, segment)) = self.gc.refused_ids().into_iter().find(|id| is_old(*id)) {
                     let file = format!("segment {segment} of value-log bucket {bucket}");

@@ -150,6 +150,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(&install)?;
         drop(install);
+        self.limit_backup_values();
         self.note_log_released();
         let times = FlushTimes { wait, value_sync, build, install: installed, release: watch.lap() };
         self.counters.flushed(bytes, times);

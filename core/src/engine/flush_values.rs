@@ -25,9 +25,9 @@ const SWEEP_PRICE_MAX: u64 = 4;
 fn has_space_to_separate<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> bool {
     let table_bytes = engine.view().tables.file_bytes();
     !engine.health.is_out_of_space()
-        && engine.measure_free_bytes() / 2 >= engine.memtables_bytes()
+        && engine.measure_space().free_bytes / 2 >= engine.memtables_bytes()
         && (table_bytes <= engine.vlog.file_bytes()
-            || table_bytes / SWEEP_PRICE_MAX <= engine.garbage_bytes_max())
+            || table_bytes / SWEEP_PRICE_MAX <= engine.space.plan().garbage_bytes_max)
 }
 
 /// The values that one flush separates. Keep it until the flush's tables are in the view, or given up.

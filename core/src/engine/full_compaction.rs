@@ -60,7 +60,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if victims.is_empty() {
                 return Ok(true);
             }
-            self.collect_now(self.limit_to_free_space(victims), is_cancelled, wait)?;
+            self.collect_now(self.limit_to_free_space(victims)?, is_cancelled, wait)?;
             Ok(false)
         })?;
         self.finish_work(self.remove_retired())?;
@@ -89,15 +89,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Keeps the cheapest victims, at least one, whose live values fit in half of the free space.
-    pub(super) fn limit_to_free_space(&self, mut victims: Vec<SegmentUse>) -> Vec<SegmentUse> {
-        let mut free = Some(self.directory.free_bytes() / 2);
+    pub(super) fn limit_to_free_space(&self, mut victims: Vec<SegmentUse>) -> Result<Vec<SegmentUse>> {
+        let plan = self.measure_space();
         victims.sort_by_key(|segment| segment.live);
+        if let Some(cheapest) = victims.first().filter(|segment| segment.live > plan.free_bytes) {
+            return Err(self.no_space_for_gc(plan.free_bytes_for_victim(cheapest.live)));
+        }
+        let mut free = Some(plan.free_bytes / 2);
         let fits = |segment: &&SegmentUse| {
             free = free.and_then(|free| free.checked_sub(segment.live));
             free.is_some()
         };
         victims.truncate(victims.iter().take_while(fits).count().max(1));
-        victims
+        Ok(victims)
     }
 
     /// Runs a compaction on the calling thread, and deletes its inputs unless they are being read.

@@ -109,6 +109,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         retry: Retry<'_>,
     ) -> Result<Seq> {
         self.health.check_writable()?;
+        let sizes = paths.iter().map(|path| Ok(Table::<V>::read_meta(self.fs(), path)?.file_bytes));
+        let bytes = sizes.sum::<Result<u64>>()?;
+        // Without tables, an ingest only deletes.
+        if bytes > 0 {
+            retry(&|| self.admit_file(bytes).map(|()| Seq::ZERO))?;
+        }
         let mut copies =
             Copies { engine: self, files: Cell::default(), imports: Vec::new(), families: Vec::new() };
         paths.iter().try_for_each(|path| copies.add(path, replace))?;

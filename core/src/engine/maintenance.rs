@@ -38,7 +38,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn follows_unclosed_runs(&self) -> bool {
         let (view, mut segments) = (self.view(), self.vlog.segments());
         segments.retain(|s| {
-            s.size < self.segment_bytes() / 4
+            s.size < self.space.plan().segment_bytes / 4
                 && view.memtables().any(|memtable| memtable.names_segment(s.bucket, s.segment))
         });
         self.options.value_log_max_entries == 0
@@ -108,7 +108,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         loop {
             // Moving values also rewrites the tables that reference them, which get the rest of the budget.
             let segments = self.collectable_segments();
-            let room = self.measure_free_bytes() / 2;
+            let room = self.measure_space().free_bytes / 2;
             let mut victims = self.dead_segments(&segments, room.min(budget / 2));
             if victims.is_empty() {
                 victims = self.small_segments(segments, room.min(budget));
@@ -147,7 +147,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 .fold(live_bytes(segments), |sum, meta| sum.saturating_add(meta.file_bytes))
         };
         // With a limit on entries, a small segment may be full.
-        segments.retain(|s| s.live < self.segment_bytes() / 4 && options.value_log_max_entries == 0);
+        segments
+            .retain(|s| s.live < self.space.plan().segment_bytes / 4 && options.value_log_max_entries == 0);
         for small in segments
             .chunk_by_mut(|a, b| a.bucket == b.bucket)
             .filter(|small| small.len() > SMALL_SEGMENTS_MAX)

@@ -36,7 +36,6 @@ use crate::vlog::ValueLog;
 use crate::wal::BatchLog;
 use crate::write::publish::Publisher;
 
-mod account;
 mod appends;
 mod background;
 mod backlog;
@@ -85,7 +84,6 @@ mod space;
 mod state;
 mod stats;
 mod stats_compaction;
-mod step_sizes;
 mod table_commit;
 mod tree;
 mod typed;
@@ -173,7 +171,6 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     gc: Collector,
     compaction_counters: stats_compaction::CompactionCounters,
     space: space::Space,
-    account: account::Account,
     log_trim: log_trim::LogTrim,
     /// Taken before all other locks. Keeps two checkpoints out of one directory.
     checkpointing: crate::sync::Mutex<()>,

@@ -171,7 +171,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !options.read_only {
             backed_up.inspect(|stored| engine.await_backup(*stored));
             engine.check_tree();
-            engine.measure_free_bytes();
+            engine.measure_space();
             if lacks_receipt {
                 engine.append_receipt(&engine.appending.lock())?;
             }
@@ -374,8 +374,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             health,
             gc: Collector::default(),
             compaction_counters: CompactionCounters::default(),
-            space: Space::default(),
-            account: super::account::Account::default(),
+            space: Space::new(options),
             log_trim: Default::default(),
             checkpointing: Default::default(),
             unclaimed: Default::default(),

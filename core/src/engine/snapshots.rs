@@ -61,6 +61,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.snapshots.keep_expired_from(unix_ms);
     }
 
+    /// Entries that expire up to this time may have been dropped.
+    #[doc(hidden)]
+    pub fn expiry_cut_ms(&self) -> u64 {
+        self.install.lock().manifest.state().expiry_cut
+    }
+
     /// The stored versions of the keys of `cf` in `lower..upper` at a snapshot. Leaves the block cache alone.
     ///
     /// # Errors

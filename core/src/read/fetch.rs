@@ -99,6 +99,12 @@ impl Fetch {
         with_current(|fetch| core::mem::take(&mut fetch.status)).unwrap_or_default()
     }
 
+    /// Whether [`Fetch::load`] would help a retry.
+    #[doc(hidden)]
+    pub fn has_blocks_to_load(&self) -> bool {
+        !self.missed.is_empty() && !self.has_failed
+    }
+
     /// Reads the missed blocks of all `fetches`, with one wait for the disk. Each keeps up to `kept_bytes_max` for its
     /// retries; the operating system probably caches the rest.
     pub fn load(fetches: &mut [Self], kept_bytes_max: usize) {

@@ -7,7 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::error::{Error, IoContext, Result};
-use crate::vfs::{IoErrorKind, Vfs, join};
+use crate::vfs::{DirEntry, IoErrorKind, Vfs, join};
 
 const ROOT: &str = "vlog";
 
@@ -34,6 +34,17 @@ fn number<T: core::str::FromStr>(digits: &str, width: usize) -> Option<T> {
 
 /// Lists all segments under `dir` as (bucket, segment, length), ascending. Ignores other files.
 pub(crate) fn list_segments<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<(u16, u32, u64)>> {
+    let files = segment_files(fs, dir)?.into_iter();
+    Ok(files.map(|((bucket, segment), file)| (bucket, segment, file.size)).collect())
+}
+
+/// The segments, ascending, whose files have another name, as in a checkpoint.
+pub(crate) fn linked_segments<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<(u16, u32)>> {
+    let files = segment_files(fs, dir)?.into_iter();
+    Ok(files.filter(|(_, file)| file.links > 1).map(|(id, _)| id).collect())
+}
+
+fn segment_files<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<((u16, u32), DirEntry)>> {
     let root = root_dir(dir);
     let buckets = match fs.list(&root) {
         Ok(buckets) => buckets,
@@ -50,10 +61,10 @@ pub(crate) fn list_segments<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<(u16, u32, 
         for file in fs.list(&path).at("list", &path)? {
             let segment = file.name.strip_suffix(".vlog").and_then(|n| number::<u32>(n, 5));
             if let Some(segment) = segment.filter(|_| !file.is_dir) {
-                segments.push((bucket, segment, file.size));
+                segments.push(((bucket, segment), file));
             }
         }
     }
-    segments.sort_unstable();
+    segments.sort_unstable_by_key(|(id, _)| *id);
     Ok(segments)
 }

@@ -97,6 +97,8 @@ pub struct ValueLog<V: Vfs> {
     opts: ValueLogOptions,
     read_only: bool,
     pub(super) buckets: Vec<Mutex<Bucket<V>>>,
+    /// For each bucket, the number of the first segment that this process creates.
+    first_new: Vec<u32>,
     /// For each bucket, held while a segment is created, so that readers of the bucket do not wait for that.
     creation_locks: Vec<Mutex<()>>,
     /// Segments of buckets that the options do not have any more: readable, never appended to.
@@ -184,6 +186,7 @@ impl<V: Vfs> ValueLog<V> {
             db_id: state.db_id,
             opts,
             read_only,
+            first_new: buckets.iter().map(|bucket| bucket.next_segment).collect(),
             buckets: buckets.into_iter().map(Mutex::new).collect(),
             creation_locks: (0..opts.buckets).map(|_| Mutex::new(())).collect(),
             retired: Mutex::new(retired),
@@ -296,6 +299,10 @@ impl<V: Vfs> ValueLog<V> {
                 + state.head.as_ref().map_or(0, |head| head.end.load(Ordering::Relaxed))
         };
         self.buckets.iter().map(of_bucket).sum::<u64>() + self.retired.lock().values().sum::<u64>()
+    }
+
+    pub(crate) fn predates_open(&self, (bucket, segment): (u16, u32)) -> bool {
+        self.first_new.get(usize::from(bucket)).is_none_or(|first| segment < *first)
     }
 
     /// Makes segments smaller than the options ask for.

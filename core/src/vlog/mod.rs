@@ -41,8 +41,8 @@ mod value;
 
 pub(crate) use append::BulkAppender;
 pub use discard::{SegmentUse, discard_stats, pick_victims};
-pub(crate) use files::list_segments;
 pub use files::{bucket_dir, segment_path};
+pub(crate) use files::{linked_segments, list_segments};
 pub use log::{Rotation, SegmentInfo, ValueLog, ValueLogOptions};
 pub use plan::{GcLoad, GcOptions, GcPlan, flush_first, goal_of, jobs_of, pick_automatic};
 pub use sample::{SampleLimit, Sampled};

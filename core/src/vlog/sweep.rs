@@ -33,6 +33,8 @@ pub(crate) struct SweepLimits {
     pub(crate) garbage_bytes_max: u64,
     /// The live bytes that can be copied before any victim is deleted.
     pub(crate) moved_bytes_max: u64,
+    /// The size of the segments that are not offered. They count as live.
+    pub(crate) kept_bytes: u64,
     /// Writes are about to be refused, so the tables are rewritten at any price.
     pub(crate) is_last_resort: bool,
 }
@@ -64,6 +66,7 @@ impl SweepLimits {
             segment_bytes,
             garbage_bytes_max: u64::MAX,
             moved_bytes_max: u64::MAX,
+            kept_bytes: 0,
             is_last_resort: false,
         }
     }
@@ -99,7 +102,8 @@ impl SweepLimits {
         let dead: u64 = segments.iter().map(SegmentUse::dead).sum();
         let live: u64 =
             segments.iter().map(|s| s.bytes - s.dead()).chain(tables.iter().map(|t| t.file_bytes)).sum();
-        let allowed = (u128::from(live) * u128::from(goal) / u128::from(1000 - goal)) as u64;
+        let allowed =
+            (u128::from(live + self.kept_bytes) * u128::from(goal) / u128::from(1000 - goal)) as u64;
         let excess = dead.saturating_sub(allowed.min(self.garbage_bytes_max));
         let enough = prices.partition_point(|price| price.freed < excess).min(order.len().saturating_sub(1));
         let by_goal = (enough..order.len())

@@ -170,7 +170,26 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             return Err(Error::InvalidArgument(format!("{target} is inside the database's own directory")));
         }
         self.flush()?;
+        self.retry_while_busy(None, || self.inner.engine.poll_space_for_checkpoint(target))?;
         self.inner.engine.checkpoint(target)
+    }
+
+    /// Waits while garbage makes room for `bytes` of a file outside the database, or until `is_cancelled`. `free_bytes`
+    /// measures that file's disk.
+    ///
+    /// # Errors
+    /// The error of a full disk, if the file would take the database's reserve.
+    #[doc(hidden)]
+    pub fn admit_copy(
+        &self,
+        bytes: u64,
+        free_bytes: &dyn Fn() -> u64,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<()> {
+        let _entered = self.enter()?;
+        self.retry_while_busy(None, || {
+            if is_cancelled() { Ok(()) } else { self.inner.engine.admit_copy(free_bytes(), bytes) }
+        })
     }
 
     /// Atomically ingests SSTables written by [`crate::TableWriter`], optionally replacing a key range.

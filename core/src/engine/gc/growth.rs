@@ -18,13 +18,15 @@ const THROTTLE_PEAK: u64 = 6;
 pub(crate) struct Growth {
     /// Bytes appended since the last GC check.
     appended: AtomicU64,
+    /// Bytes of values that merges have dropped since then. After a burst, these show the garbage when nothing grows.
+    dropped: AtomicU64,
     /// Growth threshold for the next check; [`u64::MAX`] if automatic GC is off.
     threshold: AtomicU64,
 }
 
 impl Default for Growth {
     fn default() -> Self {
-        Self { appended: AtomicU64::new(0), threshold: AtomicU64::new(u64::MAX) }
+        Self { appended: AtomicU64::new(0), dropped: AtomicU64::new(0), threshold: AtomicU64::new(u64::MAX) }
     }
 }
 
@@ -39,6 +41,10 @@ impl Growth {
         let before = self.appended.fetch_add(bytes, Ordering::Relaxed);
         let threshold = self.threshold.load(Ordering::Relaxed);
         before < threshold && before.saturating_add(bytes) >= threshold
+    }
+
+    pub(crate) fn add_dropped(&self, bytes: u64) {
+        self.dropped.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Starts tracking, with the threshold of an empty log.
@@ -56,8 +62,10 @@ impl Growth {
         (throttled_from / 4 * 3).saturating_sub(self.appended())
     }
 
-    pub(super) fn exceeds_threshold(&self) -> bool {
-        self.appended.load(Ordering::Relaxed) >= self.threshold.load(Ordering::Relaxed)
+    pub(crate) fn exceeds_threshold(&self) -> bool {
+        // Under steady overwrites both grow alike, and further checks would only make the sweeps smaller.
+        self.appended().max(self.dropped.load(Ordering::Relaxed) / 2)
+            >= self.threshold.load(Ordering::Relaxed)
     }
 
     /// Resets the counter and the threshold after a GC check.
@@ -65,6 +73,7 @@ impl Growth {
         if self.threshold.load(Ordering::Relaxed) != u64::MAX {
             self.threshold.store(Self::threshold_for(log_bytes, segment_bytes), Ordering::Relaxed);
             self.appended.store(0, Ordering::Relaxed);
+            self.dropped.store(0, Ordering::Relaxed);
         }
     }
 

@@ -41,6 +41,7 @@ mod segments;
 mod stats;
 mod step;
 mod verify;
+mod victims;
 
 pub(crate) use collector::Collector;
 pub use pass::GcTick;

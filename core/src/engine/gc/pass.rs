@@ -12,10 +12,10 @@ use super::verify::{Verifier, table_counts};
 use super::{Job, SegmentId, ValueLogStep};
 use crate::engine::state::is_transient;
 use crate::engine::{Engine, Work};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
-use crate::vlog::{GcLoad, GcPlan, SegmentUse, SweepLimits, flush_first};
+use crate::vlog::{GcLoad, GcPlan, SegmentUse};
 
 /// What [`Engine::gc_tick`] did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Compactions come first, unless they may be waiting for the space that GC frees.
     fn gc_plan(&self) -> GcPlan {
-        let is_urgent = self.lacks_spare_space() || self.space.has_merge_run_out();
+        let is_urgent =
+            self.lacks_spare_space() || self.space.has_merge_run_out() || self.space.slowdown() > 0.0;
         GcPlan::new(
             &self.options.gc,
             if is_urgent { GcLoad { score: 0, backlog: 0 } } else { self.gc_load() },
@@ -53,7 +54,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// next pass counts that garbage.
     ///
     /// # Errors
-    /// [`Error::ReadOnly`], [`Error::Closed`], or an error from rotating the memtable.
+    /// [`crate::Error::ReadOnly`], [`crate::Error::Closed`], or an error from rotating the memtable.
     #[inline(never)]
     pub fn gc_tick(&self) -> Result<GcTick> {
         self.health.check_writable()?;
@@ -82,80 +83,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let live_bytes = jobs.values().flatten().map(|s| s.live).sum();
         let jobs: Vec<Job> = jobs.values().map(|segments| self.gc_job(segments, true)).collect();
         let count = self.gc.enqueue(jobs, live_bytes);
+        // Writers must leave the space that the sweep needs.
+        self.measure_space();
         Ok(if count == 0 { GcTick::Nothing } else { GcTick::Started(count) })
-    }
-
-    /// Returns the victims of the next sweep, and tells compactions which other segments to drain.
-    fn pick_sweep(&self) -> Result<Vec<SegmentUse>> {
-        self.measure_free_bytes();
-        let is_last_resort = self.lacks_spare_space();
-        let limits = SweepLimits {
-            discard_ratio: self.options.gc.discard_ratio,
-            segment_bytes: if is_last_resort { 0 } else { self.gc_segment_bytes() },
-            garbage_bytes_max: self.garbage_bytes_max(),
-            moved_bytes_max: self.sweep_bytes_max(),
-            is_last_resort,
-        };
-        // A flush may begin or end while the segments are listed.
-        let (before, mut stats, after) =
-            (self.gc.candidates(), self.collectable_segments(), self.gc.candidates());
-        let log_bytes: u64 = stats.iter().map(|s| s.bytes).sum();
-        if let Some(candidates) = before.or(after) {
-            let newer = stats.iter_mut().filter(|s| candidates.binary_search(&s.id()).is_err());
-            newer.for_each(|s| s.live = s.bytes);
-        }
-        let view = self.view();
-        let tables = Vec::from_iter(view.tables.tables().map(|t| t.meta()).filter(|t| t.props.pointers > 0));
-        let table_bytes: u64 = tables.iter().map(|table| table.file_bytes).sum();
-        let mut picked = limits.pick(&stats, &tables);
-        drop(view);
-
-        let hidden_bytes = self.values_hidden_by_memtable(log_bytes);
-        if flush_first(hidden_bytes, log_bytes + table_bytes, limits.discard_ratio, limits.segment_bytes) {
-            // Keep the growth counter, so that another check follows the flush.
-            match self.rotate_memtable() {
-                Ok(()) | Err(Error::Busy(_)) => self.signals.work_ready(),
-                Err(error) => return Err(error),
-            }
-        } else {
-            self.gc
-                .growth
-                .reset(log_bytes.min(limits.garbage_bytes_max.saturating_mul(4)), self.gc_segment_bytes());
-        }
-
-        stats.retain(|s| self.is_disk_roomy() && limits.is_worth_draining(s));
-        for head in stats.iter().filter(|s| s.head) {
-            self.vlog.seal_head(head.bucket, head.segment);
-        }
-        self.gc.set_draining(stats.iter().map(SegmentUse::id).collect());
-        // Wholly dead segments must not wait for the table rewrites of another bucket's job.
-        if !self.is_disk_roomy() && picked.iter().any(|s| s.live == 0) {
-            picked.retain(|s| s.live == 0);
-        }
-        Ok(picked)
-    }
-
-    /// The segment size that GC plans with. On a small disk it is half of the free space, so that GC starts in time.
-    fn gc_segment_bytes(&self) -> u64 {
-        self.options.value_log_segment_bytes.min(self.space_share().saturating_mul(4))
-    }
-
-    /// Estimates how many of `log_bytes` the active memtable shadows: the size of its own separated values plus an
-    /// average value per delete, or everything if it has a range delete. Inline values are ignored, since they
-    /// rarely overwrite large ones.
-    fn values_hidden_by_memtable(&self, log_bytes: u64) -> u64 {
-        let view = self.view.load();
-        if view.active.has_range_deletes() {
-            return log_bytes;
-        }
-        let (mut bytes, mut pointers) = (0u64, 0u64);
-        for table in view.tables.tables() {
-            bytes = bytes.saturating_add(table.value_bytes());
-            pointers = pointers.saturating_add(table.meta().props.pointers);
-        }
-        let usual = bytes.checked_div(pointers).unwrap_or(0);
-        let referenced: u64 = view.active.live().values().sum();
-        referenced.saturating_add(view.active.deletes().saturating_mul(usual))
     }
 
     /// The next step of an automatic collection, claimed for the caller; `None` when there is none now, because

@@ -60,7 +60,7 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
             }
         }
         let mut room = (table_bytes.saturating_mul(MOVED_PER_TABLE_BYTE))
-            .max(engine.segment_bytes_max().saturating_mul(MOVED_SEGMENTS))
+            .max(engine.space.plan().segment_bytes.saturating_mul(MOVED_SEGMENTS))
             .min(engine.space.last_free_bytes().saturating_sub(table_bytes) / 2);
         let mut victims = BTreeSet::new();
         let mut planned_bytes = 0;

@@ -131,6 +131,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.retired.add_segments(victims.iter().map(|v| (v.id, v.bytes)), self.flushed_seq());
         drop(install);
+        self.limit_backup_values();
         job.victims.retain(|v| !victims.iter().any(|gone| gone.id == v.id));
         job.report.segments += victims.len() as u64;
         job.report.bytes += victims.iter().map(|v| v.bytes).sum::<u64>();

@@ -106,7 +106,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut ids = Vec::new();
         if self.is_short_of_space() {
             ids.extend(tables.tables().map(|table| table.meta().id));
-        } else if sum(upper().map(|table| table.value_bytes())) > self.garbage_bytes_max() {
+        } else if sum(upper().map(|table| table.value_bytes())) > self.space.plan().hidden_bytes_max {
             ids.extend(upper().map(|table| table.meta().id));
         }
         ids.sort_unstable();
@@ -114,7 +114,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn is_disk_short(&self) -> bool {
-        self.space.last_free_bytes() < self.space.last_stored_bytes() / SHORT_FREE_SHARE
+        let plan = self.space.plan();
+        plan.free_bytes < plan.stored_bytes / SHORT_FREE_SHARE
     }
 
     fn leaves_garbage_to_writers(&self) -> bool {

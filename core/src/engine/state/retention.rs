@@ -40,6 +40,10 @@ impl Retention {
         self.0.lock().backup_bytes = bytes;
     }
 
+    pub(crate) fn backup_bytes(&self) -> u64 {
+        self.0.lock().backup_bytes
+    }
+
     pub(crate) fn note_free_bytes(&self, bytes: u64, is_reviewed: bool) {
         let mut wishes = self.0.lock();
         (wishes.free_bytes, wishes.is_reviewed) = (bytes, is_reviewed);

@@ -53,7 +53,7 @@ type Delete<'d> = &'d dyn Fn(&str, u64) -> Result<()>;
 
 type PinSlot<V> = Arc<Mutex<Option<Arc<Tables<V>>>>>;
 
-/// Keeps tables and their values on the disk, until [`Retired::limit_holds`] revokes it.
+/// Keeps tables and their values on the disk, until [`Retired::revoke_holds`] revokes it.
 pub(crate) struct TablePin<V: Vfs>(PinSlot<V>);
 
 impl<V: Vfs> Drop for TablePin<V> {
@@ -109,7 +109,9 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
 
     pub(crate) fn pin(&self, tables: Arc<Tables<V>>) -> TablePin<V> {
         let slot = Arc::new(Mutex::new(Some(tables)));
-        self.lists.lock().pins.push(slot.clone());
+        let pins = &mut self.lists.lock().pins;
+        pins.retain(|slot| Arc::strong_count(slot) > 1);
+        pins.push(slot.clone());
         TablePin(slot)
     }
 
@@ -127,16 +129,22 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         self.lists.lock().segments.iter_mut().for_each(|segment| segment.logged_up_to = Seq::ZERO);
     }
 
-    /// Gives up the files of checkpoints and backups if obsolete files take more than `free_bytes`, and that
-    /// nears the reserve.
-    pub(crate) fn limit_holds(&self, free_bytes: u64, reserve_bytes: u64) {
-        self.lists.lock().pins.retain(|slot| Arc::strong_count(slot) > 1);
-        let held = self.held_bytes();
-        if free_bytes < held.min((held / 8).saturating_add(reserve_bytes.saturating_mul(4))) {
-            self.revoke_holds();
+    /// Keeps at most `bytes` of segments for a backup. It is least likely to need the oldest.
+    pub(crate) fn limit_followed_segments(&self, bytes: u64) {
+        let lists = &mut *self.lists.lock();
+        let mut followed =
+            Vec::from_iter(lists.segments.iter_mut().filter(|s| s.logged_up_to > lists.followed));
+        followed.sort_unstable_by_key(|segment| (segment.logged_up_to, segment.id.1));
+        let mut newer_bytes = 0;
+        for segment in followed.into_iter().rev() {
+            newer_bytes += segment.bytes;
+            if newer_bytes > bytes {
+                segment.logged_up_to = Seq::ZERO;
+            }
         }
     }
 
+    /// Gives up the files of running checkpoints and of backups.
     pub(crate) fn revoke_holds(&self) {
         self.revoke_pins();
         self.release_followed_segments();

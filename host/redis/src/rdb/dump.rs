@@ -5,6 +5,7 @@
 //! memory at a time.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_core::Error;
@@ -17,7 +18,7 @@ use super::*;
 use crate::commands::connection::REDIS_VERSION;
 use crate::commands::transfer::score;
 use crate::fail::{Answer, Fail};
-use crate::store::backend::{Stored, Table, View};
+use crate::store::backend::{Backend, Stored, Table, View};
 use crate::store::keyspace::{Keyspace, in_redis_order, join_chunks, packed_elements, part_of};
 
 /// The aux field of a full sync that names the database selected in the replication stream.
@@ -32,6 +33,7 @@ pub struct Source {
     /// The kind of server that must be able to load the file, which decides the RDB dialect.
     pub target: Target,
     view: Box<dyn View>,
+    pub(super) backend: Arc<dyn Backend>,
     /// Unix time minus the time of the store's clock.
     clock_offset_ms: i64,
     now: u64,
@@ -48,6 +50,7 @@ impl Source {
             stream_db: None,
             target: Target::default(),
             view,
+            backend: keys.txn().backend().clone(),
             clock_offset_ms: keys.txn().backend().clock_offset_ms(),
             now: unix_ms,
         }))

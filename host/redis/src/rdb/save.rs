@@ -22,6 +22,7 @@ use nokv_core::vfs::Vfs;
 use nokv_db::StdFs;
 use nokv_db::internal::BulkFile;
 
+use super::admitted::Admitted;
 use super::dump::{Source, Written, not_written, write};
 use super::known::fingerprint;
 use super::start::note_started;
@@ -119,10 +120,13 @@ fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> A
     name.push(suffix);
     let temporary = PathBuf::from(name);
     let written = create_private(&temporary).map_err(failed).and_then(|file| {
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, BulkFile::new(file));
+        let dir = path.parent().unwrap_or(Path::new(""));
+        let admitted = Admitted { out: BulkFile::new(file), backend: &*source.backend, dir, stop };
+        admitted.prepare().map_err(failed)?;
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, admitted);
         let written = write(source, &mut out, stop)?;
         // ORDER: sync the contents before the rename.
-        out.get_ref().file.sync_all().map_err(failed)?;
+        out.get_ref().out.file.sync_all().map_err(failed)?;
         std::fs::rename(&temporary, path).map_err(failed)?;
         Ok(written)
     });

@@ -1,7 +1,9 @@
 //! One database's life on a simulated disk and clock. Sizes are the defaults divided by 1,024, and WAL segments the smallest.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use nokv_core::engine::GcTick;
 use nokv_db::{CfId, ManualClock, Options, Result, Seq, WriteBatch, WriteOptions};
 use nokv_testkit::{Rng, TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs};
@@ -48,6 +50,8 @@ pub struct Costs {
     pub written: f64,
     /// The mean use of the disk for each live byte.
     pub space: f64,
+    /// The highest use, also within a step of background work.
+    pub peak: f64,
 }
 
 impl Plan {
@@ -66,7 +70,7 @@ impl Plan {
         costs
     }
 
-    fn keys(self) -> u64 {
+    pub fn keys(self) -> u64 {
         self.data_bytes
             / match self.mix {
                 Mix::Pages => 8000,
@@ -155,7 +159,7 @@ impl Life {
     }
 
     /// Returns the size of the value.
-    fn write(&mut self, n: u64) -> Result<u64> {
+    pub fn write(&mut self, n: u64) -> Result<u64> {
         let bytes = match self.plan.mix {
             Mix::Pages => 8000,
             Mix::Sizes => [100, 600, 1300, 6000][self.rng.below(4) as usize],
@@ -186,10 +190,14 @@ impl Life {
             return Ok(());
         }
         // As the background jobs do.
-        while self.db.run_background_work().map(|()| self.db.engine().is_collection_due())? {
-            self.db.engine().gc_tick()?;
+        let mut has_swept = false;
+        loop {
+            self.db.run_background_work()?;
+            if !has_swept && !self.db.engine().is_collection_due() {
+                return Ok(());
+            }
+            has_swept = matches!(self.db.engine().gc_tick()?, GcTick::Started(_));
         }
-        Ok(())
     }
 
     /// Reads all writes since the last call. Only a lack of space may have taken some away.
@@ -216,9 +224,20 @@ impl Life {
         self.written_before_crash + self.fs.bytes_written() + self.db.engine().stats().counters.log_bytes
     }
 
+    /// The highest use of the disk from now until the next crash.
+    pub fn watch_peak(&self) -> Arc<AtomicU64> {
+        let peak = Arc::new(AtomicU64::new(0));
+        let seen = peak.clone();
+        let disk = self.fs.inner().clone();
+        self.fs.observe(move |_, _| _ = seen.fetch_max(disk.used(), Ordering::Relaxed));
+        peak
+    }
+
     pub fn turn_over(&mut self) -> Costs {
         let (before, first, mut bytes, mut used) = (self.written(), self.writes, 0, 0);
+        let mut peak_bytes = 0;
         for turn in 1..=TURNOVERS {
+            let peak = self.watch_peak();
             while bytes < turn * self.plan.data_bytes {
                 bytes += self.overwrite().unwrap_or_else(|error| self.fail(&error));
                 used += self.fs.inner().used();
@@ -227,9 +246,11 @@ impl Life {
             if self.plan.has_follower {
                 self.follow();
             }
+            peak_bytes = peak_bytes.max(peak.load(Ordering::Relaxed));
             self.crash();
         }
         Costs {
+            peak: peak_bytes as f64 / self.plan.data_bytes as f64,
             written: (self.written() - before) as f64 / bytes as f64,
             space: (used / (self.writes - first)) as f64 / self.plan.data_bytes as f64,
         }

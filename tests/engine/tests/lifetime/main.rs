@@ -6,6 +6,7 @@
 mod life;
 mod pace;
 mod reclaiming;
+mod shared_disk;
 mod sizes;
 
 use life::{Mix, Plan};
@@ -25,6 +26,15 @@ fn assert_separation_is_no_loss(plan: Plan) {
 
 fn on_tight_disk(mix: Mix) -> Plan {
     Plan { disk_percent: Some(75), ..Plan::new(mix, 3 * N) }
+}
+
+fn assert_70_percent_leave_a_tenth(plan: Plan) {
+    let costs = Plan { disk_percent: Some(70), ..plan }.live();
+    assert!(costs.peak * 70.0 <= 90.0, "{costs:?}");
+}
+
+fn nearly_full(mix: Mix) -> Plan {
+    Plan { disk_percent: Some(85), ..Plan::new(mix, 8 * N) }
 }
 
 macro_rules! lives {
@@ -54,6 +64,19 @@ lives! {
     separating_one_value_in_20_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::FewStrings(20), N));
     #[ignore = "long: .ci/run runs it"]
     separating_one_value_in_100_is_no_loss: assert_separation_is_no_loss(Plan::new(Mix::FewStrings(100), N));
+
+    pages_on_70_percent_of_a_disk_leave_a_tenth_free: assert_70_percent_leave_a_tenth(Plan::new(Mix::Pages, 4 * N));
+    #[ignore = "long: .ci/run runs it"]
+    strings_on_70_percent_of_a_disk_leave_a_tenth_free: assert_70_percent_leave_a_tenth(Plan::new(Mix::Strings, 4 * N));
+    #[ignore = "long: .ci/run runs it"]
+    mixed_sizes_on_70_percent_of_a_disk_leave_a_tenth_free: assert_70_percent_leave_a_tenth(Plan::new(Mix::Sizes, 4 * N));
+    #[ignore = "long: .ci/run runs it"]
+    tables_on_70_percent_of_a_disk_leave_a_tenth_free:
+        assert_70_percent_leave_a_tenth(Plan { separates: false, ..Plan::new(Mix::Strings, 4 * N) });
+    #[ignore = "long: .ci/run runs it"]
+    pages_on_85_percent_of_a_disk_stay_writable: nearly_full(Mix::Pages).live();
+    #[ignore = "long: .ci/run runs it"]
+    mixed_sizes_on_85_percent_of_a_disk_stay_writable: nearly_full(Mix::Sizes).live();
 
     a_lagging_follower_reads_every_write: Plan { has_follower: true, ..Plan::new(Mix::Sizes, N) }.live();
 

@@ -1,6 +1,5 @@
 //! Sweeps that are interrupted, and writers that wait for them.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -132,9 +131,7 @@ fn garbage_leaves_the_reserve_of_the_host_free() {
     const RESERVE: u64 = 8 << 20;
     let mut life = Life::loaded(Plan { disk_percent: Some(50), ..Plan::new(Mix::Pages, 10 << 20) });
     life.db.engine().set_host_reserve(RESERVE);
-    let (disk, peak) = (life.fs.inner().clone(), Arc::new(AtomicU64::new(0)));
-    let seen = peak.clone();
-    life.fs.observe(move |_, _| _ = seen.fetch_max(disk.used(), Ordering::Relaxed));
+    let peak = life.watch_peak();
     (0..2000).for_each(|_| assert!(life.overwrite().is_ok()));
     assert!(peak.load(Ordering::Relaxed) + RESERVE / 2 < 20 << 20);
     assert!(life.fs.inner().used() + RESERVE < 20 << 20);

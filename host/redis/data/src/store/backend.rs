@@ -453,6 +453,26 @@ pub trait Backend: Send + Sync {
     #[doc(hidden)]
     fn wait_for_write_pace(&self) {}
 
+    /// Waits while the store's garbage makes room for `bytes` of a file in `dir`, or until `is_cancelled`.
+    ///
+    /// # Errors
+    /// The file would take the store's reserve.
+    #[doc(hidden)]
+    fn admit_copy(
+        &self,
+        _dir: &std::path::Path,
+        _bytes: u64,
+        _is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<()> {
+        Ok(())
+    }
+
+    /// About the size of a dump, if the store's own disk could make room for one.
+    #[doc(hidden)]
+    fn copy_bytes_in_reach(&self) -> Option<u64> {
+        None
+    }
+
     /// The memory of each of the store's components in this process.
     #[doc(hidden)]
     fn memory(&self) -> Option<MemorySnapshot> {

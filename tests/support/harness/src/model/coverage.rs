@@ -15,7 +15,10 @@ const EXEMPT_METHODS: &[(&str, &str)] = &[
         "info write_snapshot background_limit_waits background_pace approximate_size wal_status hot_report client_keys stats_with",
         "statistics",
     ),
-    ("write_pace wait_for_write_pace write_scale hot_step attempts", "they decide only when a write runs"),
+    (
+        "admit_copy write_pace wait_for_write_pace write_scale hot_step attempts",
+        "they decide only when a write runs",
+    ),
     ("wal raft_status regions set_region set_regions remove_region", "Raft state: the cluster's simulation"),
     ("open_table drop_table table_names is_chunked", "encodings above the modelled calls"),
 ];

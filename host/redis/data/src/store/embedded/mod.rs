@@ -368,6 +368,15 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.db.write_pace()
     }
 
+    fn admit_copy(&self, dir: &std::path::Path, bytes: u64, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+        let free_bytes = || nokv_db::StdFs::new().free_space(&dir.to_string_lossy()).unwrap_or(u64::MAX);
+        self.db.admit_copy(bytes, &free_bytes, is_cancelled)
+    }
+
+    fn copy_bytes_in_reach(&self) -> Option<u64> {
+        self.db.engine().copy_bytes_in_reach()
+    }
+
     fn wait_for_write_pace(&self) {
         self.db.wait_for_write_pace();
     }

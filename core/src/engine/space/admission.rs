@@ -1,0 +1,151 @@
+//! Whatever needs space asks here: it polls until waiting cannot help, and is then admitted or refused.
+
+use alloc::format;
+
+use nokv_formats::Kind;
+
+use crate::engine::Engine;
+use crate::error::{Error, Result};
+use crate::index::MemIndex;
+use crate::sync::Ordering;
+use crate::vfs::{IoError, IoErrorKind, Vfs};
+use crate::write::WriteBatch;
+
+/// This fraction of the unreserved free space may be written before it is measured again.
+const BUDGET_SHARE: u64 = 64;
+/// Two mounts count as one disk if their free space differs by less than this fraction.
+const SAME_DISK_SHARE: u64 = 32;
+
+pub(super) const RECLAIMING: Error = Error::Busy("background work is about to free space");
+
+#[doc(hidden)]
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Fails with [`Error::Busy`] while new data is to wait for space. Call it before [`Engine::prepare`], because GC waits for
+    /// prepared writers.
+    #[inline]
+    pub fn poll_space(&self, batch: &WriteBatch) -> Result<()> {
+        if self.space.spare_bytes() > 0 || frees_space(batch) { Ok(()) } else { self.poll_reclaim() }
+    }
+
+    /// Fails with [`Error::Busy`] if `bytes` outside the WAL would be refused, and space is being reclaimed for them.
+    pub fn poll_space_for(&self, bytes: usize) -> Result<()> {
+        self.poll_request(bytes as u64)
+    }
+
+    /// Admits `bytes` of a file outside the database, whose disk has `free` bytes.
+    ///
+    /// # Errors
+    /// If that is the database's own disk: [`Error::Busy`] while space is being reclaimed, and then a refusal.
+    pub fn admit_copy(&self, free: u64, bytes: u64) -> Result<()> {
+        if is_same_disk(self.measure_space().free_bytes, free) { self.admit_file(bytes) } else { Ok(()) }
+    }
+
+    /// The size of the live data, if a copy of it would fit the database's disk without the garbage.
+    pub fn copy_bytes_in_reach(&self) -> Option<u64> {
+        let plan = self.measure_space();
+        let live = self.view().tables.file_bytes() + self.value_log_live().values().sum::<u64>();
+        let garbage = plan.stored_bytes.saturating_sub(live);
+        plan.left_after(live.saturating_sub(garbage)).map(|_| live)
+    }
+
+    /// Whether a copy of `bytes` fits a destination with `free` bytes. On the database's own disk, it must leave the
+    /// reserve, and as much again for writers.
+    pub fn has_room_for_copy(&self, free: u64, bytes: u64) -> bool {
+        let plan = self.measure_space();
+        let kept = if is_same_disk(plan.free_bytes, free) { 2 * plan.reserve_bytes } else { 0 };
+        free >= bytes.saturating_add(kept)
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    fn poll_request(&self, bytes: u64) -> Result<()> {
+        let space = &self.space;
+        if bytes < space.spare_bytes() / 2 || self.refresh_free_space(bytes).is_ok() {
+            return Ok(());
+        }
+        // Garbage is limited to about the free space, so a much larger request is hopeless.
+        if space.spare_bytes() > 0 && bytes / 2 > space.last_free_bytes() {
+            return Ok(());
+        }
+        space.wanted_bytes.fetch_max(bytes, Ordering::Relaxed);
+        self.measure_space();
+        self.poll_reclaim()?;
+        space.wanted_bytes.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    #[cold]
+    fn poll_reclaim(&self) -> Result<()> {
+        let host_admits = self.space.host_reserve_bytes.load(Ordering::Relaxed) > 0;
+        if !host_admits && self.may_reclaim() { Err(RECLAIMING) } else { Ok(()) }
+    }
+
+    /// As [`Engine::admit_copy`], on the database's own disk.
+    pub(in crate::engine) fn admit_file(&self, bytes: u64) -> Result<()> {
+        self.measure_space();
+        self.poll_request(bytes)?;
+        // That a large file does not fit says nothing about writes, so the refusal is not kept.
+        self.refresh_free_space(0)?;
+        self.space.plan().left_after(bytes).map(drop).ok_or_else(|| self.refusal())
+    }
+
+    /// Checks that `bytes` of new data may be written.
+    ///
+    /// # Errors
+    /// [`IoErrorKind::NoSpace`] if the write would use the reserve.
+    #[inline]
+    pub(crate) fn check_free_space(&self, bytes: u64) -> Result<()> {
+        let take = |budget_bytes: u64| budget_bytes.checked_sub(bytes);
+        match self.space.budget_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
+            Ok(_) => Ok(()),
+            Err(_) => self.refresh_free_space(bytes),
+        }
+    }
+
+    #[cold]
+    pub(super) fn refresh_free_space(&self, bytes: u64) -> Result<()> {
+        // If free space is unknown, rely on the write itself failing.
+        let mut left = self.measure_space().left_after(bytes);
+        if left.is_none() && self.drop_spare_segments() {
+            left = self.measure_space().left_after(bytes);
+        }
+        self.space.is_short.store(left.is_none(), Ordering::Relaxed);
+        self.space.budget_bytes.store(left.unwrap_or(0) / BUDGET_SHARE, Ordering::Relaxed);
+        left.map(drop).ok_or_else(|| self.refusal())
+    }
+
+    fn refusal(&self) -> Error {
+        self.no_space_for_gc(self.space.needed_for_gc_bytes.load(Ordering::Relaxed))
+    }
+
+    /// The error of a full disk. If less is free than GC has `needed`, it says how many bytes to free.
+    pub(in crate::engine) fn no_space_for_gc(&self, needed: u64) -> Error {
+        let no_space = IoError::new(IoErrorKind::NoSpace);
+        let dir = self.dir();
+        // Some writes will come before GC looks again.
+        match (needed + needed / 8).saturating_sub(self.space.last_free_bytes()) {
+            0 => Error::io("write", dir, no_space),
+            missing => {
+                Error::io("write", format!("{dir} (free {missing} bytes so that GC can run)"), no_space)
+            }
+        }
+    }
+
+    /// Whether a writer may have to wait for space.
+    #[inline]
+    pub(in crate::engine) fn writers_wait_for_space(&self) -> bool {
+        self.level0_crowds_disk()
+            || ((self.space.spare_bytes() == 0 || self.space.log_is_short.load(Ordering::Relaxed))
+                && self.may_reclaim())
+    }
+}
+
+const fn is_same_disk(own_free: u64, other_free: u64) -> bool {
+    own_free.abs_diff(other_free) <= own_free / SAME_DISK_SHARE
+}
+
+/// Whether the batch deletes something and writes only small values, as a queue pop does when it updates the head.
+pub(in crate::engine) fn frees_space(batch: &WriteBatch) -> bool {
+    batch.value_bytes_max() <= 256
+        && batch.iter().any(|op| matches!(op.kind, Kind::Delete | Kind::RangeDelete | Kind::Purge))
+}

@@ -1,0 +1,152 @@
+//! Keeps the WAL and the memtables within the free space, and a part of the WAL for deletes.
+//!
+//! 1. WAL segments and memtables are limited to shares of the free space, so that flushes release the WAL in time.
+//! 2. If no segment can be preallocated, the last quarter of the active one is reserved for batches that delete.
+//!    Batches marked with [`crate::write::WriteBatch::use_reserve`] share its first half.
+//! 3. If a background step still runs out of space, because others use the disk too, the preallocated segment is
+//!    deleted. None is preallocated while a flush waits for space.
+//! 4. On a small disk, level 0 is compacted while the result still fits, and writers wait for that.
+
+use super::admission::RECLAIMING;
+use crate::engine::Engine;
+use crate::error::Error;
+use crate::index::MemIndex;
+use crate::memtable::Memtable;
+use crate::sync::Ordering;
+use crate::vfs::Vfs;
+
+/// A WAL segment takes at most this fraction of the free space.
+const SEGMENT_SHARE: u64 = 16;
+/// A memtable with its separated values holds at most this many such segments.
+const MEMTABLE_SEGMENTS: u64 = 2;
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    pub(super) fn limit_log(&self, free_bytes: u64) {
+        self.wal.retention.note_free_bytes(free_bytes, self.space.review.is_enabled());
+        if let Some(log) = self.wal.log()
+            && free_bytes != u64::MAX
+        {
+            log.set_size_limit(free_bytes / SEGMENT_SHARE);
+        }
+    }
+
+    pub(in crate::engine) fn memtables_bytes(&self) -> u64 {
+        self.view.load().memtables().map(|m| m.memory_bytes().saturating_sub(m.filter_bytes()) as u64).sum()
+    }
+
+    /// Called by a writer, so that the reserve also holds while no background step looks at it.
+    pub(in crate::engine) fn note_new_segment(&self) {
+        if self.measure_space().left_after(0).is_none() {
+            self.space.log_is_short.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Called at each idle check. Notices that space has come back.
+    pub(in crate::engine) fn poll_free_space(&self) {
+        let plan = self.measure_space();
+        if self.space.log_is_short.load(Ordering::Relaxed)
+            && !self.health.is_out_of_space()
+            && self.wal.log().is_some_and(|log| plan.left_after(log.next_bytes()).is_some())
+        {
+            self.space.log_is_short.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Called after a flush. If the free space is unknown, only a failed allocation lowers the limit of segments, and
+    /// this raises it again slowly.
+    pub(in crate::engine) fn note_log_released(&self) {
+        if self.measure_space().free_bytes == u64::MAX
+            && let Some(log) = self.wal.log()
+        {
+            log.set_size_limit(log.size_limit().saturating_add(log.size_limit() / 64));
+        }
+    }
+
+    /// The bytes of unflushed writes, or of value-log garbage, that the free space allows at a time.
+    #[inline]
+    pub(in crate::engine) fn space_share(&self) -> u64 {
+        self.wal.log().map_or(u64::MAX, |log| log.size_limit().saturating_mul(MEMTABLE_SEGMENTS))
+    }
+
+    /// Whether less than two full memtables fit the disk.
+    #[inline]
+    pub(in crate::engine) fn is_disk_small(&self) -> bool {
+        self.space.last_free_bytes() / 2 < self.options.memtable_bytes as u64
+    }
+
+    /// Whether level 0 has an eighth of the free space of a small disk.
+    #[inline]
+    pub(in crate::engine) fn level0_crowds_disk(&self) -> bool {
+        self.is_disk_small()
+            && !self.space.has_merge_run_out()
+            && !self.health.is_out_of_space()
+            && self.view.load().tables.levels()[0].file_bytes() >= self.space_share()
+    }
+
+    /// Whether the active memtable must be sealed before the next write. While flushes lack space, it may grow to its
+    /// full size, for the deletes that free some.
+    #[inline]
+    pub(in crate::engine) fn is_full(&self, active: &Memtable<I>) -> bool {
+        active.memory_bytes() >= self.options.memtable_bytes
+            || (self.unflushed_bytes(active) >= self.space_share() && !self.health.is_out_of_space())
+    }
+
+    /// The size of a memtable's entries and separated values.
+    #[inline]
+    pub(in crate::engine) fn unflushed_bytes(&self, memtable: &Memtable<I>) -> u64 {
+        let bytes = memtable.memory_bytes().saturating_sub(memtable.filter_bytes()) as u64;
+        if memtable.is_empty() { 0 } else { bytes + memtable.value_bytes() }
+    }
+
+    /// Is the next log segment to be made now?
+    pub(in crate::engine) fn wants_log_segment(&self) -> bool {
+        let Some(log) = self.wal.log().filter(|log| log.wants_next()) else { return false };
+        self.measure_space();
+        let flush_waits = self.has_flush_work() && self.health.is_out_of_space();
+        let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
+        self.space.log_is_short.store(is_short, Ordering::Relaxed);
+        !is_short
+    }
+
+    /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds `commit`.
+    #[inline]
+    pub(in crate::engine) fn wal_reserve_error(&self) -> Option<Error> {
+        if self.level0_crowds_disk() {
+            // The free space may have shrunk since the last background step.
+            if !self.space.is_crowded.swap(true, Ordering::Relaxed) {
+                self.signals.work_ready();
+            }
+            return Some(Error::Busy("a compaction is about to free space"));
+        }
+        self.space.is_crowded.store(false, Ordering::Relaxed);
+        if !self.space.log_is_short.load(Ordering::Relaxed) {
+            return None;
+        }
+        let log = self.wal.log().filter(|log| log.is_running_out())?;
+        // ORDER: before the measurement, which a step that ends meanwhile would outdate.
+        let may_wait = self.may_reclaim();
+        let full = self.refresh_free_space(log.next_bytes()).err()?;
+        Some(if may_wait || self.may_reclaim() { RECLAIMING } else { full })
+    }
+
+    /// Whether batches marked with `use_reserve` may still use the WAL's reserve.
+    pub(in crate::engine) fn is_wal_reserve_shared(&self) -> bool {
+        self.wal.log().is_some_and(|log| !log.is_in_last_eighth())
+    }
+
+    /// Deletes the preallocated WAL segment after a background step ran out of space.
+    pub(in crate::engine) fn release_preallocated(&self) {
+        // The cached budget is stale.
+        self.space.budget_bytes.store(0, Ordering::Relaxed);
+        if let Some(log) = self.wal.log() {
+            self.space.log_is_short.store(true, Ordering::Relaxed);
+            log.drop_next();
+        }
+        self.drop_spare_segments();
+    }
+
+    /// Returns whether that freed space. A spare that cannot be deleted is kept, and the close reports the error.
+    pub(super) fn drop_spare_segments(&self) -> bool {
+        self.wal.log().is_some_and(|log| matches!(log.drop_spares(), Ok(true)))
+    }
+}

@@ -1,0 +1,79 @@
+//! Fits compactions to the free space. On a large disk with space to spare, the options apply unchanged.
+
+use alloc::vec::Vec;
+
+use crate::compact::{BusySet, Choice, Input, PickOptions, Reason};
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::index::MemIndex;
+use crate::read::view::Tables;
+use crate::sync::Ordering;
+use crate::vfs::Vfs;
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// The size at which a compaction ends an output.
+    pub(in crate::engine) fn table_bytes(&self) -> u64 {
+        self.options.table_bytes.min(self.space.plan().file_bytes_max)
+    }
+
+    pub(in crate::engine) fn pick_options(&self) -> PickOptions {
+        let limit = self.space.plan().base_bytes_max;
+        let pick = self.options.pick;
+        PickOptions {
+            base_bytes: pick.base_bytes.min(limit),
+            input_bytes: pick.input_bytes.min(limit),
+            // An ingest set puts off a merge, which then is larger.
+            use_ingest: pick.use_ingest && limit >= pick.base_bytes,
+            ..pick
+        }
+    }
+
+    /// Whether a copy of the inputs would fit.
+    pub(in crate::engine) fn surely_fits(&self, tables: &Tables<V>, choice: &Choice) -> bool {
+        let Choice::Merge { inputs, .. } = choice else { return true };
+        let bytes = inputs
+            .iter()
+            .filter_map(|input| tables.find(input.id))
+            .map(|source| source.table.meta().file_bytes);
+        bytes.sum::<u64>() <= self.output_bytes_max()
+    }
+
+    /// Leaves space for the flushes that run beside a compaction.
+    pub(in crate::engine) fn output_bytes_max(&self) -> u64 {
+        self.space.last_free_bytes() / 4 * 3
+    }
+
+    /// Whether a compaction must wait for the space that another step is about to release.
+    pub(in crate::engine) fn waits_for_room(&self, busy: &BusySet) -> bool {
+        self.space.last_free_bytes() / 4 < self.space.plan().step_bytes
+            && (busy.running() > 0 || self.retired.has_removable() || self.schedule.removing.is_set())
+    }
+
+    /// Whether a table of this size could not be rewritten on a full volume.
+    pub(in crate::engine) fn is_oversized(&self, bytes: u64) -> bool {
+        bytes / 2 > self.space.plan().file_bytes_max
+    }
+
+    /// Turns the move of an oversized table into a merge, which splits it, if that fits the disk.
+    pub(in crate::engine) fn split_oversized(&self, tables: &Tables<V>, choice: Choice) -> Choice {
+        if let Choice::Move { tables: moved, from, to } = &choice
+            && let ([id], false) = (&moved[..], to.ingest)
+            && let Some(bytes) = tables.find(*id).map(|source| source.table.meta().file_bytes)
+            && self.is_oversized(bytes)
+            && bytes < self.space.last_free_bytes() / 2
+        {
+            let inputs = Vec::from([Input { level: from.level, ingest: from.ingest, id: *id }]);
+            return Choice::Merge { inputs, to: *to, reason: Reason::LevelZero };
+        }
+        choice
+    }
+
+    pub(in crate::engine) fn note_merge(&self, result: &Result<()>) {
+        let retry_from = match result {
+            Err(error) if error.is_no_space() => self.measure_space().free_bytes.saturating_mul(2).max(1),
+            Err(_) => return,
+            Ok(()) => 0,
+        };
+        self.space.retry_from_bytes.store(retry_from, Ordering::Relaxed);
+    }
+}

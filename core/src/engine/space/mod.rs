@@ -1,0 +1,207 @@
+//! Disk space. A delete frees space only through flush, compaction and GC, which all write before they delete.
+//!
+//! `policy` has the rule, and this file measures its inputs. The others apply the resulting [`Plan`]:
+//!
+//! | file | applies it to |
+//! |---|---|
+//! | `admission` | writes, ingests and copies that ask for space |
+//! | `review` | the question whether waiting for space can help |
+//! | `log` | the WAL and the memtables |
+//! | `merges` | compactions |
+
+use crate::engine::{Engine, EngineOptions};
+use crate::index::MemIndex;
+use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
+use crate::vfs::Vfs;
+
+mod admission;
+mod log;
+mod merges;
+mod policy;
+mod review;
+#[cfg(test)]
+mod tests;
+
+pub(super) use admission::frees_space;
+pub(super) use policy::{Plan, Room};
+use policy::{Sizes, Usage};
+use review::Review;
+
+/// The plan of the last measurement, and the inputs that cannot be measured.
+pub(crate) struct Space {
+    sizes: Sizes,
+    plan: Mutex<Plan>,
+    /// Copies of the three fields of `plan` that each write reads.
+    free_bytes: AtomicU64,
+    spare_bytes: AtomicU64,
+    slowdown: AtomicU64,
+
+    /// The bytes of the value log that GC could not free when it last looked. Later values are taken for overwrites.
+    live_value_bytes: AtomicU64,
+    /// The free bytes that GC needs, if it then found no victim that fits; otherwise 0.
+    needed_for_gc_bytes: AtomicU64,
+    host_reserve_bytes: AtomicU64,
+    /// The size of a request that does not fit, until it does or a review gives up.
+    wanted_bytes: AtomicU64,
+
+    /// Bytes that may be written before the next measurement.
+    budget_bytes: AtomicU64,
+    /// The last request did not fit.
+    is_short: AtomicBool,
+    /// No WAL segment can be preallocated.
+    log_is_short: AtomicBool,
+    /// Writers wait for a compaction of level 0.
+    is_crowded: AtomicBool,
+    /// If the last merge ran out of space, the free bytes from which it is worth another try; otherwise 0.
+    retry_from_bytes: AtomicU64,
+    review: Review,
+}
+
+impl Space {
+    /// Sets no limit until the first measurement.
+    pub(super) fn new<C>(options: &EngineOptions<C>) -> Self {
+        let sizes = Sizes {
+            table: options.table_bytes,
+            value_segment: options.value_log_segment_bytes,
+            wal_segment: options.wal_segment_bytes,
+        };
+        let plan = Plan::new(&Usage { free: u64::MAX, ..Usage::default() }, &sizes);
+        Self {
+            sizes,
+            plan: Mutex::new(plan),
+            free_bytes: AtomicU64::new(plan.free_bytes),
+            spare_bytes: AtomicU64::new(plan.spare_bytes),
+            slowdown: AtomicU64::new(plan.slowdown),
+            live_value_bytes: AtomicU64::new(u64::MAX),
+            needed_for_gc_bytes: AtomicU64::new(0),
+            host_reserve_bytes: AtomicU64::new(0),
+            wanted_bytes: AtomicU64::new(0),
+            budget_bytes: AtomicU64::new(0),
+            is_short: AtomicBool::new(false),
+            log_is_short: AtomicBool::new(false),
+            is_crowded: AtomicBool::new(false),
+            retry_from_bytes: AtomicU64::new(0),
+            review: Review::default(),
+        }
+    }
+
+    pub(super) fn plan(&self) -> Plan {
+        *self.plan.lock()
+    }
+
+    fn set_plan(&self, plan: Plan) {
+        let mut current = self.plan.lock();
+        *current = plan;
+        self.free_bytes.store(plan.free_bytes, Ordering::Relaxed);
+        self.spare_bytes.store(plan.spare_bytes, Ordering::Relaxed);
+        self.slowdown.store(plan.slowdown, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn last_free_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    fn spare_bytes(&self) -> u64 {
+        self.spare_bytes.load(Ordering::Relaxed)
+    }
+
+    /// [`Plan::slowdown`] as a fraction.
+    #[inline]
+    pub(super) fn slowdown(&self) -> f64 {
+        self.slowdown.load(Ordering::Relaxed) as f64 * 0.001
+    }
+
+    #[inline]
+    pub(super) fn has_merge_run_out(&self) -> bool {
+        self.last_free_bytes() < self.retry_from_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_live_values(&self, bytes: u64) {
+        self.live_value_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_needed_for_gc(&self, free_bytes: u64) {
+        self.needed_for_gc_bytes.store(free_bytes, Ordering::Relaxed);
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// For a host that itself refuses new data below `bytes` of free space. Garbage then leaves that much, and the writes
+    /// that the host has accepted do not wait in [`Engine::poll_space`].
+    #[doc(hidden)]
+    pub fn set_host_reserve(&self, bytes: u64) {
+        self.space.host_reserve_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether the last free space check or background step ran out of space.
+    pub fn is_short_of_space(&self) -> bool {
+        self.space.is_short.load(Ordering::Relaxed) || self.health.is_out_of_space()
+    }
+
+    /// What can be added to the disk before writers wait.
+    #[doc(hidden)]
+    pub fn spare_bytes(&self) -> u64 {
+        self.measure_space().spare_bytes
+    }
+
+    /// Whether writers wait for space, or are refused.
+    pub(super) fn lacks_spare_space(&self) -> bool {
+        self.space.plan().room == Room::Full || self.is_short_of_space()
+    }
+
+    pub(super) fn is_disk_roomy(&self) -> bool {
+        self.space.plan().room >= Room::Roomy
+    }
+
+    /// What writers may add until all pending work should be done, so that its inputs are deleted in time.
+    pub(super) fn space_runway_bytes(&self) -> u64 {
+        if self.is_disk_small() || self.is_short_of_space() { 0 } else { self.space.plan().runway_bytes }
+    }
+
+    /// Asks the file system, and puts the resulting plan into effect.
+    pub(super) fn measure_space(&self) -> Plan {
+        let free_bytes = self.directory.free_bytes();
+        self.limit_log(free_bytes);
+        let plan = Plan::new(&self.usage(free_bytes), &self.space.sizes);
+        if free_bytes > self.space.last_free_bytes().saturating_add(plan.file_bytes_max) {
+            self.space.review.reopen();
+        }
+        self.space.set_plan(plan);
+        if plan.spare_bytes > 0 {
+            self.space.wanted_bytes.store(0, Ordering::Relaxed);
+        }
+        self.vlog.set_size_limit(plan.segment_bytes);
+        if plan.revokes_holds {
+            self.retired.revoke_holds();
+        }
+        plan
+    }
+
+    fn usage(&self, free: u64) -> Usage {
+        let space = &self.space;
+        let log = self.wal.log();
+        let tables = self.view.load().tables.file_bytes();
+        let value_log = self.vlog.file_bytes();
+        let held = self.retired.held_bytes();
+        let kept = space.live_value_bytes.load(Ordering::Relaxed).saturating_add(held);
+        let unmoved = self.gc.unmoved_bytes();
+        let is_gc_behind = unmoved > 0 || self.gc.growth.exceeds_threshold();
+        Usage {
+            free,
+            tables,
+            value_log,
+            garbage: value_log.saturating_sub(kept),
+            memtables: self.memtables_bytes(),
+            wal_segment: log.map_or(0, |log| log.size_limit().min(space.sizes.wal_segment)),
+            held,
+            unmoved,
+            ahead_of_gc: if is_gc_behind { self.gc.growth.appended() } else { 0 },
+            wanted: space.wanted_bytes.load(Ordering::Relaxed),
+            needed_for_gc: space.needed_for_gc_bytes.load(Ordering::Relaxed),
+            host_reserve: space.host_reserve_bytes.load(Ordering::Relaxed),
+            is_replica: log.is_some_and(|log| log.has_groups()),
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! The rule for disk space: a pure function from measured bytes to a [`Plan`].
+//!
+//! ```text
+//! | live data, WAL, files kept for readers | garbage, and a sweep's copies | margin, which ends in the reserve |
+//!                                          '--------- working space -------'
+//!                                          '------------------------------ leftover ---------------------------'
+//! ```
+//!
+//! 1. The *reserve* is enough for one step of reclaiming. Files and steps are sized to fit it.
+//! 2. The working space is half of what is left over beside the reserve, and leaves a margin of an eighth of the volume.
+//!    But it is at least a 14th of the volume, because less costs too many rewrites. Garbage may take two thirds of it.
+//!    A margin below a tenth is not worth small sweeps, and fades away.
+//! 3. Writers slow down if they outrun GC into the margin, or into the space that a running sweep needs.
+//! 4. Close to the reserve they wait while anything can be reclaimed. They are refused only at the reserve.
+
+/// Garbage below this fraction of the stored bytes is never worth its price.
+const GARBAGE_SHARE_MIN: u64 = 64;
+const WORKING_SHARE_MIN: u64 = 14;
+/// The margin should have this fraction of the volume. Writers do not slow down for more.
+const DEFENDED_SHARE: u64 = 8;
+const FADING_SHARE: u64 = 10;
+/// Writers are slowest after taking this fraction of the margin.
+const OVERRUN_SHARE: u64 = 8;
+/// In thousandths: see [`Plan::slowdown`].
+pub(super) const SLOWDOWN_MAX: u64 = 4000;
+
+/// A table or value-log segment takes at most this fraction of the volume.
+const FILE_SHARE: u64 = 64;
+const FILE_BYTES_MIN: u64 = 128 << 10;
+/// Segments grow with the data from this size on, so that a sweep can take just the oldest part of the value log.
+const SEGMENT_BYTES_MIN: u64 = 8 << 20;
+const SEGMENT_SHARE: u64 = 32;
+/// A step needs this fraction of the stored bytes, up to [`STEP_TABLES`] full tables or [`STEP_SEGMENTS`].
+const STEP_SHARE: u64 = 8;
+const STEP_TABLES: u64 = 8;
+const STEP_SEGMENTS: u64 = 2;
+/// A compaction reads up to this many times `base_bytes`.
+const STEP_BASES: u64 = 4;
+/// For the manifest and the first WAL segment of the next open.
+const OPEN_BYTES: u64 = 1 << 20;
+
+/// The file sizes that the options ask for, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sizes {
+    pub table: u64,
+    pub value_segment: u64,
+    pub wal_segment: u64,
+}
+
+/// What was measured, in bytes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Usage {
+    /// [`u64::MAX`] if the file system does not say.
+    pub free: u64,
+    pub tables: u64,
+    pub value_log: u64,
+    /// The part of `value_log` that GC could free.
+    pub garbage: u64,
+    pub memtables: u64,
+    /// The size of the next WAL segment, at most.
+    pub wal_segment: u64,
+    /// Obsolete files that readers and backups keep.
+    pub held: u64,
+    /// Live values that the running sweep has yet to copy.
+    pub unmoved: u64,
+    /// Values written since GC last looked, if it is now running or due.
+    pub ahead_of_gc: u64,
+    /// The largest request that waits for space.
+    pub wanted: u64,
+    /// The free space that GC needs, if it last found no victim that fits; otherwise 0.
+    pub needed_for_gc: u64,
+    /// The host itself refuses new data below this free space.
+    pub host_reserve: u64,
+    /// A cluster node must apply what is committed, so only its host can reserve a step.
+    pub is_replica: bool,
+}
+
+/// How much a freed byte is worth.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::engine) enum Room {
+    /// Nothing is spare, so garbage goes at any price.
+    Full,
+    /// Garbage is limited by the disk.
+    Tight,
+    /// The database could double.
+    Roomy,
+    /// It could triple, so GC also copies values that a checkpoint keeps.
+    Ample,
+}
+
+/// What follows from a [`Usage`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::engine) struct Plan {
+    pub room: Room,
+    pub free_bytes: u64,
+    pub stored_bytes: u64,
+    /// New data that would leave less than this free is refused.
+    pub reserve_bytes: u64,
+    /// What writers may add before they wait.
+    pub spare_bytes: u64,
+    /// The delay of writers, in thousandths of the backlog at which level 0 would stop them.
+    pub slowdown: u64,
+    /// What writers may add until all pending work should be done. The pace follows from it.
+    pub runway_bytes: u64,
+
+    /// The dead values that may stay.
+    pub garbage_bytes_max: u64,
+    /// The values that upper levels may have. What those overwrite is garbage that GC cannot see yet.
+    pub hidden_bytes_max: u64,
+    /// The live values that a new sweep may copy.
+    pub sweep_bytes_max: u64,
+    /// The same for a sweep of one segment, which cannot be divided.
+    pub victim_bytes_max: u64,
+    /// What such a sweep leaves for the flushes and for one table.
+    beside_victim_bytes: u64,
+    /// A segment with more live bytes should be split while it still fits.
+    pub split_bytes: u64,
+    /// Obsolete files keep enough space for writers to wait for them.
+    pub is_much_held: bool,
+    /// They keep so much that backups and running checkpoints lose them.
+    pub revokes_holds: bool,
+
+    /// The free space that one compaction or collection needs.
+    pub step_bytes: u64,
+    /// The limit of the base level, and of a compaction's upper inputs.
+    pub base_bytes_max: u64,
+    /// The limit of a new table.
+    pub file_bytes_max: u64,
+    /// The size of a new value-log segment.
+    pub segment_bytes: u64,
+}
+
+impl Plan {
+    pub(super) fn new(usage: &Usage, sizes: &Sizes) -> Self {
+        let free = usage.free;
+        let stored = usage.tables + usage.value_log;
+        let volume = free.saturating_add(stored);
+
+        // Rule 1.
+        let file_max = (volume / FILE_SHARE).max(FILE_BYTES_MIN);
+        let segment_max = sizes.value_segment.min(file_max);
+        let segment = match free {
+            u64::MAX => segment_max,
+            _ => segment_max.min((stored / SEGMENT_SHARE).max(SEGMENT_BYTES_MIN)),
+        };
+        let table_step = sizes.table.saturating_mul(STEP_TABLES);
+        let value_step = (segment_max * STEP_SEGMENTS).min(usage.value_log);
+        let step = table_step.max(value_step).min(stored / STEP_SHARE);
+        let reserved_step = if usage.is_replica { 0 } else { step };
+        let reserve = usage.memtables + reserved_step + OPEN_BYTES.min(sizes.wal_segment);
+
+        // Rule 4.
+        let spare = spare_bytes(usage, reserve);
+        let usable = spare.saturating_sub(usage.host_reserve);
+
+        // Rule 2.
+        let leftover = free.saturating_add(usage.garbage);
+        let defended = volume / DEFENDED_SHARE;
+        let half = leftover.saturating_sub(reserve) / 2;
+        let working = half.min(leftover.saturating_sub(defended)).max(volume / WORKING_SHARE_MIN);
+        let margin = fade(leftover.saturating_sub(working), volume / FADING_SHARE);
+        let garbage_min = stored / GARBAGE_SHARE_MIN;
+        // Garbage that has taken the margin must still be able to leave.
+        let copies = free.saturating_sub(margin).max(working / 5);
+        let sweep_max = copies.min(unclaimed_bytes(usage) / 2);
+        let beside_victim = usage.memtables + usage.tables.min(sizes.table);
+        let victim_max = free.saturating_sub(beside_victim) / 16 * 15;
+
+        Self {
+            room: Room::of(usable, stored),
+            free_bytes: free,
+            stored_bytes: stored,
+            reserve_bytes: reserve,
+            spare_bytes: spare,
+            slowdown: slowdown(usage, margin.min(defended)),
+            runway_bytes: usable / 8,
+            garbage_bytes_max: (working / 3 * 2).min(usable).max(garbage_min),
+            hidden_bytes_max: (working / 3).min(usable).max(garbage_min),
+            // While earlier victims are still being read, a sweep only takes space.
+            sweep_bytes_max: sweep_max.saturating_sub(usage.held),
+            victim_bytes_max: if usage.held == 0 { victim_max } else { 0 },
+            beside_victim_bytes: beside_victim,
+            split_bytes: (free / 4).max(segment * STEP_SEGMENTS),
+            is_much_held: usage.held > garbage_min.min(free / 4),
+            revokes_holds: free < usage.held.min(usage.held / 8 + reserve * 4),
+            step_bytes: step,
+            base_bytes_max: (free.max(step) / STEP_BASES).max(2 * FILE_BYTES_MIN),
+            file_bytes_max: file_max,
+            segment_bytes: segment,
+        }
+    }
+
+    /// The free space with which a segment of `live_bytes` can be collected.
+    pub const fn free_bytes_for_victim(&self, live_bytes: u64) -> u64 {
+        live_bytes.div_ceil(15) * 16 + self.beside_victim_bytes
+    }
+
+    /// What is left beside the reserve after `bytes` of new data; `None` if those are refused.
+    pub fn left_after(&self, bytes: u64) -> Option<u64> {
+        self.free_bytes.checked_sub(self.reserve_bytes)?.checked_sub(bytes)
+    }
+}
+
+impl Room {
+    const fn of(usable: u64, stored: u64) -> Self {
+        match usable {
+            0 => Self::Full,
+            _ if usable <= stored => Self::Tight,
+            _ if usable / 2 <= stored => Self::Roomy,
+            _ => Self::Ample,
+        }
+    }
+}
+
+/// Below `from`, the result falls three times as fast as `bytes`.
+const fn fade(bytes: u64, from: u64) -> u64 {
+    bytes.saturating_sub(2 * from.saturating_sub(bytes))
+}
+
+fn spare_bytes(usage: &Usage, reserve: u64) -> u64 {
+    // Two WAL segments are for the writers that cannot wait.
+    let needed = (reserve + usage.unmoved).saturating_add(usage.wal_segment.saturating_mul(2));
+    // The reserve has a fixed limit. Sweeps within it would rewrite all tables of a large database for one segment.
+    let for_sweeps = usage.tables.min(usage.value_log / 16);
+    let spare = usage.free.saturating_sub(needed.max(for_sweeps));
+    // Writes must not take what is being freed for a large request, or what an operator has freed for GC.
+    if usage.wanted > spare || (1..=usage.free).contains(&usage.needed_for_gc) { 0 } else { spare }
+}
+
+/// The free space that neither flushes nor the host need. Sweeps enter the host's reserve only if they would be too small.
+fn unclaimed_bytes(usage: &Usage) -> u64 {
+    let free = usage.free.saturating_sub(usage.memtables);
+    free.saturating_sub(usage.host_reserve).max(usage.host_reserve.min(free))
+}
+
+/// Rule 3.
+fn slowdown(usage: &Usage, margin: u64) -> u64 {
+    let missing = margin.saturating_sub(usage.free.saturating_sub(usage.unmoved));
+    // If another program took the margin, moderate writers do not pay for that.
+    let overrun = missing.min(usage.ahead_of_gc);
+    let for_margin = overrun.saturating_mul(SLOWDOWN_MAX) / (margin / OVERRUN_SHARE).max(1);
+    // From 0 while the sweep needs half of the free space, to 1000 when it needs all.
+    let for_sweep = (usage.unmoved.saturating_mul(2000) / usage.free.max(1)).saturating_sub(1000);
+    for_margin.min(SLOWDOWN_MAX).max(for_sweep.min(1000))
+}

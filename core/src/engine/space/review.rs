@@ -1,0 +1,140 @@
+//! Decides whether waiting for space can help.
+//!
+//! It can while a step runs that deletes files. If none does, a *review* starts the next thing that frees space: a flush,
+//! taking back the files that backups hold, a sweep, and at last the log that followers retain. If it finds nothing, nobody
+//! waits until the tree has changed or space has come back.
+
+use crate::engine::{Engine, GcTick};
+use crate::error::{Error, Result};
+use crate::index::MemIndex;
+use crate::sync::{AtomicBool, AtomicU64, Ordering};
+use crate::vfs::Vfs;
+
+/// A review flushes a memtable that has this fraction of its limit.
+const FLUSHED_SHARE: u64 = 4;
+/// Writers are told this often to wait for a reader or another writer, which may never finish.
+const POLLS_MAX: u64 = 20;
+
+#[derive(Default)]
+pub(super) struct Review {
+    /// See [`Engine::enable_space_reviews`].
+    is_enabled: AtomicBool,
+    collects: AtomicBool,
+    is_due: AtomicBool,
+    /// The [`Engine::review_stamp`] at which nothing was left to reclaim; otherwise 0.
+    exhausted_at: AtomicU64,
+    /// See [`POLLS_MAX`]. It restarts when files are deleted.
+    polls: AtomicU64,
+}
+
+impl Review {
+    /// Called when space has come back, with which more may be reclaimed.
+    pub(super) fn reopen(&self) {
+        self.exhausted_at.store(0, Ordering::Release);
+        self.polls.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Relaxed)
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// For a host that runs all background work while a writer waits. With `collects`, a review may start value-log GC.
+    #[doc(hidden)]
+    pub fn enable_space_reviews(&self, collects: bool) {
+        self.space.review.collects.store(collects, Ordering::Relaxed);
+        self.space.review.is_enabled.store(true, Ordering::Relaxed);
+    }
+
+    pub(in crate::engine) fn claim_review(&self) -> bool {
+        self.space.review.is_due.swap(false, Ordering::AcqRel)
+    }
+
+    /// Names the state that a review is about: the tree, the oldest snapshot in it, and whether the headroom is used up.
+    pub(in crate::engine) fn review_stamp(&self) -> u64 {
+        let oldest = self.snapshots.oldest().0.min(self.flushed_seq());
+        2 * (self.view.load().id + oldest.0) + 1 + u64::from(self.is_short_of_space())
+    }
+
+    /// Whether a writer that lacks space is to wait. Asks for a review if that is unknown.
+    pub(in crate::engine) fn may_reclaim(&self) -> bool {
+        let review = &self.space.review;
+        if self.health.is_out_of_space() || self.health.check_writable().is_err() {
+            return false;
+        }
+        if self.is_freeing_space() {
+            return true;
+        }
+        if !review.is_enabled() {
+            return false;
+        }
+        let may_poll = || review.polls.fetch_add(1, Ordering::Relaxed) < POLLS_MAX;
+        if let Some(barrier) = self.gc.sweep_barrier() {
+            // The sweep may be waiting for this very writer.
+            return self.in_flight.passed(barrier) || may_poll();
+        }
+        if review.exhausted_at.load(Ordering::Acquire) != self.review_stamp() || self.is_flush_worthwhile() {
+            if !review.is_due.swap(true, Ordering::AcqRel) {
+                self.signals.work_ready();
+            }
+            return true;
+        }
+        self.space.plan().is_much_held && may_poll()
+    }
+
+    /// Whether a background step is about to delete files. It cannot take long: its output must fit the little space left.
+    fn is_freeing_space(&self) -> bool {
+        let schedule = &self.schedule;
+        self.has_flush_work()
+            || schedule.flushing.is_set()
+            || schedule.merges.load(Ordering::Acquire) > 0
+            || self.retired.has_removable()
+            || schedule.removing.is_set()
+    }
+
+    /// A flush releases the WAL, and shows what the memtable has overwritten.
+    fn is_flush_worthwhile(&self) -> bool {
+        self.unflushed_bytes(&self.view.load().active) >= self.space_share() / FLUSHED_SHARE
+    }
+
+    /// Starts whatever else frees space, since no compaction was left at `stamp`.
+    pub(in crate::engine) fn review_space(&self, stamp: u64) -> Result<()> {
+        if self.is_flush_worthwhile() {
+            return match self.rotate_memtable() {
+                Err(Error::Busy(_)) => Ok(()),
+                rotated => rotated,
+            };
+        }
+        if self.lacks_spare_space() && self.measure_space().is_much_held {
+            self.retired.revoke_holds();
+            self.remove_retired()?;
+        }
+        self.measure_space();
+        if !self.space.review.collects.load(Ordering::Relaxed) || self.gc_tick()? == GcTick::Nothing {
+            self.release_retained_log()?;
+            self.space.review.exhausted_at.store(stamp, Ordering::Release);
+            self.space.wanted_bytes.store(0, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Followers lose their log last, just before a write would be refused.
+    fn release_retained_log(&self) -> Result<()> {
+        if self.is_short_of_space() && self.wal.retention.bytes() > 0 {
+            self.wal.retention.release_before(self.flush_floor(None));
+            self.advance_log_floor()?;
+            self.measure_space();
+        }
+        Ok(())
+    }
+
+    /// Called after files were deleted.
+    pub(in crate::engine) fn note_space_freed(&self) {
+        self.space.review.reopen();
+        if self.is_disk_small() || !self.is_disk_roomy() || self.is_short_of_space() || self.has_collections()
+        {
+            self.measure_space();
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! A dump on the database's disk asks for its space as a write does: garbage yields to it, and the reserve does not.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::store::backend::Backend;
+
+/// Asks before each write, so it belongs behind a buffer.
+pub(super) struct Admitted<'a, W> {
+    pub out: W,
+    pub backend: &'a dyn Backend,
+    pub dir: &'a Path,
+    pub stop: &'a AtomicBool,
+}
+
+impl<W> Admitted<'_, W> {
+    /// Makes room for a whole dump. Once its scans have begun, they keep the garbage.
+    pub fn prepare(&self) -> io::Result<()> {
+        match self.backend.copy_bytes_in_reach().map(|bytes| self.admit(bytes)) {
+            // The size is an estimate, so only the writes themselves are refused.
+            Some(Err(error)) if !error.is_no_space() => Err(io::Error::other(error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn admit(&self, bytes: u64) -> nokv_core::Result<()> {
+        self.backend.admit_copy(self.dir, bytes, &|| self.stop.load(Ordering::Relaxed))
+    }
+}
+
+impl<W: Write> Write for Admitted<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.admit(bytes.len() as u64).map_err(io::Error::other)?;
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
