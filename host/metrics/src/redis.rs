@@ -2,16 +2,19 @@
 
 use std::fmt::Write;
 
-use nokv_db::stats::{RedisMetrics, RedisWait};
+use nokv_db::stats::{RedisMetrics, RedisReplication, RedisWait};
 
 use super::histogram;
 use super::prometheus::sample;
 
-/// Appends the latencies of a Redis server's commands, and the waits of its requests.
+/// Appends the latencies of a Redis server's commands, its replication, and the waits of its requests.
 pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
     let Some(redis) = redis else { return };
     let help = "Execution time of Redis commands, as in INFO latencystats.";
     histogram::render(text, "nokv_redis_command_duration_seconds", help, "command", &redis.histograms());
+    if let Some(replication) = redis.replication() {
+        render_replication(text, replication);
+    }
     let waits = redis.waits();
     if waits.by_cause.is_empty() {
         return;
@@ -62,5 +65,44 @@ pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
                 &value.to_string(),
             );
         }
+    }
+}
+
+fn render_replication(text: &mut String, of: RedisReplication) {
+    for (name, kind, help, value) in [
+        (
+            "nokv_redis_master_link_down",
+            "gauge",
+            "1 on a replica that does not follow its master.",
+            of.is_link_down.into(),
+        ),
+        ("nokv_redis_replicas", "gauge", "Replicas that follow this server.", of.replicas),
+        (
+            "nokv_redis_replica_lag_bytes",
+            "gauge",
+            "Writes that the slowest replica has not acknowledged.",
+            of.lag_bytes,
+        ),
+        (
+            "nokv_redis_replica_lag_seconds",
+            "gauge",
+            "Age of the oldest write that a replica has not acknowledged.",
+            of.lag_seconds,
+        ),
+        (
+            "nokv_redis_full_syncs_total",
+            "counter",
+            "Full syncs begun, as a master or as a replica.",
+            of.full_syncs,
+        ),
+        (
+            "nokv_redis_backlog_disk_bytes",
+            "gauge",
+            "The part of the replication backlog that is on disk.",
+            of.backlog_disk_bytes,
+        ),
+    ] {
+        // Writing to a string does not fail.
+        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
     }
 }

@@ -87,6 +87,9 @@ pub enum Supervised {
     Auto,
 }
 
+pub(crate) const REPLICA_OUTPUT: OutputLimit =
+    OutputLimit { hard: 256 << 20, soft: 64 << 20, soft_seconds: 60 };
+
 /// Limits on a client's pending output: `client-output-buffer-limit`. A size of 0 means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OutputLimit {
@@ -347,7 +350,7 @@ impl Default for Config {
             output: OutputLimits {
                 normal: OutputLimit::default(),
                 pubsub: OutputLimit { hard: 32 << 20, soft: 8 << 20, soft_seconds: 60 },
-                replica: OutputLimit { hard: 256 << 20, soft: 64 << 20, soft_seconds: 60 },
+                replica: REPLICA_OUTPUT,
             },
             query_bytes_max: 1 << 30,
             bulk_bytes_max: 512 << 20,

@@ -64,6 +64,21 @@ pub struct RedisWaits {
     pub longest_pause_ms: u64,
 }
 
+/// The replication links of a single Redis server.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RedisReplication {
+    /// It is a replica, and does not follow its master's stream.
+    pub is_link_down: bool,
+    /// Its replicas that do, and the greatest lag among them.
+    pub replicas: u64,
+    pub lag_bytes: u64,
+    pub lag_seconds: u64,
+    /// Sent or received.
+    pub full_syncs: u64,
+    pub backlog_disk_bytes: u64,
+}
+
 /// The clients that wait for one cause, and the time that all have waited for it.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]

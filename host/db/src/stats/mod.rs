@@ -27,7 +27,9 @@ pub use extra::{
     MemtableSnapshot, PinSnapshot, PinsSnapshot, RecoverySnapshot, SegmentBytes, SeqSnapshot, SpaceSnapshot,
     StallSnapshot, ValueLogHotSnapshot,
 };
-pub use front::{CommandTimes, LatencyHistogram, RedisCommands, RedisWait, RedisWaits, SlowCommand};
+pub use front::{
+    CommandTimes, LatencyHistogram, RedisCommands, RedisReplication, RedisWait, RedisWaits, SlowCommand,
+};
 pub use health::Health;
 pub use hot_key::HotKeyStat;
 pub use snapshot::{
@@ -70,6 +72,12 @@ pub trait RedisMetrics: Send + Sync {
     #[doc(hidden)]
     fn waits(&self) -> RedisWaits {
         RedisWaits::default()
+    }
+
+    /// `None` by default, and on a gateway.
+    #[doc(hidden)]
+    fn replication(&self) -> Option<RedisReplication> {
+        None
     }
 }
 

@@ -175,6 +175,9 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("total_net_output_bytes:{}", counters.bytes_out));
     line(out, format_args!("rejected_connections:{}", counters.refused));
     // The names of Redis and of Valkey.
+    line(out, format_args!("sync_full:{}", state.syncs.full));
+    line(out, format_args!("sync_partial_ok:{}", state.syncs.partial));
+    line(out, format_args!("sync_partial_err:{}", state.syncs.partial_refused));
     line(out, format_args!("expired_subkeys:{expired_fields}"));
     line(out, format_args!("expired_fields:{expired_fields}"));
     line(out, format_args!("expired_keys:{}", counters.expired));
@@ -234,6 +237,10 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         if state.remote_statistics().is_some_and(|remote| remote.is_standby) {
             line(out, format_args!("nokv_repl_offsets_estimated:1"));
         }
+        if of.link.state == LinkState::Syncing {
+            line(out, format_args!("master_sync_read_bytes:{}", state.syncs.received_bytes));
+            line(out, format_args!("master_sync_last_io_seconds_ago:{}", ago(of.link.heard)));
+        }
         if !is_up {
             line(out, format_args!("master_link_down_since_seconds:{}", ago(of.link.down_since)));
         }
@@ -257,8 +264,8 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         let good = replicas.iter().filter(|of| of.is_online && (lag == 0 || of.silent_seconds <= lag));
         line(out, format_args!("min_slaves_good_slaves:{}", good.count()));
     }
-    for (at, of) in replicas.iter().enumerate() {
-        let state = if of.is_online { "online" } else { "wait_bgsave" };
+    for (at, (of, (_, replica))) in replicas.iter().zip(state.replicas()).enumerate() {
+        let state = replica.state();
         let (port, offset, lag) = (of.port, of.offset, of.silent_seconds);
         line(
             out,
@@ -276,7 +283,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("second_repl_offset:{second_offset}"));
     line(out, format_args!("repl_backlog_active:{}", u8::from(of.backlog.is_some())));
     line(out, format_args!("repl_backlog_size:{}", settings.backlog_bytes));
-    let (first, length) = of.backlog.as_ref().map_or((0, 0), |backlog| (backlog.start() + 1, backlog.len()));
+    let (first, length) = state.backlog_start().map_or((0, 0), |start| (start + 1, of.offset - start));
     line(out, format_args!("repl_backlog_first_byte_offset:{first}"));
     line(out, format_args!("repl_backlog_histlen:{length}"));
     Ok(())

@@ -1,14 +1,11 @@
 //! Replication commands, such as `REPLICAOF`, `ROLE`, `WAIT`, `REPLCONF` and `PSYNC`.
 
-use nokv_core::formats::redis::SYSTEM_MASTER;
-
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
 use crate::replication::replicas::Shown;
+use crate::replication::role::Role;
 use crate::replication::{LinkState, master};
-use crate::server::oom;
 use crate::server::remote::Change;
-use crate::store::backend::Table;
 
 const SERVER: Command = Command { group: "server", ..Command::NEW };
 const ADMIN: Flags = Flags::ADMIN.and(Flags::NO_SCRIPT);
@@ -163,15 +160,10 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
         return call.change(Change::Promote { is_forced: !is_no_one }).map(|()| Reply::Ok);
     }
     if is_no_one {
-        if call.state.config.replicated.master.take().is_some() {
-            oom::follow_role(&call.state.config);
-            call.state.replication.promoted();
-            call.state.replication.changed.notify_one();
+        if call.state.is_replica() {
+            call.state.set_role(call.keys, Role::Master)?;
             tracing::info!("this server is a master now");
             call.state.warn_of_sentinels(call.client);
-        }
-        if call.keys.txn().get(Table::System, SYSTEM_MASTER)?.is_some() {
-            call.keys.txn().delete(Table::System, SYSTEM_MASTER);
         }
         return Ok(Reply::Ok);
     }
@@ -184,13 +176,9 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
         call.change(Change::Follow(master, &mut is_followed))?;
         return Ok(if is_followed { already } else { Reply::Ok });
     }
-    let master = Some(master);
-    if call.state.config.replicated.master == master {
+    if call.state.config.replicated.master.as_ref() == Some(&master) {
         return Ok(already);
     }
-    call.state.config.replicated.master = master;
-    oom::follow_role(&call.state.config);
-    call.state.replication.changed.notify_one();
-    call.state.unblock_for_master();
+    call.state.set_role(call.keys, Role::Replica(master))?;
     Ok(Reply::Ok)
 }

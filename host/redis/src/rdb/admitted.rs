@@ -1,20 +1,25 @@
 //! A dump on the database's disk asks for its space as a write does: garbage yields to it, and the reserve does not.
 
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::store::backend::Backend;
 
 /// Asks before each write, so it belongs behind a buffer.
-pub(super) struct Admitted<'a, W> {
+pub(crate) struct Admitted<'a, W> {
     pub out: W,
-    pub backend: &'a dyn Backend,
-    pub dir: &'a Path,
-    pub stop: &'a AtomicBool,
+    backend: Arc<dyn Backend>,
+    dir: PathBuf,
+    stop: &'a AtomicBool,
 }
 
-impl<W> Admitted<'_, W> {
+impl<'a, W> Admitted<'a, W> {
+    pub fn new(out: W, backend: &Arc<dyn Backend>, dir: &Path, stop: &'a AtomicBool) -> Self {
+        Self { out, backend: backend.clone(), dir: dir.to_owned(), stop }
+    }
+
     /// Makes room for a whole dump. Once its scans have begun, they keep the garbage.
     pub fn prepare(&self) -> io::Result<()> {
         match self.backend.copy_bytes_in_reach().map(|bytes| self.admit(bytes)) {
@@ -24,8 +29,8 @@ impl<W> Admitted<'_, W> {
         }
     }
 
-    fn admit(&self, bytes: u64) -> nokv_core::Result<()> {
-        self.backend.admit_copy(self.dir, bytes, &|| self.stop.load(Ordering::Relaxed))
+    pub fn admit(&self, bytes: u64) -> nokv_core::Result<()> {
+        self.backend.admit_copy(&self.dir, bytes, &|| self.stop.load(Ordering::Relaxed))
     }
 }
 

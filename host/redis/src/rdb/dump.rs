@@ -33,7 +33,7 @@ pub struct Source {
     /// The kind of server that must be able to load the file, which decides the RDB dialect.
     pub target: Target,
     view: Box<dyn View>,
-    pub(super) backend: Arc<dyn Backend>,
+    pub(crate) backend: Arc<dyn Backend>,
     /// Unix time minus the time of the store's clock.
     clock_offset_ms: i64,
     now: u64,

@@ -1,7 +1,7 @@
 //! Redis' snapshot files: they are read by [`mod@file`], stored by [`load`] and written by [`dump`]. The
 //! encoding of single values, which DUMP and RESTORE share with them, is in [`nokv_redis_data::rdb`].
 
-mod admitted;
+pub(crate) mod admitted;
 pub mod dump;
 pub mod file;
 pub mod functions;

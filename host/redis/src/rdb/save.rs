@@ -121,7 +121,7 @@ fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> A
     let temporary = PathBuf::from(name);
     let written = create_private(&temporary).map_err(failed).and_then(|file| {
         let dir = path.parent().unwrap_or(Path::new(""));
-        let admitted = Admitted { out: BulkFile::new(file), backend: &*source.backend, dir, stop };
+        let admitted = Admitted::new(BulkFile::new(file), &source.backend, dir, stop);
         admitted.prepare().map_err(failed)?;
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, admitted);
         let written = write(source, &mut out, stop)?;
@@ -146,7 +146,7 @@ pub(crate) fn create_private(path: &Path) -> std::io::Result<File> {
         let _ = std::fs::remove_file(path);
     }
     let mut options = File::options();
-    options.write(true).create(true).truncate(true);
+    options.read(true).write(true).create(true).truncate(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options.open(path)

@@ -5,31 +5,20 @@
 //!   +CONTINUE     the stream resumes
 //!   +FULLRESYNC   a dump, then the stream
 //! ```
-//! A full sync replaces the data only once the dump is complete:
-//!
-//! ```text
-//! a. receive the dump into `replica.rdb.tmp`   crash or disconnect: the data is unchanged
-//! b. validate, sync and rename it              the same; the next full sync overwrites the file
-//! c. load it into the database                 crash: repeated before serving, see `rdb::start`
-//! ```
-//! During c the server answers `LOADING`. `REPLICAOF` does not cancel c, because partial data is useless.
 
 use std::convert::Infallible;
-use std::fs::File;
-use std::io::Write;
-use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use nokv_core::write_back::WriteBack;
-use nokv_db::internal::{BulkFile, WritePace, within_budget};
+use nokv_db::internal::{WritePace, within_budget};
 use tokio::io::AsyncReadExt;
 
 use super::LinkState;
 use super::apply::{Applied, Master};
-use super::backlog::Backlog;
-use super::load::{fill_from, keep};
 use super::pause::Pause;
+use super::read_ahead::ReadAhead;
+use super::receive::full_sync;
+use super::role::UNSTORED_BYTES_MAX;
 pub use super::wire::Wire;
 use crate::config::SyncPolicy;
 use crate::server::connection::Shared;
@@ -47,9 +36,9 @@ pub const READ_BYTES: usize = 64 << 10;
 /// A larger buffer is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 /// The polling interval while waiting for a script to end.
-const BUSY_PAUSE: Duration = Duration::from_millis(10);
+pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// The length of a diskless transfer's EOF mark, and of a replication id.
-const MARK_BYTES: usize = 40;
+pub(super) const MARK_BYTES: usize = 40;
 
 /// Prefixes of authentication errors: `masterauth` is wrong or missing.
 const LOGIN_ERRORS: [&str; 2] = ["the master refuses masterauth: ", "the master refuses: NOAUTH"];
@@ -87,11 +76,13 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             continue;
         };
         let ended = tokio::select! {
-            Err(ended) = follow(&shared, &host, port) => ended,
+            // ORDER: after a change of the role, the old link must not run once more.
+            biased;
             () = changed.notified() => {
                 rejected = None;
                 continue;
             }
+            Err(ended) = follow(&shared, &host, port) => ended,
         };
         let wait = {
             let link = &mut shared.server.borrow_mut().state.replication.link;
@@ -135,9 +126,9 @@ pub(crate) async fn run(shared: Rc<Shared>) {
 }
 
 async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Result<Infallible, Ended> {
-    let (mut wire, full_sync) = handshake(shared, host, port).await?;
-    if let Some((id, offset)) = full_sync {
-        first_copy(shared, &mut wire, &id, offset).await?;
+    let (mut wire, dump_position) = handshake(shared, host, port).await?;
+    if let Some((id, offset)) = dump_position {
+        full_sync(shared, &mut wire, &id, offset).await?;
     }
     take_stream(shared, &mut wire).await
 }
@@ -200,10 +191,7 @@ pub async fn handshake(
         }
         ["+CONTINUE"] => {}
         ["+CONTINUE", id] if id.len() == MARK_BYTES => {
-            let of = &mut shared.server.borrow_mut().state.replication;
-            if of.id != id {
-                of.before = Some((std::mem::replace(&mut of.id, id.to_owned()), of.offset));
-            }
+            shared.server.borrow_mut().state.continue_history_as(id)
         }
         ["+FULLRESYNC", id, offset] if id.len() == MARK_BYTES => {
             let offset =
@@ -247,19 +235,27 @@ impl Synced {
     }
 }
 
+/// Only writes store the position by themselves. `stored` is the offset at which this last did; `None` on a new link, which
+/// may have brought a new id.
+fn store_position_if_due(server: &mut Server, stored: &mut Option<u64>) -> Followed<()> {
+    let offset = server.state.replication.offset;
+    if stored.is_none_or(|stored| offset - stored >= UNSTORED_BYTES_MAX) && !server.are_writes_stopped() {
+        server.store_position().map_err(|error| format!("cannot store the replication offset: {error}"))?;
+        *stored = Some(offset);
+    }
+    Ok(())
+}
+
 /// Applies the master's stream as it arrives. `CLIENT PAUSE` delays it.
 async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible, Ended> {
     let mut master = {
         let server = &mut *shared.server.borrow_mut();
         let of = &mut server.state.replication;
-        of.is_anchored = true;
-        if of.backlog.is_none() {
-            of.backlog = Some(Backlog::new(of.offset));
-        }
+        debug_assert!(of.is_anchored && of.backlog.is_some());
         of.link.state = LinkState::Up;
         (of.link.down_since, of.link.failure) = (None, None);
         of.link.heard = Some(Instant::now());
-        let db = of.db.unwrap_or(0);
+        let db = *of.db.get_or_insert(0);
         tracing::info!(offset = of.offset, "this replica follows its master");
         Master::new(server, db)
     };
@@ -270,14 +266,21 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
     let mut synced = Synced::default();
     // Consumed bytes of the input. They are removed once they reach half of it, to amortize copying.
     let mut taken = 0;
+    let mut read_ahead = ReadAhead::default();
+    let mut stored = None;
     loop {
-        let bytes = wire.input.get(taken..).unwrap_or_default();
+        let unapplied = wire.input.get(taken..).unwrap_or_default();
+        let bytes = read_ahead.prepare(shared, &master, unapplied).await;
+        let is_cut = bytes.len() < unapplied.len();
         let is_paused = shared.server.borrow().state.pause.is_some();
         let is_stalled = shared.server.borrow().keys.txn_ref().backend().write_pace() != WritePace::Free;
-        let applied = match is_paused || is_stalled {
-            true => Applied { taken: 0, is_more: false },
-            false => master.apply(&mut shared.server.borrow_mut(), bytes).map_err(rejected)?,
-        };
+        let mut applied = Applied { taken: 0, is_more: false };
+        if !is_paused && !is_stalled && !shared.server.borrow().is_busy() {
+            let server = &mut *shared.server.borrow_mut();
+            applied = master.apply(server, bytes).map_err(rejected)?;
+            applied.is_more |= is_cut;
+            store_position_if_due(server, &mut stored).map_err(rejected)?;
+        }
         taken += applied.taken;
         {
             let of = &mut shared.server.borrow_mut().state.replication;
@@ -327,85 +330,4 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             }
         }
     }
-}
-
-/// Performs a full sync: receives, validates and loads the dump.
-async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64) -> Followed<()> {
-    let dir = {
-        let state = &mut shared.server.borrow_mut().state;
-        state.replication.link.state = LinkState::Syncing;
-        state.replication.link.copied = Some(Instant::now());
-        state.dir().map_err(|error| error.to_string())?
-    };
-    if dir.as_os_str().is_empty() {
-        return Err("a replica needs a directory (dir) for the master's data".to_owned());
-    }
-    tracing::info!(offset, "the master sends all its data");
-    let arriving = dir.join(format!("{SYNC_FILE}.tmp"));
-    receive(shared, wire, &arriving, crate::rdb::save::create_private).await?;
-    let path = dir.join(SYNC_FILE);
-    let skips = shared.server.borrow().state.config.skips_unsupported();
-    let checked = tokio::task::spawn_blocking(move || keep(&arriving, &path, skips));
-    wire.meanwhile(checked).await?.map_err(|error| error.to_string())??;
-    // A running script would go on to read partial data.
-    let script_ends = async {
-        while shared.server.borrow().state.slow_script().is_some() {
-            tokio::time::sleep(BUSY_PAUSE).await;
-        }
-    };
-    wire.meanwhile(script_ends).await?;
-    // ORDER: set `loading` before the task runs, so that no client or new master connection intervenes.
-    shared.server.borrow_mut().state.loading.get_or_insert_default();
-    let filled = tokio::task::spawn_local(fill_from(shared.clone(), dir, id.to_owned(), offset));
-    wire.meanwhile(filled).await?.map_err(|error| error.to_string())?
-}
-
-/// Receives the dump into the file that `create` opens at `path`.
-pub async fn receive(
-    shared: &Rc<Shared>,
-    wire: &mut Wire,
-    path: &Path,
-    create: fn(&Path) -> std::io::Result<File>,
-) -> Followed<File> {
-    let failed = |error: std::io::Error| format!("{} cannot be written: {error}", path.display());
-    let header = wire.line().await?;
-    let wrong = || format!("the master sent no dump: {header}");
-    let length = header.strip_prefix('$').ok_or_else(wrong)?;
-    let mark = length.strip_prefix("EOF:").map(str::as_bytes);
-    if mark.is_some_and(|mark| mark.len() != MARK_BYTES) {
-        return Err(wrong());
-    }
-    let mut left: u64 = if mark.is_some() { u64::MAX } else { length.parse().map_err(|_| wrong())? };
-    let mut out = BulkFile::new(create(path).map_err(failed)?);
-    let mut unwritten = Vec::new();
-    let (mut bytes, mut tail) = (0, Vec::new());
-    while left > 0 {
-        if wire.input.is_empty() {
-            wire.read().await?;
-            shared.server.borrow_mut().state.replication.link.heard = Some(Instant::now());
-        }
-        let piece = usize::try_from(left).map_or(wire.input.len(), |left| left.min(wire.input.len()));
-        unwritten.extend_from_slice(&wire.input[..piece]);
-        (bytes, left) = (bytes + piece as u64, left - piece as u64);
-        if let Some(mark) = mark {
-            // The master waits for an acknowledgement before streaming, so nothing follows the mark.
-            tail.extend_from_slice(&wire.input[piece.saturating_sub(MARK_BYTES)..piece]);
-            tail.drain(..tail.len().saturating_sub(MARK_BYTES));
-            if tail == mark {
-                bytes -= MARK_BYTES as u64;
-                left = 0;
-            }
-        }
-        wire.input.drain(..piece);
-        if left == 0 || unwritten.len() >= WriteBack::STEP_BYTES {
-            out = write_in_background(out, std::mem::take(&mut unwritten)).await.map_err(failed)?;
-        }
-    }
-    out.file.set_len(bytes).map_err(failed)?;
-    Ok(out.file)
-}
-
-/// The connection thread must not wait for the disk.
-async fn write_in_background(mut out: BulkFile, bytes: Vec<u8>) -> std::io::Result<BulkFile> {
-    tokio::task::spawn_blocking(move || out.write_all(&bytes).map(|()| out)).await?
 }

@@ -6,8 +6,6 @@
 //!    except for the keys that `nokv-skip-unsupported` skips. Keys of unsupported types in `dump.rdb` are
 //!    treated alike.
 
-use std::fs::File;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,13 +14,15 @@ use nokv_core::formats::redis::{SPACES, SYSTEM_MASTER};
 
 use super::apply::place;
 use super::follow::SYNC_FILE;
+use super::receive::not_stored;
+use super::temporary::Temporary;
 use crate::config::LOADED;
 use crate::fail::{Answer, Fail};
 use crate::rdb::dump::ABOUT_STREAM_DB;
 use crate::rdb::file::{Record, check_supported, check_with};
 use crate::rdb::load::{Expired, Loaded, stream_db};
 use crate::rdb::save::sync_dir;
-use crate::rdb::start::{check_file, fill, give_up};
+use crate::rdb::start::{check_file, fill, give_up, open};
 use crate::scripts::libraries::Libraries;
 use crate::server::connection::Shared;
 use crate::server::exec::{Server, now_ms};
@@ -63,46 +63,42 @@ pub fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(), Stri
         .map_err(|trouble| format!("cannot load the master's snapshot: {trouble}"))
 }
 
-/// Validates a received dump and durably renames it to `path`.
-pub(super) fn keep(arrived: &Path, path: &Path, skips: bool) -> Result<(), String> {
-    let file =
-        File::open(arrived).map_err(|error| format!("{} cannot be read: {error}", arrived.display()))?;
-    check_snapshot(BufReader::new(file), skips)?;
-    // Windows syncs a file only through a handle that can write.
-    let kept = File::options().write(true).open(arrived).and_then(|file| {
-        file.sync_all()?;
-        // ORDER: sync the contents before the rename.
-        std::fs::rename(arrived, path)?;
-        sync_dir(path.parent())
-    });
-    kept.map_err(|error| format!("{} cannot be kept: {error}", path.display()))
+/// Durably renames a synced dump to [`SYNC_FILE`].
+async fn keep(arrived: Temporary, dir: PathBuf) -> std::io::Result<()> {
+    let rename = move || {
+        std::fs::rename(arrived.path(), dir.join(SYNC_FILE))?;
+        sync_dir(Some(&dir))
+    };
+    tokio::task::spawn_blocking(rename).await?
 }
 
 /// Loads a validated dump. Only shutdown cancels this.
 pub(super) async fn fill_from(
     shared: Rc<Shared>,
     dir: PathBuf,
+    arrived: Temporary,
     id: String,
     offset: u64,
 ) -> Result<(), String> {
+    if let Err(error) = keep(arrived, dir.clone()).await {
+        // The old data is still whole.
+        shared.server.borrow_mut().state.loading = None;
+        return Err(not_stored(&dir, &error));
+    }
     shared.server.borrow_mut().state.drop_replicas();
+    shared.server.borrow_mut().state.reset_backlog(false);
     let history = id.clone();
     let note = move |keys: &mut Keyspace, loaded: &Loaded| {
         if let Some(place) = place(&history, offset, loaded.stream_db) {
             keys.txn().set(Table::System, SYSTEM_MASTER, place);
         }
     };
-    let filled = fill_server(&shared, dir.clone(), SYNC_FILE.to_owned(), Expired::Kept, note).await;
+    let filled = fill_server(&shared, dir, SYNC_FILE.to_owned(), Expired::Kept, note).await;
     let loaded = filled.inspect_err(|error| {
         shared.server.borrow_mut().end_for(format!("{error}; {WAY_OF_COPY}"));
     })?;
-    // The data is durable, so the file is no longer needed.
-    let _ = std::fs::remove_file(dir.join(SYNC_FILE));
     let server = &mut *shared.server.borrow_mut();
-    let of = &mut server.state.replication;
-    (of.id, of.offset, of.before, of.backlog) = (id, offset, None, None);
-    of.db = Some(loaded.stream_db);
-    of.is_anchored = true;
+    server.state.begin_history_at(id, offset, Some(loaded.stream_db));
     if !server.state.is_replica() {
         // `REPLICAOF NO ONE` arrived during the load.
         server.promote();
@@ -114,8 +110,8 @@ pub(super) async fn fill_from(
 fn check_dump(path: &Path, skips: bool, stop: &AtomicBool) -> Result<(), String> {
     let mut verdict = Ok(());
     // A file that is missing or damaged fails the load that follows, which knows how to recover from that.
-    if let Ok(file) = File::open(path) {
-        let _ = check_with(BufReader::new(file), &mut |record| {
+    if let Ok(input) = open(path) {
+        let _ = check_with(input, &mut |record| {
             verdict = match stop.load(Ordering::Relaxed) {
                 true => Err(Fail::of("ERR the server is shutting down")),
                 false => check_supported(record, skips),
@@ -148,12 +144,7 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
         }
     }
     let filled = fill_server(&shared, dir, name, expired, |_, _| {}).await;
-    let Err(error) = filled else {
-        if is_copy {
-            let _ = std::fs::remove_file(path);
-        }
-        return;
-    };
+    let Err(error) = filled else { return };
     let file = path.clone();
     let is_sound = tokio::task::spawn_blocking(move || check_file(&file).is_ok()).await.unwrap_or(true);
     let has_other_way = if is_copy { is_replica } else { matches!(path.try_exists(), Ok(false)) };
@@ -176,7 +167,7 @@ pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
 
 impl Server {
     /// Ends the server after a failed load. `loading` stays set: the data is incomplete.
-    fn end_for(&mut self, failure: String) {
+    pub(super) fn end_for(&mut self, failure: String) {
         self.state.failure = Some(failure);
         self.state.shutdown = true;
         self.state.jobs.done.notify_one();
@@ -215,7 +206,16 @@ async fn fill_server(
         let server = &mut *shared.server.borrow_mut();
         (server.state.loading.get_or_insert_default().clone(), server.keys.txn().backend().clone())
     };
-    let work = move || fill(backend, (&dir, &name), now_ms(), expired, &progress, note);
+    let work = move || -> Answer<_> {
+        let filled = fill(backend, (&dir, &name), now_ms(), expired, &progress, note)?;
+        // The data is durable, so a master's dump is no longer needed.
+        if name == SYNC_FILE
+            && let Err(error) = std::fs::remove_file(dir.join(SYNC_FILE))
+        {
+            tracing::warn!(%error, "cannot delete {SYNC_FILE}; the next start tries again");
+        }
+        Ok(filled)
+    };
     let filled = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
     let (keys, loaded) = filled.map_err(|fail| fail.line().into_owned())?;
     shared.server.borrow_mut().finish_loading(keys).map_err(|fail| fail.line().into_owned())?;

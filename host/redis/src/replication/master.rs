@@ -2,37 +2,29 @@
 //!
 //! ```text
 //! PSYNC id offset -> +CONTINUE id, the bytes since            if the backlog has them
-//!                 -> +FULLRESYNC id offset, $length, a dump, the bytes since
-//! SYNC            -> $length, a dump, the bytes since
+//!                 -> +FULLRESYNC id offset, a dump, the bytes since
+//! SYNC            -> a dump, the bytes since
 //! ```
-//! 1. The dump is a snapshot taken at the request. Later writes are buffered behind it, within the replica's
-//!    output limits.
-//! 2. Writes are sent to a replica only once they are as durable as `appendfsync` promises to clients.
+//! The dump is a snapshot taken at the request. Later writes wait in the backlog.
 
-use std::io::Seek;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::mpsc::{TryRecvError, channel};
+use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 
-use nokv_db::internal::BulkFile;
-
-use super::backlog::Backlog;
+use super::dump::{self, Framing};
+use super::feed::drop_outrun;
 use super::new_id;
 use super::replicas::{Feed, Replica, Stage, Waiting, push_command};
 use crate::commands::Call;
 use crate::commands::args::{integer, is, parse_integer};
 use crate::fail::{Answer, Fail};
 use crate::rdb::Target;
-use crate::rdb::dump::{Source, not_written, write};
+use crate::rdb::dump::{Source, not_written};
 use crate::resp::reply::Reply;
-use crate::server::client::Close;
+use crate::server::client::Client;
 use crate::server::exec::Server;
 use crate::server::remote::Event;
 use crate::server::state::State;
 
-/// The write buffer size of a dump.
-const BUFFER_BYTES: usize = 256 << 10;
 /// The keepalive interval for a replica that waits for its dump.
 const DUMP_KEEPALIVE: Duration = Duration::from_secs(1);
 
@@ -63,6 +55,11 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
             }
         }
         replica.heard = Instant::now();
+        if replica.stage >= Stage::Loading && !replica.is_rdb_only {
+            replica.stage = Stage::Online;
+            // `redis-cli --replica` acknowledges once, and has no port.
+            replica.has_acked = replica.acked > 0 || replica.port != 0;
+        }
         let (acked, synced) = (replica.acked, replica.synced);
         call.state.serve_acked(false, before.0..=acked);
         call.state.serve_acked(true, before.1..=synced);
@@ -77,6 +74,7 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
             }
             "ip-address" => replica.address = Some(String::from_utf8_lossy(value).into_owned()),
             "capa" if is(value, "psync2") => replica.knows_names = true,
+            "capa" if is(value, "eof") => replica.knows_marks = true,
             // Detect the replica's RDB dialect: only Redis 8 offers this capability, and only Valkey sends its
             // version.
             "capa" if is(value, "rdb-channel-repl") => replica.target = Some(Target::Redis),
@@ -108,97 +106,78 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
     if let [_, name, from, ..] = call.args
-        && let Some(bytes) = since(call.state, name, from)
+        && wants_stream
     {
-        let replica = call.state.replication.replicas.entry(id).or_insert_with(Replica::new);
-        replica.stage = Stage::Fed;
-        replica.heard = Instant::now();
-        let reply = match replica.knows_names {
-            true => format!("CONTINUE {}", call.state.replication.id),
-            false => "CONTINUE".to_owned(),
-        };
-        let mut client = call.client.borrow_mut();
-        client.reply(&Reply::Status(reply.into()));
-        client.feed = Some(Box::new(Feed { is_online: true, ..Feed::default() }));
-        client.push_stream(&bytes);
-        return Ok(Reply::None);
+        if let Some(offset) = continued_offset(call.state, name, from) {
+            return Ok(partial_sync(call, id, offset));
+        }
+        call.state.syncs.partial_refused += u64::from(*name != b"?");
     }
-    full_sync(call, id)
+    full_sync(call, id, wants_stream)
 }
 
-/// Returns the backlog bytes for a partial resync, if one is possible.
-fn since(state: &State, name: &[u8], from: &[u8]) -> Option<Vec<u8>> {
+/// Returns the offset of a partial resync, if one is possible.
+fn continued_offset(state: &State, name: &[u8], from: &[u8]) -> Option<u64> {
     let replication = &state.replication;
     let offset = parse_integer(from).and_then(|from| u64::try_from(from).ok())?.checked_sub(1)?;
     let is_known = replication.id.as_bytes() == name
         || replication.before.as_ref().is_some_and(|(id, end)| id.as_bytes() == name && offset <= *end);
-    replication.backlog.as_ref().filter(|_| is_known)?.since(offset)
+    (is_known && (state.backlog_start()?..=replication.offset).contains(&offset)).then_some(offset)
 }
 
-fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
-    let now = call.keys.now();
-    let mut source = Source::new(call.keys, now)?.ok_or(NO_REPLICAS)?;
-    let detected = call.state.replication.replicas.get(&id).and_then(|replica| replica.target);
-    source.target = detected.unwrap_or_else(|| call.state.config.rdb_target());
-    if call.state.replication.backlog.is_none() && !call.keys.is_shared() {
-        // Earlier writes were not recorded, so use a new replication id to rule out partial resyncs from
-        // them.
-        let replication = &mut call.state.replication;
-        (replication.id, replication.before) = (new_id(), None);
-        replication.backlog = Some(Backlog::new(replication.offset));
-        replication.pinged = Some(Instant::now());
-    }
-    if call.state.is_replica() {
-        // A sub-replica receives the master's stream verbatim.
-        source.stream_db = call.state.replication.db;
-    } else {
-        // Force a `SELECT` for the new replica.
-        call.state.replication.db = None;
-        call.state.replication.is_anchored = true;
-    }
-    let dir = call.state.dir().ok().filter(|dir| !dir.as_os_str().is_empty());
-    let path = dir.unwrap_or_else(std::env::temp_dir).join(format!("replica-{}.rdb.tmp", new_id()));
-    let stop = Arc::new(AtomicBool::new(false));
-    let replication_form = stop.clone();
-    let write_dump = move || {
-        let failed = |error: std::io::Error| not_written(&error);
-        let file = std::fs::File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&path)
-            .map_err(failed)?;
-        // The unlinked file stays usable until it is closed.
-        let _ = std::fs::remove_file(&path);
-        let mut out = std::io::BufWriter::with_capacity(BUFFER_BYTES, BulkFile::new(file));
-        let written = write(&source, &mut out, &replication_form)?;
-        let mut file = out.into_inner().map_err(|error| not_written(error.error()))?.file;
-        file.rewind().map_err(failed)?;
-        Ok((file, written.bytes))
-    };
-    let (sender, dump) = channel();
-    let done = call.state.jobs.done.clone();
-    let run = move || {
-        // The replica may be gone.
-        let _ = sender.send(write_dump());
-        done.notify_one();
-    };
-    std::thread::Builder::new()
-        .name("nokv-redis-replica".to_owned())
-        .spawn(run)
-        .map_err(|error| not_written(&error))?;
-    let replica = call.state.replication.replicas.entry(id).or_insert_with(Replica::new);
-    replica.stage = Stage::Dumping { dump, stop };
-    replica.heard = Instant::now();
+fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64) -> Reply {
+    let state = &mut *call.state;
     let mut client = call.client.borrow_mut();
     client.feed = Some(Box::default());
+    let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
+    replica.attach(&client, Stage::Online, offset);
+    state.retention.note_return(&replica.name());
+    state.syncs.partial += 1;
+    match replica.knows_names {
+        true => Reply::Status(format!("CONTINUE {}", state.replication.id).into()),
+        false => Reply::Status("CONTINUE".into()),
+    }
+}
+
+fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> {
+    let now = call.keys.now();
+    let mut source = Source::new(call.keys, now)?.ok_or(NO_REPLICAS)?;
+    let state = &mut *call.state;
+    if wants_stream && state.replication.backlog.is_none() {
+        // Earlier writes were not recorded, so a new id rules out partial resyncs from before them.
+        state.begin_history_at(new_id(), state.replication.offset, None);
+        state.replication.pinged = Some(Instant::now());
+    }
+    if state.is_replica() {
+        // A sub-replica receives the master's stream verbatim.
+        source.stream_db = state.replication.db;
+    } else {
+        // Force a `SELECT` for the new replica.
+        state.replication.db = None;
+    }
+    let dir = state.dir().ok().filter(|dir| !dir.as_os_str().is_empty());
+    let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
+    source.target = replica.target.unwrap_or_else(|| state.config.rdb_target());
+    // A cluster does not keep a snapshot for as long as a slow reader may take.
+    let framing = match replica.knows_marks && !call.keys.is_shared() {
+        true => Framing::Mark,
+        false => Framing::Length(dir.unwrap_or_else(std::env::temp_dir)),
+    };
+    let pieces =
+        dump::start(source, framing, replica.stop_dump.clone()).map_err(|error| not_written(&error))?;
+    let mut client = call.client.borrow_mut();
+    client.feed = Some(Box::new(Feed { dump: Some(AssertUnwindSafe(pieces)), ..Feed::default() }));
+    replica.attach(&client, Stage::Dumping, state.replication.offset);
+    state.retention.note_return(&replica.name());
+    state.syncs.full += 1;
+    if wants_stream {
+        state.syncs.note_full(format!("to {}", replica.name()));
+    }
     tracing::info!(client = id, peer = client.peer, "a replica gets a dump");
     if call.args.len() == 1 {
         return Ok(Reply::None);
     }
-    let replication = &call.state.replication;
-    Ok(Reply::Status(format!("FULLRESYNC {} {}", replication.id, replication.offset).into()))
+    Ok(Reply::Status(format!("FULLRESYNC {} {}", state.replication.id, state.replication.offset).into()))
 }
 
 /// `WAIT replicas timeout`.
@@ -244,67 +223,67 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
 }
 
 impl Server {
-    /// Starts sending finished dumps, sends keepalives, and disconnects replicas that timed out.
+    /// Sends keepalives, disconnects replicas that timed out, and trims the backlog.
     pub fn look_at_replicas(&mut self) {
-        if self.state.replication.backlog.is_none() && self.state.replication.replicas.is_empty() {
-            return;
-        }
         let state = &mut self.state;
-        let timeout = Duration::from_secs(state.config.replicated.timeout_seconds);
-        for (id, replica) in &mut state.replication.replicas {
-            let Some(client) = state.clients.get(id) else { continue };
-            let dump = match &replica.stage {
-                Stage::Dumping { dump, .. } => Some(dump.try_recv()),
-                _ => None,
-            };
-            if let Some(dump @ (Ok(_) | Err(TryRecvError::Disconnected))) = dump {
-                replica.stage = Stage::Fed;
-                let mut client = client.borrow_mut();
-                match dump.unwrap_or(Err(Fail::of("ERR the dump ended early"))) {
-                    Ok((file, bytes)) => {
-                        client.out.extend_from_slice(format!("${bytes}\r\n").as_bytes());
-                        if let Some(feed) = &mut client.feed {
-                            feed.dump = Some((file, bytes));
-                        }
-                        client.wake.notify_one();
-                    }
-                    Err(fail) => {
-                        tracing::error!(error = %fail.line(), "a replica gets no dump; it is let go");
-                        client.out.extend_from_slice(format!("-{}\r\n", fail.line()).as_bytes());
-                        client.end(Close::AfterReplies);
-                    }
-                }
-                replica.heard = Instant::now();
-            }
-            let is_waiting = matches!(replica.stage, Stage::Dumping { .. });
-            if is_waiting && replica.heard.elapsed() >= DUMP_KEEPALIVE {
-                let mut client = client.borrow_mut();
-                client.out.push(b'\n');
-                client.wake.notify_one();
-                replica.heard = Instant::now();
-            }
-            let is_sent = client.borrow().feed.as_ref().is_some_and(|feed| feed.is_online);
-            if is_sent && replica.acked > 0 && replica.heard.elapsed() > timeout {
-                tracing::warn!(client = id, "a replica is not heard of; it is let go");
-                client.borrow_mut().drop_now();
-            }
-        }
-        let has_any = state.replicas().next().is_some();
-        if state.is_replica() {
+        if state.replication.backlog.is_none() && state.replication.replicas.is_empty() {
             return;
         }
-        let period = Duration::from_secs(state.config.replicated.ping_seconds);
-        if has_any && state.replication.pinged.is_none_or(|last| last.elapsed() >= period) {
-            state.replication.pinged = Some(Instant::now());
-            let mut ping = Vec::new();
-            push_command(&mut ping, &[b"PING"]);
-            state.push_stream(&ping);
+        state.expire_absent_replicas(|| self.keys.txn_ref().backend().space().disk.unwrap_or(0));
+        state.trim_backlog();
+        let timeout = Duration::from_secs(state.config.replicated.timeout_seconds);
+        let backlog_start = state.backlog_start().unwrap_or(0);
+        for (id, replica) in state.replication.replicas.iter_mut().filter(|(_, replica)| replica.is_one()) {
+            replica.lag.update(state.replication.offset, replica.acked);
+            if let Some(client) = state.clients.get(id).filter(|client| client.borrow().close.is_none()) {
+                watch(replica, &mut client.borrow_mut(), timeout, backlog_start);
+            }
         }
-        let keep = state.config.replicated.backlog_seconds;
-        let is_old = state.replication.alone_since.is_some_and(|since| since.elapsed().as_secs() > keep);
-        if !has_any && keep != 0 && is_old {
-            state.replication.backlog = None;
-            state.replication.is_anchored = false;
+        let has_replicas = state.replicas().any(|(_, replica)| replica.reads_stream());
+        match has_replicas {
+            // A replica only passes its master's stream on.
+            _ if state.is_replica() => {}
+            true => ping_if_due(state),
+            false => end_backlog_if_unused(state),
         }
+    }
+}
+
+fn watch(replica: &mut Replica, client: &mut Client, timeout: Duration, backlog_start: u64) {
+    let is_stuck = client.waiting_bytes() > 0 && replica.drained.elapsed() > timeout;
+    if replica.reads_stream() && replica.cursor < backlog_start {
+        drop_outrun(client);
+    } else if replica.has_acked && replica.heard.elapsed() > timeout {
+        tracing::warn!(client = client.id, "a replica is not heard of; it is let go");
+        client.drop_now();
+    } else if !replica.has_acked && is_stuck {
+        // It would keep the snapshot of its dump, and the backlog.
+        tracing::warn!(client = client.id, "a replica has not read for repl-timeout; it is let go");
+        client.drop_now();
+    } else if replica.stage == Stage::Dumping && replica.heard.elapsed() >= DUMP_KEEPALIVE {
+        client.out.push(b'\n');
+        client.wake.notify_one();
+        replica.heard = Instant::now();
+        replica.drained = Instant::now();
+    }
+}
+
+fn ping_if_due(state: &mut State) {
+    let period = Duration::from_secs(state.config.replicated.ping_seconds);
+    // A master that stops ahead of its replica could not follow it without a full sync.
+    let is_stopping = state.shutdown_pause().is_some();
+    if !is_stopping && state.replication.pinged.is_none_or(|last| last.elapsed() >= period) {
+        state.replication.pinged = Some(Instant::now());
+        let mut ping = Vec::new();
+        push_command(&mut ping, &[b"PING"]);
+        state.push_stream(&ping);
+    }
+}
+
+fn end_backlog_if_unused(state: &mut State) {
+    let seconds = state.config.replicated.backlog_seconds;
+    let is_old = state.replication.alone_since.is_some_and(|since| since.elapsed().as_secs() > seconds);
+    if seconds != 0 && is_old {
+        state.reset_backlog(false);
     }
 }

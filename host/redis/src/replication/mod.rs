@@ -1,16 +1,20 @@
 //! Redis-compatible replication, as a replica and as a master.
 //!
 //! ```text
+//! role      changes of the role and of the id; the stored position
 //! follow    a replica's connection to its master: handshake, full or partial sync, command stream
-//!   wire      TCP or TLS
-//!   load      loads the RDB of a full sync, or a file at startup
-//!   apply     applies the command stream
-//!     times     converts the relative TTLs of old masters
-//! sentinels what Redis Sentinel learns of this server, and may do to it
+//!   wire        TCP or TLS
+//!   receive     stores the dump of a full sync
+//!   load        loads that, or a file at startup
+//!   read_ahead  loads the cold keys of the next commands
+//!   apply       applies the command stream
+//! master    REPLCONF, PSYNC and WAIT
+//!   replicas    their stages and acknowledgements
+//!   feed        fills their output buffers, from a `dump` and from the backlog
+//!   retention   what the backlog keeps: in memory (`backlog`), and on the disk (`spill`)
 //! effects   rewrites commands into a deterministic form
-//!   replicas  feeds replicas and tracks their acknowledgements
-//!     master    REPLCONF, PSYNC and full syncs
-//!     backlog   the tail of the stream, for partial resyncs
+//! sentinels what Redis Sentinel learns of this server, and may do to it
+//! report    counters, metrics and conditions
 //! ```
 //! 1. A position is a replication id (40 hex digits) and a byte offset. Replica and master have the same data
 //!    when both match.
@@ -19,13 +23,22 @@
 
 pub mod apply;
 pub mod backlog;
+pub mod dump;
 pub mod effects;
+mod feed;
 pub mod follow;
 pub mod load;
 pub mod master;
 pub mod pause;
+mod read_ahead;
+pub mod receive;
 pub mod replicas;
+pub(crate) mod report;
+pub(crate) mod retention;
+pub(crate) mod role;
 mod sentinels;
+mod spill;
+pub(crate) mod temporary;
 pub mod unsupported;
 mod wire;
 
@@ -35,7 +48,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
 
-use nokv_core::formats::redis::{Followed, SYSTEM_MASTER};
 use tokio::sync::Notify;
 
 use self::backlog::Backlog;
@@ -45,10 +57,7 @@ use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::server::client::{Client, ClientRef};
-use crate::server::exec::Server;
 use crate::server::state::State;
-use crate::store::backend::{CommitError, Table};
-use crate::store::keyspace::Keyspace;
 
 /// The state of a replica's link to its master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -238,38 +247,6 @@ impl State {
         let clients: Vec<_> = self.clients.values().cloned().collect();
         for client in clients.iter().filter(|client| client.borrow().blocked.is_some()) {
             self.stop_waiting(client, Some(Reply::Error(moved.into())));
-        }
-    }
-
-    /// Restores a replica's stored replication position at startup. A master deletes it instead.
-    ///
-    /// # Errors
-    /// A storage error, or the stored position is corrupt.
-    pub fn recall_master(&mut self, keys: &mut Keyspace) -> Answer<()> {
-        let Some(row) = keys.txn().get(Table::System, SYSTEM_MASTER)? else { return Ok(()) };
-        if self.is_replica() {
-            let followed = Followed::decode(&row.value)?;
-            let of = &mut self.replication;
-            of.id = String::from_utf8_lossy(&followed.history).into_owned();
-            (of.offset, of.db, of.is_anchored) = (followed.offset, Some(followed.db), true);
-            return Ok(());
-        }
-        keys.txn().delete(Table::System, SYSTEM_MASTER);
-        match keys.commit() {
-            Ok(_) | Err(CommitError::Conflict) => Ok(()),
-            Err(CommitError::Store(error)) => Err(error.into()),
-        }
-    }
-}
-
-impl Server {
-    /// Promotes this replica to master: starts a new replication id and deletes the stored position.
-    pub fn promote(&mut self) {
-        self.state.replication.promoted();
-        self.begin();
-        self.keys.txn().delete(Table::System, SYSTEM_MASTER);
-        if self.keys.commit().is_err() {
-            tracing::warn!("the store takes no writes: the next start may believe that this is a replica");
         }
     }
 }

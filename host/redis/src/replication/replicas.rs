@@ -1,49 +1,39 @@
 //! The master's per-replica state, and propagation of the replication stream.
 
-use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Receiver;
+use std::task::Waker;
 use std::time::Instant;
 
-use crate::fail::Answer;
+use tokio::sync::oneshot;
+
+pub use super::feed::Feed;
+use super::report::Lag;
+use super::role::UNSTORED_BYTES_MAX;
 use crate::rdb::Target;
 use crate::resp::reply::Reply;
 use crate::server::client::Client;
 use crate::server::state::State;
 use crate::store::effects::Said;
 
-/// Bytes of a dump that are sent at once.
-const PIECE_BYTES: usize = 256 << 10;
-
-/// The data that a replica must receive before the live replication stream.
-#[derive(Debug, Default)]
-pub struct Feed {
-    /// The dump, and how many bytes of it are left.
-    pub(super) dump: Option<(File, u64)>,
-    /// Stream bytes buffered since the snapshot.
-    pub(super) pending: Vec<u8>,
-    /// The dump has been sent, so the stream goes directly to the output buffer.
-    pub(super) is_online: bool,
-}
-
-impl Feed {
-    /// The size of the stream data buffered until the dump has been sent.
-    pub const fn waiting_bytes(&self) -> usize {
-        self.pending.len()
-    }
-}
+/// A replica that syncs rarely is assumed to lose no more than this in a power failure.
+const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
 /// A replica's sync stage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     /// In the handshake.
     Greeting,
-    /// A thread writes its dump.
-    Dumping { dump: Receiver<Answer<(File, u64)>>, stop: Arc<AtomicBool> },
-    /// Receiving the dump or the stream.
-    Fed,
+    /// It waits for the first bytes of its dump.
+    Dumping,
+    Sending,
+    /// It finds the dump's end only if nothing follows the mark, so the stream waits for its first acknowledgement.
+    Loading,
+    /// It receives the stream.
+    Online,
 }
 
 /// A client that is a replica.
@@ -53,15 +43,31 @@ pub struct Replica {
     pub(super) address: Option<String>,
     /// The replica supports `psync2`: the replication id may change on a partial resync.
     pub(super) knows_names: bool,
+    /// It supports `eof`: a dump may end with a mark, instead of beginning with its length.
+    pub(super) knows_marks: bool,
     /// The client wants only the RDB file and no replication stream, as `redis-cli --rdb` does.
     pub(super) is_rdb_only: bool,
     /// The RDB dialect that the replica's handshake indicates, if any.
     pub(super) target: Option<Target>,
     pub(super) stage: Stage,
+    pub(super) stop_dump: Arc<AtomicBool>,
+
+    /// The offset of the next byte to send.
+    pub(super) cursor: u64,
+    /// A read from the disk at the cursor. A panic leaves a channel intact.
+    pub(super) reading: AssertUnwindSafe<Option<oneshot::Receiver<Vec<u8>>>>,
+    /// Of its connection, while there is nothing to send.
+    pub(super) waker: Option<Waker>,
+    /// When its output buffer was last seen empty.
+    pub(super) drained: Instant,
+
+    /// A client of `SYNC` never acknowledges.
+    pub(super) has_acked: bool,
     /// The acknowledged offsets: applied, and durable.
     pub(super) acked: u64,
     pub(super) synced: u64,
     pub(super) heard: Instant,
+    pub(super) lag: Lag,
 }
 
 impl Replica {
@@ -70,13 +76,36 @@ impl Replica {
             port: 0,
             address: None,
             knows_names: false,
+            knows_marks: false,
             is_rdb_only: false,
             target: None,
             stage: Stage::Greeting,
+            stop_dump: Arc::default(),
+            cursor: 0,
+            reading: AssertUnwindSafe(None),
+            waker: None,
+            drained: Instant::now(),
+            has_acked: false,
             acked: 0,
             synced: 0,
             heard: Instant::now(),
+            lag: Lag::default(),
         }
+    }
+
+    /// Ends the handshake.
+    pub(super) fn attach(&mut self, client: &Client, stage: Stage, cursor: u64) {
+        let host = |at: SocketAddr| at.ip().to_canonical().to_string();
+        self.address.get_or_insert_with(|| client.peer.parse().map_or_else(|_| client.peer.clone(), host));
+        self.stage = stage;
+        self.cursor = cursor;
+        self.heard = Instant::now();
+        self.drained = Instant::now();
+    }
+
+    /// Identifies a replica across its connections.
+    pub(super) fn name(&self) -> String {
+        format!("{}:{}", self.address.as_deref().unwrap_or_default(), self.port)
     }
 
     /// Returns whether the client has sent `SYNC` or `PSYNC`.
@@ -84,11 +113,44 @@ impl Replica {
         !matches!(self.stage, Stage::Greeting)
     }
 
+    pub(super) const fn reads_stream(&self) -> bool {
+        self.is_one() && !self.is_rdb_only
+    }
+
+    pub(super) const fn stage_after_dump(&self) -> Stage {
+        if self.knows_marks || self.is_rdb_only { Stage::Loading } else { Stage::Online }
+    }
+
+    /// The stage under its name in Redis.
+    pub(crate) const fn state(&self) -> &'static str {
+        match self.stage {
+            Stage::Greeting | Stage::Dumping => "wait_bgsave",
+            Stage::Sending | Stage::Loading => "send_bulk",
+            Stage::Online => "online",
+        }
+    }
+
+    /// The lowest offset that it would probably ask for after a power failure.
+    pub(super) fn restart_offset(&self) -> u64 {
+        let durable = match self.synced {
+            _ if !self.has_acked => self.cursor,
+            0 => self.acked,
+            synced => synced.max(self.acked.saturating_sub(UNSYNCED_BYTES_MAX)),
+        };
+        durable.min(self.cursor).saturating_sub(UNSTORED_BYTES_MAX)
+    }
+
+    pub(super) fn wake(&mut self) {
+        if self.stage == Stage::Online
+            && let Some(waker) = self.waker.take()
+        {
+            waker.wake();
+        }
+    }
+
     /// Cancels the dump being written for this replica.
     pub fn stop(&self) {
-        if let Stage::Dumping { stop, .. } = &self.stage {
-            stop.store(true, Ordering::Relaxed);
-        }
+        self.stop_dump.store(true, Ordering::Relaxed);
     }
 }
 
@@ -133,40 +195,6 @@ impl Waiting {
     }
 }
 
-impl Client {
-    /// Sends bytes of the stream to a replica.
-    pub fn push_stream(&mut self, bytes: &[u8]) {
-        let Some(feed) = self.feed.as_mut().filter(|_| self.close.is_none()) else { return };
-        let to = if feed.is_online { &mut self.out } else { &mut feed.pending };
-        to.extend_from_slice(bytes);
-        self.needs_durable = self.needs_durable.max(self.common.committed.get());
-        self.hold_to_limits();
-        self.wake.notify_one();
-    }
-
-    /// Moves the next chunk of the dump to the output buffer. Returns false if there is none.
-    pub fn send_dump(&mut self) -> bool {
-        let Some(feed) = &mut self.feed else { return false };
-        let Some((file, left)) = &mut feed.dump else { return false };
-        if *left == 0 {
-            feed.dump = None;
-            feed.is_online = true;
-            self.out.append(&mut feed.pending);
-            return true;
-        }
-        let piece = usize::try_from(*left).map_or(PIECE_BYTES, |left| left.min(PIECE_BYTES));
-        let from = self.out.len();
-        self.out.resize(from + piece, 0);
-        if let Err(error) = file.read_exact(&mut self.out[from..]) {
-            tracing::error!(%error, "the dump for a replica cannot be read; it is let go");
-            self.drop_now();
-            return false;
-        }
-        *left -= piece as u64;
-        true
-    }
-}
-
 impl State {
     /// Returns whether commands must be recorded for replication.
     pub const fn feeds_replicas(&self) -> bool {
@@ -200,20 +228,6 @@ impl State {
         self.push_stream(&out);
     }
 
-    /// Adds bytes to the stream.
-    pub fn push_stream(&mut self, bytes: &[u8]) {
-        let replication = &mut self.replication;
-        replication.offset += bytes.len() as u64;
-        if let Some(backlog) = &mut replication.backlog {
-            backlog.push(bytes, self.config.replicated.backlog_bytes);
-        }
-        for (id, replica) in &replication.replicas {
-            if let Some(client) = self.clients.get(id).filter(|_| replica.is_one()) {
-                client.borrow_mut().push_stream(bytes);
-            }
-        }
-    }
-
     /// The replicas that have completed the handshake.
     pub fn replicas(&self) -> impl Iterator<Item = (&u64, &Replica)> {
         self.replication.replicas.iter().filter(|(_, replica)| replica.is_one())
@@ -224,7 +238,7 @@ impl State {
         let settings = &self.config.replicated;
         let (min, lag) = (settings.replicas_min, settings.lag_seconds_max);
         let is_good = |replica: &&Replica| {
-            matches!(replica.stage, Stage::Fed) && (lag == 0 || replica.heard.elapsed().as_secs() <= lag)
+            replica.stage == Stage::Online && (lag == 0 || replica.heard.elapsed().as_secs() <= lag)
         };
         min == 0
             || self.is_replica()
@@ -234,7 +248,7 @@ impl State {
     /// Counts the replicas that have acknowledged the wanted offset.
     pub(super) fn count_acked(&self, wanted: &Waiting) -> i64 {
         let has = |replica: &&Replica| {
-            matches!(replica.stage, Stage::Fed)
+            replica.stage == Stage::Online
                 && (if wanted.is_for_sync { replica.synced } else { replica.acked }) >= wanted.offset
         };
         self.replication.replicas.values().filter(has).count() as i64
@@ -274,7 +288,14 @@ impl State {
     pub fn forget_replica(&mut self, id: u64) {
         if let Some(replica) = self.replication.replicas.remove(&id) {
             replica.stop();
-            if self.replicas().next().is_none() {
+            let name = replica.name();
+            let is_server = replica.reads_stream() && replica.port != 0;
+            // A dead connection may time out after its successor has come.
+            let is_back = self.replicas().any(|(_, other)| other.name() == name);
+            if is_server && replica.stage >= Stage::Loading && !is_back {
+                self.retention.expect_back(name, replica.restart_offset());
+            }
+            if replica.reads_stream() {
                 self.replication.alone_since = Some(Instant::now());
             }
         }
@@ -282,7 +303,8 @@ impl State {
 
     /// Disconnects all replicas, forcing them to resync.
     pub fn drop_replicas(&mut self) {
-        let ids: Vec<u64> = self.replicas().map(|(id, _)| *id).collect();
+        let ids: Vec<u64> =
+            self.replicas().filter(|(_, replica)| replica.reads_stream()).map(|(id, _)| *id).collect();
         for client in ids.iter().filter_map(|id| self.clients.get(id)) {
             client.borrow_mut().drop_now();
         }
@@ -290,16 +312,12 @@ impl State {
 
     /// Replicas as INFO and ROLE show them.
     pub fn replicas_shown(&self) -> Vec<Shown> {
-        let shown = |(id, replica): (&u64, &Replica)| {
-            let peer = self.clients.get(id).map(|client| client.borrow().peer.clone()).unwrap_or_default();
-            let own = peer.parse().map_or(peer, |at: SocketAddr| at.ip().to_canonical().to_string());
-            Shown {
-                address: replica.address.clone().unwrap_or(own),
-                port: replica.port,
-                offset: replica.acked,
-                is_online: matches!(replica.stage, Stage::Fed),
-                silent_seconds: replica.heard.elapsed().as_secs(),
-            }
+        let shown = |(_, replica): (&u64, &Replica)| Shown {
+            address: replica.address.clone().unwrap_or_default(),
+            port: replica.port,
+            offset: replica.acked,
+            is_online: replica.stage == Stage::Online,
+            silent_seconds: replica.heard.elapsed().as_secs(),
         };
         self.replicas().map(shown).collect()
     }

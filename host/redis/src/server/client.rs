@@ -336,8 +336,7 @@ impl Client {
 
     /// Output bytes not yet written to the socket.
     pub fn waiting_bytes(&self) -> usize {
-        let fed = self.feed.as_ref().map_or(0, |feed| feed.waiting_bytes());
-        self.out.len() + self.deferred_pushes.len() + self.sending + fed
+        self.out.len() + self.deferred_pushes.len() + self.sending
     }
 
     /// Returns whether the client is closing and no streamed reply is unfinished.
@@ -468,7 +467,8 @@ impl Client {
     /// Disconnects the client if its pending output exceeds `client-output-buffer-limit`.
     pub fn hold_to_limits(&mut self) {
         let limit = self.output_limit();
-        let waiting = self.waiting_bytes();
+        let fed = self.feed.as_ref().map_or(0, |feed| feed.waiting_bytes());
+        let waiting = self.waiting_bytes().saturating_add(fed);
         let is_over = limit.hard != 0 && waiting > limit.hard;
         let is_over_soft = limit.soft != 0 && waiting > limit.soft;
         if !is_over_soft {

@@ -84,7 +84,15 @@ impl Server {
         let (sweep, backend) = (self.keys.take_cold_sweep(), self.keys.txn().backend().clone());
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
+        let backlog = self.state.erase_backlog();
         let run = move || {
+            if let Some(deleted) = backlog {
+                let deleted =
+                    deleted.blocking_recv().unwrap_or_else(|error| Err(std::io::Error::other(error)));
+                deleted.map_err(|error| {
+                    Fail::text(format!("ERR cannot delete the replication backlog: {error}"))
+                })?;
+            }
             sweep.map_or(Ok(()), |sweep| sweep())?;
             Ok(backend.erase(&|| stopped.load(Ordering::Relaxed))?)
         };

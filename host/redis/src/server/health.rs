@@ -88,7 +88,7 @@ impl State {
                 .has_failed
                 .then(|| warning("erasure", "the last erasure has failed", "see the log, then repeat it")),
         ];
-        self.health.reporter.report(all.into_iter().flatten());
+        self.health.reporter.report(all.into_iter().flatten().chain(self.link_conditions()));
     }
 }
 

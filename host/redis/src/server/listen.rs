@@ -29,6 +29,7 @@ use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
 use crate::rdb::{start, unread};
 use crate::replication::replicas::Replica;
+use crate::replication::temporary::remove_leftovers;
 use crate::replication::{follow, load};
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
@@ -289,6 +290,8 @@ impl Bound {
         backend.attach(state.shared.clone());
         let configured_master = state.config.replicated.master.clone();
         if !backend.is_shared() {
+            remove_leftovers(&state.config.dir, to_load.as_deref());
+            state.retention.backend = Some(backend.clone());
             state.recall_master(&mut keys)?;
         }
         state.scripts.libraries.restore(backend.as_ref())?;
@@ -480,6 +483,7 @@ impl Server {
         self.state.saver.stop();
         self.state.eraser.stop();
         self.state.replication.replicas.values().for_each(Replica::stop);
+        self.state.retention.stop();
         if let Some(loading) = &self.state.loading {
             loading.stop.store(true, Ordering::Relaxed);
         }
@@ -493,6 +497,9 @@ impl Server {
         // The counts do not include a commit whose effects are not published. So they are not stored then.
         if self.state.is_gateway() || self.state.is_committing() {
             return;
+        }
+        if let Err(error) = self.store_position() {
+            tracing::warn!(%error, "the replication position was not stored: the next start may need a full sync");
         }
         if self.keys.close(now_ms()).is_err() {
             tracing::warn!("the numbers of keys were not stored: the next start counts them");

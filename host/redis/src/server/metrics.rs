@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use nokv_db::stats::{
-    CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot, RedisWaits,
+    CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisReplication, RedisSnapshot, RedisWaits,
 };
 use parking_lot::Mutex;
 
@@ -41,6 +41,7 @@ pub struct Shared {
     commands: Mutex<RedisCommands>,
     histograms: Mutex<Vec<LatencyHistogram>>,
     pub(super) waits: Mutex<RedisWaits>,
+    pub(super) replication: Mutex<Option<RedisReplication>>,
 }
 
 impl RedisMetrics for Shared {
@@ -54,6 +55,10 @@ impl RedisMetrics for Shared {
 
     fn histograms(&self) -> Vec<LatencyHistogram> {
         self.histograms.lock().clone()
+    }
+
+    fn replication(&self) -> Option<RedisReplication> {
+        *self.replication.lock()
     }
 
     fn waits(&self) -> RedisWaits {

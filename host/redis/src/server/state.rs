@@ -121,6 +121,8 @@ pub struct State {
     pub migrations: Arc<Connections>,
     /// SAVE and BGSAVE.
     pub saver: Saver,
+    pub(crate) retention: crate::replication::retention::Retention,
+    pub(crate) syncs: crate::replication::report::Syncs,
     pub(crate) eraser: super::erasure::Eraser,
     /// Replicas, and the master.
     pub replication: Replication,
@@ -213,6 +215,8 @@ impl State {
             jobs: Jobs::default(),
             migrations: Arc::default(),
             saver: Saver::default(),
+            retention: Default::default(),
+            syncs: Default::default(),
             eraser: Default::default(),
             replication: Replication::new(),
             loading: None,
@@ -415,6 +419,7 @@ impl State {
         self.counters.rate_out.look(self.counters.bytes_out);
         if self.commands_refresh.start_if_due() {
             *self.shared.waits.lock() = self.waits();
+            *self.shared.replication.lock() = self.is_standalone().then(|| self.replication_metrics());
             self.shared.publish_commands(self.table, &self.counters, &self.slow, &self.config);
         }
         self.shared.publish_totals(self.table, &self.counters, self.clients.len());

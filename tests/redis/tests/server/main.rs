@@ -3,6 +3,7 @@
 
 mod durable;
 mod manual;
+mod replicas;
 mod replication;
 mod server;
 mod workers;

@@ -247,6 +247,7 @@ fn store_keys(
     }
     let packs = is_new(&*backend)?;
     let mut keys = Keyspace::open(backend, now)?;
+    nokv_redis::store::position::forget(keys.txn().backend()).map_err(Fail::from)?;
     if packs {
         keys.allow_packing()?;
     }

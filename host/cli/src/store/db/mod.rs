@@ -85,7 +85,7 @@ pub(crate) fn locate(dir: &Path) -> std::path::PathBuf {
     if is_taken(&below) && !is_taken(dir) { below } else { dir.to_owned() }
 }
 
-/// Returns whether the database belongs to a Redis replica. Its master then controls expiry and may extend a TTL.
+/// Returns whether the database has a Redis replication position. A master may then still extend a TTL.
 fn follows_a_master(db: &Db) -> std::result::Result<bool, Error> {
     let Some(system) = db.cf(redis::FAMILY_SYSTEM) else { return Ok(false) };
     Ok(db.get_cf(system, redis::SYSTEM_MASTER)?.is_some())

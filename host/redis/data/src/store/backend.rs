@@ -467,6 +467,18 @@ pub trait Backend: Send + Sync {
         Ok(())
     }
 
+    /// What files can take of the store's disk before its writers wait.
+    #[doc(hidden)]
+    fn spare_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// Keys that expire up to this time may have left the store without a write.
+    #[doc(hidden)]
+    fn expiry_cut_ms(&self) -> u64 {
+        0
+    }
+
     /// About the size of a dump, if the store's own disk could make room for one.
     #[doc(hidden)]
     fn copy_bytes_in_reach(&self) -> Option<u64> {

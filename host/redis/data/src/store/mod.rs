@@ -29,6 +29,8 @@ pub mod field_expiry;
 mod in_place;
 pub mod keyspace;
 mod numbers;
+#[doc(hidden)]
+pub mod position;
 mod prefetch;
 pub mod ranks;
 mod rebuild;

@@ -16,11 +16,12 @@
 //! replica can resync or `dump.rdb` was removed.
 
 use std::fs::File;
-use std::io::{BufReader, ErrorKind};
+use std::io::{BufReader, ErrorKind, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use lz4_flex::frame::FrameDecoder;
 use nokv_core::formats::redis::{SPACES, SYSTEM_FUNCTION, SYSTEM_LOAD, SYSTEM_MASTER, SYSTEM_STARTED};
 
 use super::file::{Checked, check};
@@ -32,6 +33,7 @@ use crate::store::backend::{Backend, CommitError, Table};
 use crate::store::keyspace::Keyspace;
 
 const BUFFER_BYTES: usize = 256 << 10;
+const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
 /// The progress and cancellation flag of a load, shared between threads.
 #[derive(Debug, Default)]
@@ -52,10 +54,18 @@ fn committed(result: Result<u64, CommitError>) -> Answer<()> {
     }
 }
 
-fn open(path: &Path) -> Answer<BufReader<File>> {
+/// Whether the file begins with an LZ4 frame, as a replica's copy of its master's dump does.
+pub(crate) fn is_compressed(path: &Path) -> bool {
+    let mut magic = [0; 4];
+    File::open(path).and_then(|mut file| file.read_exact(&mut magic)).is_ok() && magic == LZ4_MAGIC
+}
+
+pub(crate) fn open(path: &Path) -> Answer<BufReader<Box<dyn Read>>> {
     let file = File::open(path)
         .map_err(|error| Fail::text(format!("ERR {} cannot be read: {error}", path.display())))?;
-    Ok(BufReader::with_capacity(BUFFER_BYTES, file))
+    let input: Box<dyn Read> =
+        if is_compressed(path) { Box::new(FrameDecoder::new(file)) } else { Box::new(file) };
+    Ok(BufReader::with_capacity(BUFFER_BYTES, input))
 }
 
 /// Validates an RDB file.

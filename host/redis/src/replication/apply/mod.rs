@@ -46,10 +46,10 @@ const REFUSALS: &[&str] = &[
 
 /// The pseudo-client that runs the master's commands, with the state of the stream parser.
 pub struct Master {
-    client: ClientRef,
+    pub(super) client: ClientRef,
     parser: Parser,
     /// Parsed bytes of an open transaction. They stay in the buffer until it ends.
-    open: usize,
+    pub(super) open: usize,
     /// The master sent `REPLCONF GETACK`.
     pub wants_ack: bool,
     skipper: Skipper,

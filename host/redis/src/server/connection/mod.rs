@@ -13,7 +13,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use nokv_db::internal::within_budget;
@@ -170,9 +170,6 @@ async fn serve_halves(
             connection.drain(&mut writer).await;
             break;
         }
-        if client.borrow_mut().send_dump() {
-            continue;
-        }
         if connection.is_more {
             tokio::task::yield_now().await;
             continue;
@@ -188,6 +185,10 @@ async fn serve_halves(
         let upload = if connection.is_at_end { None } else { connection.make_room() };
         let may_read = upload.is_none() && !connection.is_at_end;
         client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
+        let is_replica = client.borrow().feed.is_some();
+        let feed = |context: &mut Context<'_>| {
+            shared.server.borrow_mut().state.poll_feed(&mut client.borrow_mut(), context)
+        };
         tokio::select! {
             biased;
             () = sleep_until(until) => {
@@ -198,6 +199,7 @@ async fn serve_halves(
                     break;
                 }
             }
+            () = std::future::poll_fn(feed), if is_replica => {}
             () = wake.notified() => {}
             () = async { if let Some(upload) = &upload { upload.granted().await } }, if upload.is_some() => {}
         }

@@ -25,7 +25,7 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 
 impl Server {
     /// Finds the misses of `parts`. Returns whether there were none.
-    pub(in crate::server) fn rehearse(&mut self, client: &ClientRef, parts: &Parts<'_>) -> bool {
+    pub(crate) fn rehearse(&mut self, client: &ClientRef, parts: &Parts<'_>) -> bool {
         let Some(user) = client.borrow().user.clone().filter(|_| !self.is_busy() && !parts.all.is_empty())
         else {
             return false;
@@ -89,11 +89,16 @@ impl Loader {
 }
 
 impl Scheduler {
+    /// Returns the fetch once its blocks are loaded. The caller may stop waiting.
+    pub(crate) async fn loaded(&self, fetch: Fetch) -> Option<Fetch> {
+        self.loader.load(fetch, &self.start).await
+    }
+
     /// Loads the blocks that `fetch` has missed, and then wakes the client.
     pub(in crate::server) fn load(self: &Rc<Self>, client: &ClientRef, fetch: Fetch) {
         let (flight, client) = (Flight::start(client, &[]), client.clone());
         self.spawn(|task| async move {
-            let loaded = task.scheduler.loader.load(fetch, &task.scheduler.start).await;
+            let loaded = task.scheduler.loaded(fetch).await;
             flight.end(&task, loaded.map(|fetch| client.borrow_mut().fetch = fetch));
         });
     }

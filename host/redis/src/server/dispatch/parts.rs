@@ -20,7 +20,7 @@ impl<'a> Parts<'a> {
         Self { table, all: Vec::new() }
     }
 
-    pub(in crate::server) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.all.len() >= COMMANDS_MAX
     }
 

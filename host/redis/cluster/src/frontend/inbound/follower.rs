@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use nokv_core::formats::redis::{Followed, SPACES};
+use nokv_db::internal::BulkFile;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::replication::LinkState;
-use nokv_redis::replication::follow::{ACK_EVERY, Ended, READ_BYTES, Wire, handshake, receive};
+use nokv_redis::replication::follow::{ACK_EVERY, Ended, READ_BYTES, Wire, handshake};
 use nokv_redis::replication::pause::Pause;
+use nokv_redis::replication::receive::{not_stored, receive};
 use nokv_redis::store::effects::Effects;
 use tokio::io::AsyncReadExt;
 
@@ -215,7 +217,8 @@ impl Follower {
                 (LinkState::Syncing, Some(Instant::now()));
             state.dir().map_err(|error| error.to_string())?
         };
-        let file = receive(&self.task.host.shared, wire, &dir, snapshot::unnamed_file).await?;
+        let file = snapshot::unnamed_file(&dir).map_err(|error| not_stored(&dir, &error))?;
+        let file = receive(&self.task.host.shared, wire, &dir, BulkFile::new(file)).await?.file;
         let skips = self.task.server().state.config.skips_unsupported();
         let (retry, position) = (retry.clone(), Followed { offset, db: 0, history });
         let load = self.blocking(Some(lease), move |loader| {

@@ -12,7 +12,6 @@ use nokv_redis::rdb::Element;
 use nokv_redis::rdb::file::{FileReader, Outcome, Record};
 use nokv_redis::rdb::load::{Expired, Loaded, load_from};
 use nokv_redis::replication::load::check_snapshot;
-use nokv_redis::replication::new_id;
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis::store::keyspace::Keyspace;
 
@@ -31,14 +30,7 @@ const AHEAD_BYTES: u64 = 1 << 20;
 /// Creates a file without a name in `dir`, or else among the system's temporary files. However the sync ends, the
 /// system frees it.
 pub(super) fn unnamed_file(dir: &Path) -> io::Result<File> {
-    let create = |dir: &Path| {
-        let path = dir.join(format!("replica-{}.rdb.tmp", new_id()));
-        let mut options = File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.read(true).write(true).create_new(true).open(&path)?;
-        std::fs::remove_file(&path).map(|()| file)
-    };
+    let create = nokv_redis::replication::dump::unnamed_file;
     match dir.as_os_str().is_empty() {
         true => create(&std::env::temp_dir()),
         false => create(dir).or_else(|error| create(&std::env::temp_dir()).map_err(|_| error)),

@@ -373,6 +373,14 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.db.admit_copy(bytes, &free_bytes, is_cancelled)
     }
 
+    fn spare_bytes(&self) -> u64 {
+        self.db.engine().spare_bytes()
+    }
+
+    fn expiry_cut_ms(&self) -> u64 {
+        self.db.engine().expiry_cut_ms()
+    }
+
     fn copy_bytes_in_reach(&self) -> Option<u64> {
         self.db.engine().copy_bytes_in_reach()
     }

@@ -68,6 +68,10 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
         }
     }
     inspection.restore_format()?;
+    if db.engine().repair_losses()?.is_some() {
+        // A lost overwrite leaves no finding, but the data is no longer that of its replication position.
+        db.del_cf(inspection.backend.location_of(Table::System).cf, redis::SYSTEM_MASTER)?;
+    }
     db.sync()?;
     // ORDER: the repair is durable before its reason is forgotten.
     db.engine().forget_repair_losses()?;

@@ -125,6 +125,8 @@ impl Keyspace {
     pub fn open(backend: Arc<dyn Backend>, now: u64) -> Answer<Self> {
         // ORDER: before any read. From here on the engine retains expired entries until they are deleted.
         backend.keep_expired_from(0);
+        // ORDER: before a recount, which hides that another program has written.
+        super::position::forget_if_in_doubt(&backend)?;
         let mut txn = Txn::new(backend);
         let stored = txn.get(Table::System, redis::SYSTEM_SPACES)?;
         let allows_packed = stored.as_ref().is_some_and(|stored| is_allowed_by(&stored.value));

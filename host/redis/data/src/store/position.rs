@@ -1,0 +1,64 @@
+//! The stored replication position of a single server. It claims that the data is exactly that of a replication stream at
+//! an offset, so whoever changes the data in another way deletes it first.
+
+use std::sync::Arc;
+
+use nokv_core::formats::redis::{SPACES, SYSTEM_MASTER, split_expiry_key};
+use nokv_core::{Error, Result};
+
+use super::backend::{Backend, CommitError, Table};
+use super::txn::Txn;
+use crate::fail::Answer;
+
+/// Stores an encoded position in a commit of its own.
+pub fn store(backend: &Arc<dyn Backend>, position: Vec<u8>) -> Result<()> {
+    let mut txn = Txn::new(backend.clone());
+    txn.set(Table::System, SYSTEM_MASTER, position);
+    commit(txn)
+}
+
+/// Deletes the position in a commit of its own. A crash that undoes this also undoes all later writes.
+pub fn forget(backend: &Arc<dyn Backend>) -> Result<()> {
+    if backend.get(Table::System, SYSTEM_MASTER)?.is_none() {
+        return Ok(());
+    }
+    let mut txn = Txn::new(backend.clone());
+    txn.delete(Table::System, SYSTEM_MASTER);
+    commit(txn)
+}
+
+fn commit(mut txn: Txn) -> Result<()> {
+    match txn.commit() {
+        Ok(_) => Ok(()),
+        Err(CommitError::Conflict) => Err(Error::Conflict),
+        Err(CommitError::Store(error)) => Err(error),
+    }
+}
+
+/// Deletes the position if a program that does not know it may have changed the data.
+pub(super) fn forget_if_in_doubt(backend: &Arc<dyn Backend>) -> Answer<()> {
+    let Some(counters) = backend.counter_store() else { return Ok(()) };
+    if backend.get(Table::System, SYSTEM_MASTER)?.is_none() {
+        return Ok(());
+    }
+    let accounts_for_all_writes = counters.load()?.is_some();
+    if accounts_for_all_writes && !may_have_lost_expired_keys(&**backend)? {
+        return Ok(());
+    }
+    match forget(backend) {
+        // Such a database cannot apply a stream either.
+        Err(Error::ReadOnly(_)) => Ok(()),
+        forgotten => Ok(forgotten?),
+    }
+}
+
+/// Another program's compaction drops expired keys without a write. The master may have extended their life.
+fn may_have_lost_expired_keys(backend: &dyn Backend) -> Answer<bool> {
+    for space in 0..SPACES as u8 {
+        let mut expiries = backend.scan_keys(Table::Expiries, &[space], Some(&[space + 1]))?;
+        if expiries.advance()? && split_expiry_key(expiries.key())?.0 <= backend.expiry_cut_ms() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,105 @@
+//! What operators see of replication: counters, metrics and conditions.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use nokv_db::stats::RedisReplication;
+use nokv_net::conditions::{Condition, Severity};
+
+use super::LinkState;
+use super::replicas::Replica;
+use crate::server::state::State;
+
+/// A replica that is further behind is worth a warning.
+const LAG_SECONDS_MAX: u64 = 10;
+const LAG_SAMPLES_MAX: usize = 3600;
+/// So are this many full syncs of one link within an hour.
+const REPEATED_SYNCS: usize = 3;
+const HOUR: Duration = Duration::from_secs(3600);
+const RECENT_SYNCS_MAX: usize = 64;
+
+/// The syncs since the start, or since `CONFIG RESETSTAT`.
+#[derive(Default)]
+pub(crate) struct Syncs {
+    /// Those that replicas have asked for.
+    pub full: u64,
+    pub partial: u64,
+    pub partial_refused: u64,
+    /// The full syncs that this server has begun to receive, and what has arrived of the last.
+    pub received: u64,
+    pub received_bytes: u64,
+    /// The latest full syncs in both directions, each with a description of its link.
+    recent: VecDeque<(String, Instant)>,
+}
+
+impl Syncs {
+    pub(super) fn note_full(&mut self, link: String) {
+        self.recent.push_front((link, Instant::now()));
+        self.recent.truncate(RECENT_SYNCS_MAX);
+    }
+
+    fn repeating_link(&self) -> Option<&String> {
+        let links = self.recent.iter().take_while(|(_, at)| at.elapsed() < HOUR).map(|(link, _)| link);
+        links.clone().find(|link| links.clone().filter(|other| other == link).count() >= REPEATED_SYNCS)
+    }
+}
+
+/// The master's offsets that a replica has yet to acknowledge, sampled once a second.
+#[derive(Default)]
+pub(super) struct Lag(VecDeque<(u64, Instant)>);
+
+impl Lag {
+    pub fn update(&mut self, offset: u64, acked: u64) {
+        let passed = self.0.partition_point(|(sampled, _)| *sampled <= acked);
+        self.0.drain(..passed);
+        let is_due = self.0.back().is_none_or(|(_, at)| at.elapsed().as_secs() >= 1);
+        if is_due && offset > acked && self.0.len() < LAG_SAMPLES_MAX {
+            self.0.push_back((offset, Instant::now()));
+        }
+    }
+
+    /// The age of the oldest write that the replica lacks.
+    fn seconds(&self) -> u64 {
+        self.0.front().map_or(0, |(_, at)| at.elapsed().as_secs())
+    }
+}
+
+impl State {
+    fn following_replicas(&self) -> impl Iterator<Item = &Replica> {
+        self.replication.replicas.values().filter(|replica| replica.has_acked)
+    }
+
+    pub(crate) fn replication_metrics(&self) -> RedisReplication {
+        let lag_bytes = |replica: &Replica| self.replication.offset.saturating_sub(replica.acked);
+        RedisReplication {
+            is_link_down: self.is_replica() && self.replication.link.state != LinkState::Up,
+            replicas: self.following_replicas().count() as u64,
+            lag_bytes: self.following_replicas().map(lag_bytes).max().unwrap_or(0),
+            lag_seconds: self.following_replicas().map(|replica| replica.lag.seconds()).max().unwrap_or(0),
+            full_syncs: self.syncs.full + self.syncs.received,
+            backlog_disk_bytes: self.retention.disk_bytes(),
+        }
+    }
+
+    pub(crate) fn link_conditions(&self) -> impl Iterator<Item = Condition> {
+        let warning = |name, cause: String, action| Condition::new(name, Severity::Warning, cause, action);
+        let lagging = self.following_replicas().find(|replica| replica.lag.seconds() > LAG_SECONDS_MAX);
+        let lag = lagging.map(|replica| {
+            let cause = format!("the replica at {} is over {LAG_SECONDS_MAX} seconds behind", replica.name());
+            warning("replica_lag", cause, "check its disk, its CPU and the network")
+        });
+        let link = self.retention.absent().next().map(|name| {
+            let cause = format!("the replica at {name} is disconnected");
+            warning(
+                "replica_link",
+                cause,
+                "start it; if it is gone for good, this ends after repl-backlog-ttl",
+            )
+        });
+        let syncs = self.syncs.repeating_link().map(|link| {
+            let cause = format!("{REPEATED_SYNCS} or more full syncs {link} have begun within an hour");
+            warning("full_syncs", cause, "see the logs of both servers, and check their free disk space")
+        });
+        [lag, link, syncs].into_iter().flatten()
+    }
+}

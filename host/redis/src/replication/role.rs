@@ -1,0 +1,129 @@
+//! Changes of the role and of the replication id, and the position that outlives the process.
+//!
+//! 1. Only the server that drew an id adds to its stream, and only until it stops or becomes a replica. So a master takes
+//!    a new id at each start and promotion, and copies of one database never write two histories under one id.
+//! 2. A replica stores its position with each commit, and both roles do at a clean stop. A master deletes it before its
+//!    first write. [`crate::store::position`] covers other programs.
+//! 3. Replicas downstream are disconnected at each new id, which they learn when they reconnect.
+
+use std::time::Instant;
+
+use nokv_core::formats::redis::{Followed, SYSTEM_MASTER};
+
+use super::apply::place;
+use super::{Link, LinkState};
+use crate::fail::Answer;
+use crate::server::exec::Server;
+use crate::server::oom;
+use crate::server::state::State;
+use crate::store::backend::Table;
+use crate::store::keyspace::Keyspace;
+use crate::store::position;
+
+/// A replica also stores its position after this many bytes without a write, such as those of `PUBLISH`.
+pub(super) const UNSTORED_BYTES_MAX: u64 = 256 << 10;
+
+/// The role of a single server.
+pub(crate) enum Role {
+    Master,
+    /// Of the master at this host and port.
+    Replica((String, u16)),
+}
+
+impl State {
+    /// Changes the role. After an error nothing has changed.
+    pub(crate) fn set_role(&mut self, keys: &mut Keyspace, role: Role) -> Answer<()> {
+        match role {
+            Role::Master => {
+                // Not in the open transaction, which may yet fail.
+                position::forget(keys.txn().backend())?;
+                self.config.replicated.master = None;
+                if !self.replication.is_anchored {
+                    self.reset_backlog(false);
+                }
+                self.replication.promoted();
+                self.drop_replicas();
+                keys.effects().stream.is_on = self.feeds_replicas();
+            }
+            Role::Replica(master) => {
+                self.config.replicated.master = Some(master);
+                self.replication.link = Link::default();
+                self.unblock_for_master();
+            }
+        }
+        self.retention.note_new_role(self.feeds_replicas(), self.backlog_start().unwrap_or(0));
+        self.end_link();
+        oom::follow_role(&self.config);
+        Ok(())
+    }
+
+    /// Ends the connection to the master. Its task applies nothing more, and connects again if this is a replica.
+    pub(crate) fn end_link(&mut self) {
+        let link = &mut self.replication.link;
+        link.state = LinkState::Down;
+        link.down_since.get_or_insert_with(Instant::now);
+        self.replication.changed.notify_one();
+    }
+
+    /// Declares that the data is that of stream `id` at `offset`, and has no known past.
+    pub(super) fn begin_history_at(&mut self, id: String, offset: u64, db: Option<u8>) {
+        debug_assert!(self.replicas().all(|(id, replica)| replica.is_rdb_only || self.is_closing(*id)));
+        self.replication.id = id;
+        self.replication.offset = offset;
+        self.replication.db = db;
+        self.replication.before = None;
+        self.reset_backlog(true);
+    }
+
+    fn is_closing(&self, client: u64) -> bool {
+        self.clients.get(&client).is_none_or(|client| client.borrow().close.is_some())
+    }
+
+    /// The master continues the stream under `id`.
+    pub(super) fn continue_history_as(&mut self, id: &str) {
+        let replication = &mut self.replication;
+        if replication.id != id {
+            let before = std::mem::replace(&mut replication.id, id.to_owned());
+            replication.before = Some((before, replication.offset));
+            self.drop_replicas();
+        }
+    }
+
+    /// Restores the stored replication position at startup. A master continues from it under a new id.
+    ///
+    /// # Errors
+    /// A storage error, or the stored position is corrupt.
+    pub fn recall_master(&mut self, keys: &mut Keyspace) -> Answer<()> {
+        let Some(row) = keys.txn().backend().get(Table::System, SYSTEM_MASTER)? else { return Ok(()) };
+        // A load replaces the data, and deletes the position.
+        if self.loading.is_some() {
+            return Ok(());
+        }
+        let followed = Followed::decode(&row.value)?;
+        let id = String::from_utf8_lossy(&followed.history).into_owned();
+        self.begin_history_at(id, followed.offset, Some(followed.db));
+        if self.is_replica() { Ok(()) } else { self.set_role(keys, Role::Master) }
+    }
+}
+
+impl Server {
+    /// Promotes this replica to master: starts a new replication id and deletes the stored position.
+    pub fn promote(&mut self) {
+        if let Err(fail) = self.state.set_role(&mut self.keys, Role::Master) {
+            self.end_for(format!("cannot become a master: {}", fail.line()));
+        }
+    }
+
+    /// Stores the position, if it describes the data. A master must write nothing afterwards.
+    pub(crate) fn store_position(&mut self) -> nokv_core::Result<()> {
+        let replication = &self.state.replication;
+        if replication.is_anchored
+            && self.state.loading.is_none()
+            // Without a selected database, the stream goes on with a `SELECT`.
+            && let Some(place) = place(&replication.id, replication.offset, replication.db.unwrap_or(0))
+        {
+            position::store(self.keys.txn().backend(), place)?;
+        }
+        Ok(())
+    }
+}

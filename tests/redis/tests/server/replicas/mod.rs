@@ -1,0 +1,6 @@
+//! Masters and replicas that are all ours, with their databases on simulated disks.
+
+mod backlog;
+mod model;
+mod node;
+mod restarts;

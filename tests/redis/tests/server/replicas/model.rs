@@ -1,0 +1,231 @@
+//! Three servers go through random writes, changes of role and faults.
+//!
+//! 1. Whenever two servers report the same replication id and offset, even at different times, they have the same data.
+//! 2. Once the faults end, all catch up.
+//!
+//! The seed fixes the events, but not the schedule of the threads. `NOKV_REPLICA_SEEDS` sets the number of seeds.
+
+use std::collections::BTreeMap;
+
+use nokv_testkit::resp::Client;
+use nokv_testkit::{Rng, sampled};
+use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
+
+use super::node::{Node, field, until};
+
+const NODES: usize = 3;
+const EVENTS: usize = 40;
+/// All keys that never expire.
+const READS: &str =
+    "MGET count text offline\nLRANGE list 0 -1\nHGET hash field\nZRANGE scores 0 -1 WITHSCORES";
+
+struct World {
+    rng: Rng,
+    nodes: [Node; NODES],
+    masters: [Option<usize>; NODES],
+    copies: Vec<MemFs>,
+    /// The data at each id and offset.
+    seen: BTreeMap<[String; 2], Vec<String>>,
+    events: Vec<String>,
+}
+
+/// None is idempotent, so one that is repeated or lost shows.
+fn random_write(rng: &mut Rng) -> String {
+    let n = rng.below(100);
+    match rng.below(10) {
+        0 => format!("APPEND text {n}"),
+        1 => format!("RPUSH list {n}"),
+        2 => "LPOP list".to_owned(),
+        3 => format!("HINCRBY hash field {n}"),
+        4 => format!("MULTI\nZINCRBY scores {n} m{}\nINCR count\nEXEC", n % 3),
+        5 => format!("SELECT {}", n % 2),
+        6 => format!("INCR session\nPEXPIRE session {}", 1 + n % 5),
+        7 => "PERSIST session\nPUBLISH news x".to_owned(),
+        _ => "INCR count".to_owned(),
+    }
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        Self {
+            rng: Rng::new(seed),
+            nodes: std::array::from_fn(|_| Node::new("")),
+            masters: [None; NODES],
+            copies: Vec::new(),
+            seen: BTreeMap::new(),
+            events: vec![format!("seed {seed}")],
+        }
+    }
+
+    fn any_node(&mut self) -> usize {
+        self.rng.below(NODES as u64) as usize
+    }
+
+    /// The node, its master, and so on.
+    fn upstream(&self, node: usize) -> Vec<usize> {
+        std::iter::successors(Some(node), |node| self.masters[*node]).collect()
+    }
+
+    fn role(&self, node: usize) -> String {
+        self.masters[node].map_or("replicaof no one".to_owned(), |master| self.nodes[master].as_master())
+    }
+
+    fn choose_role(&mut self, node: usize) {
+        let master = self.any_node();
+        self.masters[node] = (!self.upstream(master).contains(&node)).then_some(master);
+    }
+
+    fn apply_role(&mut self, node: usize) {
+        let role = self.role(node);
+        assert!(self.nodes[node].ask(&role).starts_with("+OK"));
+    }
+
+    /// Cuts the link until the role is applied again.
+    fn cut_link(&mut self, node: usize) {
+        if self.masters[node].is_some() {
+            let itself = self.nodes[node].as_master();
+            self.nodes[node].ask(&itself);
+        }
+    }
+
+    /// A load that a fault interrupts needs its file, which is not on the simulated disk.
+    fn pause_syncs(&mut self, node: usize) {
+        if self.nodes[node].info("master_link_status") != "up" {
+            self.cut_link(node);
+        }
+    }
+
+    fn restart(&mut self, node: usize, meanwhile: impl FnOnce(&mut Node)) {
+        self.pause_syncs(node);
+        self.nodes[node].stop();
+        meanwhile(&mut self.nodes[node]);
+        if self.rng.below(2) == 0 {
+            self.choose_role(node);
+        }
+        let role = self.role(node);
+        self.nodes[node].start(&role);
+    }
+
+    /// Connects `node` and all above it, without the pause between two attempts.
+    fn heal(&mut self, node: usize) {
+        let Some(master) = self.masters[node] else { return };
+        self.heal(master);
+        let id = self.nodes[master].info("master_replid");
+        if self.nodes[node].info("master_link_status") != "up" {
+            self.cut_link(node);
+            self.apply_role(node);
+        }
+        self.events.push(format!("{node} waits for {master} with {id}"));
+        let [replica, master] = self.nodes.get_disjoint_mut([node, master]).unwrap();
+        replica.catch_up(master);
+    }
+
+    fn step(&mut self) {
+        let node = self.any_node();
+        // The event meets these writes on their way.
+        let count = [0, 0, 3, 30, 300][self.rng.below(5) as usize];
+        let writes = Vec::from_iter((0..count).map(|_| random_write(&mut self.rng)));
+        let mut writer = Client::new(self.nodes[*self.upstream(node).last().unwrap()].at);
+        writer.send(&format!("PING\n{}\nQUIT", writes.join("\n")));
+        writer.reply();
+        let event = self.fault(node);
+        self.events.push(format!("{count} writes, {event} of {node}: {:?}", self.masters));
+        while writer.read().is_ok() {}
+        (0..NODES).for_each(|node| self.observe(node));
+    }
+
+    fn fault(&mut self, node: usize) -> &'static str {
+        match self.rng.below(14) {
+            0..=2 => {
+                self.choose_role(node);
+                self.apply_role(node);
+                "new role"
+            }
+            3 => {
+                self.cut_link(node);
+                "cut link"
+            }
+            4 | 5 => {
+                let mut copy = None;
+                self.restart(node, |node| copy = Some(node.disk.kill_clone()));
+                self.copies.extend(copy);
+                "restart"
+            }
+            6 => {
+                self.pause_syncs(node);
+                let disk = self.nodes[node].disk.crash_clone(
+                    self.rng.below(1000),
+                    CrashMode::Posix,
+                    CrashImage::Random,
+                );
+                self.restart(node, |node| node.disk = disk);
+                "power failure"
+            }
+            7 if !self.copies.is_empty() => {
+                let disk = self.copies[self.rng.below(self.copies.len() as u64) as usize].kill_clone();
+                self.restart(node, |node| node.disk = disk);
+                "restored copy"
+            }
+            8 => {
+                let value = self.events.len().to_string();
+                self.restart(node, |node| node.open_db().set(b"offline", value.as_bytes()).unwrap());
+                "offline write"
+            }
+            _ => {
+                self.heal(node);
+                "healing"
+            }
+        }
+    }
+
+    fn observe(&mut self, node: usize) {
+        let client = self.nodes[node].client();
+        client.pipeline(&format!("MULTI\nINFO replication\nSELECT 1\n{READS}\nSELECT 0\n{READS}"));
+        let mut data = client.call("EXEC").unwrap().parts();
+        let info = data.remove(0);
+        // Otherwise it is loading, or claims no position.
+        if field(&info, "repl_backlog_active") == "1" {
+            let position = ["master_replid", "master_repl_offset"].map(|name| field(&info, name).to_owned());
+            let first = self.seen.entry(position).or_insert_with(|| data.clone());
+            assert_eq!(*first, data, "node {node}: {info}");
+        }
+    }
+
+    /// Makes a star or a chain.
+    fn unite(&mut self) {
+        let first = self.any_node();
+        let [second, third] = [1, 2].map(|n| (first + n) % NODES);
+        self.masters[first] = None;
+        self.masters[second] = Some(first);
+        self.masters[third] = Some([first, second][self.rng.below(2) as usize]);
+        for node in [first, second, third] {
+            self.apply_role(node);
+            self.heal(node);
+        }
+        until("all have the same data", || {
+            let reads = format!("SELECT 1\n{READS}\nGET session\nSELECT 0\n{READS}\nGET session");
+            let [a, b, c] = self.nodes.each_mut().map(|node| node.client().pipeline(&reads));
+            a == b && b == c
+        });
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.events.join("\n"));
+        }
+    }
+}
+
+#[test]
+fn servers_at_one_position_have_equal_data_and_all_catch_up() {
+    let seeds = std::env::var("NOKV_REPLICA_SEEDS").map_or(sampled(3, 12), |seeds| seeds.parse().unwrap());
+    for seed in 0..seeds {
+        let mut world = World::new(seed);
+        world.unite();
+        (0..EVENTS).for_each(|_| world.step());
+        world.unite();
+        assert!(world.seen.len() > 1);
+    }
+}

@@ -1,0 +1,136 @@
+//! A server that keeps its address and its disk across restarts.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use nokv_db::Options;
+use nokv_redis::store::embedded::Embedded;
+use nokv_redis::{Bound, Config, conf_file};
+use nokv_testkit::resp::Client;
+use nokv_testkit::{TestDb, open_db};
+use nokv_vfs_mem::MemFs;
+
+pub struct Node {
+    pub at: SocketAddr,
+    pub disk: MemFs,
+    /// For dumps and the backlog.
+    pub dir: tempfile::TempDir,
+    running: Option<Running>,
+}
+
+struct Running {
+    db: TestDb,
+    client: Client,
+    thread: JoinHandle<()>,
+    _stop: tokio::sync::oneshot::Sender<()>,
+}
+
+pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let end = Instant::now() + Duration::from_secs(120);
+    while !holds() {
+        assert!(Instant::now() < end, "timed out: {what}");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+pub fn field<'t>(info: &'t str, name: &str) -> &'t str {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default()
+}
+
+impl Node {
+    pub fn new(conf: &str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = Self { at: nokv_testkit::reserve_address(), disk: MemFs::new(), dir, running: None };
+        node.start(conf);
+        node
+    }
+
+    /// The setting, and the command, that make another server follow this one.
+    pub fn as_master(&self) -> String {
+        format!("replicaof {} {}", self.at.ip(), self.at.port())
+    }
+
+    pub fn open_db(&self) -> TestDb {
+        let options = Options {
+            mem_table_bytes: 4 << 20,
+            wal_segment_bytes: 1 << 20,
+            keep_expired: true,
+            ..Options::new("db")
+        };
+        open_db(self.disk.clone(), options).unwrap()
+    }
+
+    pub fn start(&mut self, conf: &str) {
+        let mut config =
+            Config { port: self.at.port(), dir: self.dir.path().to_owned(), ..Config::default() };
+        conf_file::read(format!("repl-ping-replica-period 3600\n{conf}"), &mut config).unwrap();
+        let db = self.open_db();
+        let backend = Arc::new(Embedded::new(db.clone()).unwrap());
+        let bound = Bound::bind(config).unwrap();
+        let (_stop, stopped) = tokio::sync::oneshot::channel();
+        let thread = std::thread::spawn(move || bound.run(backend, stopped).unwrap());
+        self.running = Some(Running { db, client: Client::new(self.at), thread, _stop });
+    }
+
+    /// A clean stop that does not wait for replicas.
+    pub fn stop(&mut self) {
+        if let Some(mut running) = self.running.take() {
+            assert!(running.client.call("SHUTDOWN NOW").is_err());
+            running.thread.join().unwrap();
+            running.db.close().unwrap();
+        }
+    }
+
+    pub fn client(&mut self) -> &mut Client {
+        &mut self.running.as_mut().unwrap().client
+    }
+
+    /// Repeats the command while the server is loading.
+    pub fn ask(&mut self, command: &str) -> String {
+        let mut reply = String::new();
+        until(command, || {
+            reply = self.client().ask(command);
+            !reply.starts_with("-LOADING")
+        });
+        reply
+    }
+
+    pub fn info(&mut self, name: &str) -> String {
+        let info = self.client().call("INFO replication stats persistence").unwrap().parts().concat();
+        field(&info, name).to_owned()
+    }
+
+    pub fn catch_up(&mut self, master: &mut Self) {
+        let position = |node: &mut Self| [node.info("master_replid"), node.info("master_repl_offset")];
+        until("a replica catches up", || {
+            self.info("master_link_status") == "up" && position(self) == position(master)
+        });
+    }
+
+    /// The names in `dir`.
+    pub fn files(&self) -> Vec<String> {
+        let entries = std::fs::read_dir(self.dir.path()).unwrap();
+        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.stop();
+        }
+    }
+}
+
+/// A master with a key, and a replica that has caught up.
+pub fn pair(conf: &str) -> (Node, Node) {
+    let mut master = Node::new(conf);
+    let mut replica = Node::new(&master.as_master());
+    replica.catch_up(&mut master);
+    assert_eq!(master.ask("INCR count"), ":1");
+    replica.catch_up(&mut master);
+    assert_eq!(master.ask("WAIT 1 0"), ":1");
+    (master, replica)
+}

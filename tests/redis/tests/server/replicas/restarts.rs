@@ -1,0 +1,96 @@
+//! Which restarts and changes of role continue the stream, and which need a full sync.
+
+use nokv_db::CfId;
+
+use super::node::{Node, pair, until};
+
+#[test]
+fn a_rolling_restart_with_a_swap_of_roles_needs_no_full_sync() {
+    let (mut first, mut second) = pair("");
+    first.stop();
+    first.start("");
+    assert_eq!(first.ask("INCR count"), ":2");
+    second.catch_up(&mut first);
+    second.stop();
+    assert_eq!(first.ask("INCR count"), ":3");
+    second.start(&first.as_master());
+    second.catch_up(&mut first);
+    assert_eq!([first.info("sync_full"), first.info("sync_partial_ok")], ["0", "2"]);
+
+    first.stop();
+    assert_eq!([second.ask("REPLICAOF NO ONE"), second.ask("INCR count")], ["+OK", ":4"]);
+    first.start(&second.as_master());
+    first.catch_up(&mut second);
+    assert_eq!([second.info("sync_full"), first.ask("GET count")], ["0", "4"]);
+}
+
+#[test]
+fn a_promoted_replica_applies_nothing_that_it_had_already_received() {
+    for _ in 0..8 {
+        let (mut master, mut replica) = pair("");
+        replica.ask("CLIENT PAUSE 600000 WRITE");
+        master.client().pipeline(&"INCR count\n".repeat(5000));
+        until("the writes arrive", || {
+            replica.info("slave_read_repl_offset") == master.info("master_repl_offset")
+        });
+        replica.ask("CLIENT UNPAUSE");
+        master.ask("INCR count");
+        until("the replica applies them", || replica.ask("GET count") != "1");
+        let replies = replica.client().pipeline("REPLICAOF NO ONE\nGET count");
+        assert_eq!(replica.ask("GET count"), replies[1]);
+    }
+}
+
+#[test]
+fn a_killed_replica_continues_after_a_long_stream_without_writes() {
+    let (mut master, mut replica) = pair("repl-backlog-size 512kb");
+    master.client().pipeline(&format!("PUBLISH news {}\n", "x".repeat(1000)).repeat(1500));
+    replica.catch_up(&mut master);
+    let disk = replica.disk.kill_clone();
+    replica.stop();
+    replica.disk = disk;
+    replica.start(&master.as_master());
+    replica.catch_up(&mut master);
+    assert_eq!(master.info("sync_full"), "1");
+}
+
+#[test]
+fn an_offline_write_to_a_master_reaches_its_replica() {
+    let (mut master, mut replica) = pair("");
+    master.stop();
+    master.open_db().set(b"count", b"7").unwrap();
+    master.start("");
+    replica.catch_up(&mut master);
+    assert_eq!([replica.ask("GET count"), master.info("sync_partial_err")], ["7", "1"]);
+}
+
+#[test]
+fn a_replica_whose_expired_key_another_program_dropped_syncs_fully() {
+    let (mut master, mut replica) = pair("");
+    master.ask("SET session kept EX 1000");
+    replica.catch_up(&mut master);
+    replica.stop();
+    master.ask("PERSIST session");
+    let later = nokv_db::ManualClock::new(nokv_redis::server::exec::now_ms() + 2_000_000);
+    let options = nokv_db::Options { clock: Some(std::sync::Arc::new(later)), ..nokv_db::Options::new("db") };
+    let db = nokv_testkit::open_db(replica.disk.clone(), options).unwrap();
+    db.compact_range(CfId::DEFAULT, None, None).unwrap();
+    db.engine().compact_all(&|| false, &|| Ok(())).unwrap();
+    db.close().unwrap();
+    replica.start(&master.as_master());
+    replica.catch_up(&mut master);
+    assert_eq!([replica.ask("GET session"), master.info("sync_full")], ["kept", "2"]);
+}
+
+#[test]
+fn a_start_deletes_the_temporary_files_of_a_crash_and_no_others() {
+    let mut node = Node::new("");
+    node.stop();
+    for name in ["replica.rdb.tmp", "replica-1.rdb.tmp", "replica.rdb"] {
+        std::fs::write(node.dir.path().join(name), "REDIS").unwrap();
+    }
+    std::fs::create_dir_all(node.dir.path().join("replica-2.backlog.tmp/below")).unwrap();
+    node.start("");
+    node.ask("PING");
+    assert_eq!(node.files(), ["replica.rdb"]);
+}
