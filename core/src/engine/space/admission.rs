@@ -29,7 +29,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Fails with [`Error::Busy`] if `bytes` outside the WAL would be refused, and space is being reclaimed for them.
     pub fn poll_space_for(&self, bytes: usize) -> Result<()> {
-        self.poll_request(bytes as u64)
+        let bytes = bytes as u64;
+        if bytes < self.space.spare_bytes() / 2 || self.refresh_free_space(bytes).is_ok() {
+            return Ok(());
+        }
+        self.poll_request(bytes)
     }
 
     /// Admits `bytes` of a file outside the database, whose disk has `free` bytes.
@@ -58,11 +62,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// For `bytes` that do not fit now.
     fn poll_request(&self, bytes: u64) -> Result<()> {
         let space = &self.space;
-        if bytes < space.spare_bytes() / 2 || self.refresh_free_space(bytes).is_ok() {
-            return Ok(());
-        }
         // Garbage is limited to about the free space, so a much larger request is hopeless.
         if space.spare_bytes() > 0 && bytes / 2 > space.last_free_bytes() {
             return Ok(());
@@ -82,11 +84,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// As [`Engine::admit_copy`], on the database's own disk.
     pub(in crate::engine) fn admit_file(&self, bytes: u64) -> Result<()> {
-        self.measure_space();
+        // Unlike a write, a file that does not fit does not count as a shortage, which would cost followers their log.
+        if self.left_after(bytes).is_some() {
+            return Ok(());
+        }
         self.poll_request(bytes)?;
-        // That a large file does not fit says nothing about writes, so the refusal is not kept.
-        self.refresh_free_space(0)?;
-        self.space.plan().left_after(bytes).map(drop).ok_or_else(|| self.refusal())
+        self.left_after(bytes).map(drop).ok_or_else(|| self.refusal())
     }
 
     /// Checks that `bytes` of new data may be written.
@@ -104,14 +107,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     #[cold]
     pub(super) fn refresh_free_space(&self, bytes: u64) -> Result<()> {
-        // If free space is unknown, rely on the write itself failing.
-        let mut left = self.measure_space().left_after(bytes);
-        if left.is_none() && self.drop_spare_segments() {
-            left = self.measure_space().left_after(bytes);
-        }
+        let left = self.left_after(bytes);
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
         self.space.budget_bytes.store(left.unwrap_or(0) / BUDGET_SHARE, Ordering::Relaxed);
         left.map(drop).ok_or_else(|| self.refusal())
+    }
+
+    /// If the free space is unknown, all fits, and the write itself fails.
+    fn left_after(&self, bytes: u64) -> Option<u64> {
+        match self.measure_space().left_after(bytes) {
+            None if self.drop_spare_segments() => self.measure_space().left_after(bytes),
+            left => left,
+        }
     }
 
     fn refusal(&self) -> Error {

@@ -143,7 +143,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// What can be added to the disk before writers wait.
     #[doc(hidden)]
     pub fn spare_bytes(&self) -> u64 {
-        self.measure_space().spare_bytes
+        // A request that waits for garbage does not count.
+        let usage = Usage { wanted: 0, ..self.usage(self.directory.free_bytes()) };
+        Plan::new(&usage, &self.space.sizes).spare_bytes
     }
 
     /// Whether writers wait for space, or are refused.

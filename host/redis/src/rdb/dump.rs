@@ -32,6 +32,8 @@ pub struct Source {
     pub stream_db: Option<u8>,
     /// The kind of server that must be able to load the file, which decides the RDB dialect.
     pub target: Target,
+    /// Expired keys are written too. Other replicas still have them, so whoever is promoted must send their deletion.
+    pub(crate) is_for_replica: bool,
     view: Box<dyn View>,
     pub(crate) backend: Arc<dyn Backend>,
     /// Unix time minus the time of the store's clock.
@@ -49,6 +51,7 @@ impl Source {
         Ok(Some(Self {
             stream_db: None,
             target: Target::default(),
+            is_for_replica: false,
             view,
             backend: keys.txn().backend().clone(),
             clock_offset_ms: keys.txn().backend().clock_offset_ms(),
@@ -148,8 +151,11 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
                 return Err(STOPPED);
             }
             let expires_at = cursor.expires_at()?;
-            // A replica passes expired keys on to its own replicas: the master may still write to them.
-            if expires_at != 0 && expires_at <= source.now && source.stream_db.is_none() {
+            if expires_at != 0
+                && expires_at <= source.now
+                && source.stream_db.is_none()
+                && !source.is_for_replica
+            {
                 continue;
             }
             let named = |fail| of_key(db, cursor.key(), fail);

@@ -126,6 +126,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
 }
 
 async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Result<Infallible, Ended> {
+    shared.server.borrow_mut().undo_unused_history();
     let (mut wire, dump_position) = handshake(shared, host, port).await?;
     if let Some((id, offset)) = dump_position {
         full_sync(shared, &mut wire, &id, offset).await?;

@@ -105,6 +105,9 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
     if call.state.is_replica() && call.state.replication.link.state != super::LinkState::Up {
         return Err(Fail::of("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
+    if wants_stream {
+        call.state.lineage.note_replica();
+    }
     if let [_, name, from, ..] = call.args
         && wants_stream
     {
@@ -142,6 +145,7 @@ fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64) -> Reply {
 fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> {
     let now = call.keys.now();
     let mut source = Source::new(call.keys, now)?.ok_or(NO_REPLICAS)?;
+    source.is_for_replica = wants_stream;
     let state = &mut *call.state;
     if wants_stream && state.replication.backlog.is_none() {
         // Earlier writes were not recorded, so a new id rules out partial resyncs from before them.
@@ -250,7 +254,9 @@ impl Server {
 }
 
 fn watch(replica: &mut Replica, client: &mut Client, timeout: Duration, backlog_start: u64) {
-    let is_stuck = client.waiting_bytes() > 0 && replica.drained.elapsed() > timeout;
+    // A replica that is loading sends keepalives, after each of which its connection asks for output.
+    let is_awaited = client.waiting_bytes() > 0 || replica.stage == Stage::Loading;
+    let is_stuck = is_awaited && replica.drained.elapsed() > timeout;
     if replica.reads_stream() && replica.cursor < backlog_start {
         drop_outrun(client);
     } else if replica.has_acked && replica.heard.elapsed() > timeout {
@@ -258,7 +264,7 @@ fn watch(replica: &mut Replica, client: &mut Client, timeout: Duration, backlog_
         client.drop_now();
     } else if !replica.has_acked && is_stuck {
         // It would keep the snapshot of its dump, and the backlog.
-        tracing::warn!(client = client.id, "a replica has not read for repl-timeout; it is let go");
+        tracing::warn!(client = client.id, "a sync has made no progress for repl-timeout; it is let go");
         client.drop_now();
     } else if replica.stage == Stage::Dumping && replica.heard.elapsed() >= DUMP_KEEPALIVE {
         client.out.push(b'\n');

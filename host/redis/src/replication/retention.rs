@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nokv_db::internal::within_budget;
 use tokio::sync::oneshot;
@@ -30,6 +30,8 @@ const ABSENT_BYTES_MIN: u64 = 1 << 30;
 const ABSENT_REPLICAS_MAX: usize = 64;
 /// Stands for the replicas of the former master, or of this server before its restart.
 const UNKNOWN_REPLICAS: &str = "";
+/// Once one replica is there, the others are awaited only this long.
+const UNKNOWN_WAIT: Duration = Duration::from_secs(300);
 
 /// 8 MiB, or a 16th of the memory budget.
 fn memory_bytes_max() -> usize {
@@ -127,6 +129,12 @@ impl State {
     pub(super) fn expire_absent_replicas(&mut self, stored_bytes: impl Fn() -> u64) {
         let seconds = self.config.replicated.backlog_seconds;
         self.retention.absent.retain(|_, absent| seconds == 0 || absent.since.elapsed().as_secs() <= seconds);
+        let unknown = self.retention.absent.get(UNKNOWN_REPLICAS);
+        if self.replicas().next().is_some()
+            && unknown.is_some_and(|absent| absent.since.elapsed() > UNKNOWN_WAIT)
+        {
+            self.retention.note_return(UNKNOWN_REPLICAS);
+        }
         for absent in self.retention.absent.values_mut() {
             let missed = self.replication.offset.saturating_sub(absent.offset);
             if missed > ABSENT_BYTES_MIN && missed > stored_bytes() {

@@ -30,6 +30,21 @@ pub(crate) enum Role {
     Replica((String, u16)),
 }
 
+/// What the replication id and offset do not say about the data.
+#[derive(Default)]
+pub(crate) struct Lineage {
+    /// Clients may have written to this replica since its last full sync. Nobody may continue from it as a master.
+    pub has_local_writes: bool,
+    /// The position that this master has started from, and the store's seq then, until a replica learns the new id.
+    start: Option<(Followed, u64)>,
+}
+
+impl Lineage {
+    pub(super) const fn note_replica(&mut self) {
+        self.start = None;
+    }
+}
+
 impl State {
     /// Changes the role. After an error nothing has changed.
     pub(crate) fn set_role(&mut self, keys: &mut Keyspace, role: Role) -> Answer<()> {
@@ -38,7 +53,7 @@ impl State {
                 // Not in the open transaction, which may yet fail.
                 position::forget(keys.txn().backend())?;
                 self.config.replicated.master = None;
-                if !self.replication.is_anchored {
+                if !self.replication.is_anchored || self.lineage.has_local_writes {
                     self.reset_backlog(false);
                 }
                 self.replication.promoted();
@@ -72,6 +87,7 @@ impl State {
         self.replication.offset = offset;
         self.replication.db = db;
         self.replication.before = None;
+        self.lineage = Lineage::default();
         self.reset_backlog(true);
     }
 
@@ -100,9 +116,18 @@ impl State {
             return Ok(());
         }
         let followed = Followed::decode(&row.value)?;
-        let id = String::from_utf8_lossy(&followed.history).into_owned();
-        self.begin_history_at(id, followed.offset, Some(followed.db));
-        if self.is_replica() { Ok(()) } else { self.set_role(keys, Role::Master) }
+        self.return_to(&followed);
+        self.lineage.has_local_writes = !self.config.replicated.is_read_only;
+        if !self.is_replica() {
+            self.set_role(keys, Role::Master)?;
+            self.lineage.start = self.replication.is_anchored.then(|| (followed, keys.txn().backend().seq()));
+        }
+        Ok(())
+    }
+
+    fn return_to(&mut self, position: &Followed) {
+        let id = String::from_utf8_lossy(&position.history).into_owned();
+        self.begin_history_at(id, position.offset, Some(position.db));
     }
 }
 
@@ -114,8 +139,19 @@ impl Server {
         }
     }
 
+    /// For a server that is no master any more. If it has written nothing since its start, it returns to the id that others
+    /// know. Under Sentinel, a former master starts as a master, and only relays messages until it is demoted.
+    pub(super) fn undo_unused_history(&mut self) {
+        if let Some((position, seq)) = self.state.lineage.start.take()
+            && seq == self.keys.txn().backend().seq()
+        {
+            self.state.return_to(&position);
+        }
+    }
+
     /// Stores the position, if it describes the data. A master must write nothing afterwards.
     pub(crate) fn store_position(&mut self) -> nokv_core::Result<()> {
+        self.undo_unused_history();
         let replication = &self.state.replication;
         if replication.is_anchored
             && self.state.loading.is_none()

@@ -121,6 +121,7 @@ pub struct State {
     pub migrations: Arc<Connections>,
     /// SAVE and BGSAVE.
     pub saver: Saver,
+    pub(crate) lineage: crate::replication::role::Lineage,
     pub(crate) retention: crate::replication::retention::Retention,
     pub(crate) syncs: crate::replication::report::Syncs,
     pub(crate) eraser: super::erasure::Eraser,
@@ -215,6 +216,7 @@ impl State {
             jobs: Jobs::default(),
             migrations: Arc::default(),
             saver: Saver::default(),
+            lineage: Default::default(),
             retention: Default::default(),
             syncs: Default::default(),
             eraser: Default::default(),

@@ -13,6 +13,8 @@ use crate::fail::Answer;
 /// Stores an encoded position in a commit of its own.
 pub fn store(backend: &Arc<dyn Backend>, position: Vec<u8>) -> Result<()> {
     let mut txn = Txn::new(backend.clone());
+    // As a command without `denyoom`, it may use the reserve of a full disk.
+    txn.note_command(false);
     txn.set(Table::System, SYSTEM_MASTER, position);
     commit(txn)
 }

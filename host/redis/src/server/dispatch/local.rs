@@ -380,6 +380,10 @@ impl Server {
         }
         let has_changes = ran.responses.is_ok() && !keys.txn().changes().is_empty();
         let is_stream_complete = keys.effects().stream.is_on || !state.feeds_replicas();
+        // Without changes it may still publish, and only a master adds to the stream.
+        if state.is_replica() && !keys.effects().stream.said.is_empty() {
+            return false;
+        }
         if !has_changes {
             // The keys must be unchanged since they were read if the client tracks them or blocks on them: a write
             // in between would be missed. The same holds if the unit has committed a part of its writes early,

@@ -179,6 +179,9 @@ impl State {
         if !self.rewatched.is_empty() {
             self.rewatch(keys.txn().changes(), seq);
         }
+        if self.is_replica() && !client.borrow().is_master && !keys.txn().changes().is_empty() {
+            self.lineage.has_local_writes = true;
+        }
         let id = client.borrow().id;
         self.publish_effects(keys.effects(), seq, Some(id));
         client.borrow_mut().written_to = self.replication.offset;

@@ -94,3 +94,41 @@ fn a_start_deletes_the_temporary_files_of_a_crash_and_no_others() {
     node.ask("PING");
     assert_eq!(node.files(), ["replica.rdb"]);
 }
+
+#[test]
+fn a_former_master_that_is_demoted_after_its_start_continues_unless_it_has_written() {
+    for (command, full_syncs) in [("PUBLISH __sentinel__:hello x", "0"), ("INCRBY count 5", "1")] {
+        let (mut first, mut second) = pair("");
+        first.stop();
+        second.ask("REPLICAOF NO ONE");
+        second.ask("INCR count");
+        first.start("");
+        first.ask(command);
+        first.ask(&second.as_master());
+        first.catch_up(&mut second);
+        assert_eq!([second.info("sync_full"), first.ask("GET count")], [full_syncs, "2"]);
+    }
+}
+
+#[test]
+fn the_local_writes_of_a_promoted_replica_reach_its_former_master() {
+    let (mut first, mut second) = pair("");
+    second.client().pipeline("CONFIG SET replica-read-only no\nINCR count\nREPLICAOF NO ONE");
+    first.ask(&second.as_master());
+    first.catch_up(&mut second);
+    assert_eq!(first.ask("GET count"), "2");
+}
+
+#[test]
+fn a_full_sync_includes_keys_that_have_expired_but_are_not_deleted() {
+    let (mut master, mut old) = pair("");
+    master.client().pipeline("MULTI\nSET session 5 PX 1\nCLIENT PAUSE 600000 WRITE\nEXEC");
+    until("the key expires", || master.ask("GET session") == "nil");
+    let mut new = Node::new(&master.as_master());
+    new.catch_up(&mut master);
+    old.catch_up(&mut master);
+    assert_eq!([new.ask("REPLICAOF NO ONE"), new.ask("INCR session")], ["+OK", ":1"]);
+    old.ask(&new.as_master());
+    old.catch_up(&mut new);
+    assert_eq!(old.ask("GET session"), "1");
+}
