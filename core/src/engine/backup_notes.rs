@@ -110,6 +110,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn keep_for_backup(&self, stored: Seq, bytes: u64) {
         self.wal.retention.keep_for_backup(bytes);
         self.retired.follow_from(stored);
+        self.gc.reused.forget_before(stored);
         if self.retired.has_removable() {
             self.signals.work_ready();
         }

@@ -61,6 +61,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// commit, and before the first operation that the log lacks.
     #[doc(hidden)]
     pub fn read_changes(&self, since: Seq, until: Seq, bytes: usize) -> Result<WriteBatch> {
+        self.read_changes_omitting(since, until, bytes, &|_, _| false)
+    }
+
+    /// As [`Engine::read_changes`]. If `omits` is true for a seq and its pointer, that pointer is not resolved.
+    #[doc(hidden)]
+    pub fn read_changes_omitting(
+        &self,
+        since: Seq,
+        until: Seq,
+        bytes: usize,
+        omits: &dyn Fn(Seq, &[u8]) -> bool,
+    ) -> Result<WriteBatch> {
         let (mut batch, mut next) = (WriteBatch::new(), since.0 + 1);
         let found = self.wal.log().filter(|_| since < until).map(|log| log.seek(Seq(next))).transpose()?;
         let Some((log, from)) = found.flatten() else { return Ok(batch) };
@@ -71,7 +83,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 let section = section.map_err(malformed)?;
                 for op in Ops::new(if section.kind == SECTION_BATCH { section.bytes } else { &[] }) {
                     let op = op.map_err(malformed)?;
-                    if seq == next {
+                    if seq == next && op.kind == Kind::Pointer && omits(Seq(seq), op.value) {
+                        batch.push(&op)?;
+                        next += 1;
+                    } else if seq == next {
                         match self.push_resolved(&mut batch, &op) {
                             Err(_) if self.was_collected(&op, Seq(seq)) => return Ok(false),
                             pushed => pushed?,

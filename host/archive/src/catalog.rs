@@ -18,6 +18,8 @@ pub struct Catalog {
     pub damage: Vec<Error>,
     /// The size of the database in each base.
     pub base_bytes: Vec<u64>,
+    /// Who wrote each base; empty if that is unknown.
+    pub base_hosts: Vec<String>,
     /// The last moment that was stored, even if it is lost.
     pub latest: Option<u64>,
     /// Later changes are stored, but the first base of their history is unfinished.
@@ -56,6 +58,19 @@ pub(crate) fn plan_of(bases: &[BaseName], changes: &[(ChangesName, u64)]) -> Pla
         .chunk_by_mut(|a, b| a.history == b.history)
         .for_each(|files| end_at_false_downtime(files, &bases));
     Plan { bases, changes }
+}
+
+/// A machine that is reverted with its memory repeats numbers until it notices. Keeps the files that lead to the last one.
+pub(crate) fn longest_branches(changes: &[(ChangesName, u64)]) -> Vec<(ChangesName, u64)> {
+    let mut kept: Vec<(ChangesName, u64)> = Vec::with_capacity(changes.len());
+    for rivals in changes.chunk_by(|(a, _), (b, _)| (a.history, a.number) == (b.history, b.number)).rev() {
+        let next_from = kept.last().map(|(next, _)| (next.history, next.from_ms));
+        kept.extend(
+            rivals.iter().max_by_key(|(name, _)| (Some((name.history, name.to_ms)) == next_from, name.to_ms)),
+        );
+    }
+    kept.reverse();
+    kept
 }
 
 /// A start with the clock ahead looks like a long downtime. It shows once a later history begins in that time.
@@ -124,7 +139,7 @@ impl<D: Vfs> Archive<D> {
 
     fn list_once(&self, reads_bases: bool) -> Result<Catalog> {
         // ORDER: a file is listed before those that it needs, which were written earlier.
-        let all = self.changes_in(self.shards()?)?;
+        let all = longest_branches(&self.changes_in(self.shards()?)?);
         let changes =
             Vec::from_iter(all.chunk_by(|(a, _), (b, _)| a.history == b.history).flat_map(|history| {
                 // The last uploads may have arrived in any order.
@@ -157,6 +172,7 @@ impl<D: Vfs> Archive<D> {
             latest: orphans.iter().rfind(is_later).map(|end| end.to_ms).or(plan.latest()),
             has_unfinished_base: unfinished.iter().rfind(is_later).is_some(),
             base_bytes: vec![0; bases.len()],
+            base_hosts: vec![String::new(); bases.len()],
             pieces: BTreeMap::new(),
             plan,
             damage,
@@ -169,6 +185,7 @@ impl<D: Vfs> Archive<D> {
             |(index, _), read| {
                 let listed = read.and_then(|(base, _)| {
                     catalog.base_bytes[index] = base.bytes();
+                    catalog.base_hosts[index].clone_from(&base.host);
                     BTreeSet::from_iter(base.pieces()).into_iter().try_for_each(|name| {
                         let missing = || missing("find", join(&self.pieces_dir(), name));
                         let piece = Piece { bytes: *sizes.get(name).ok_or_else(missing)?, bases: Vec::new() };

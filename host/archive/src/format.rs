@@ -1,11 +1,12 @@
-//! The files of an embedded database's backup. Each is written once, and appears whole.
+//! The files of an embedded database's backup. Each appears whole, and all but the first are written once.
 //!
 //! ```text
+//! WRITER                                             header `Holder`; no restore needs it
 //! HISTORY-FIRST-MS.base                              header `Base`; its body is the engine's manifest
 //! pieces/HASH                                        up to 4 MiB of a table or a value-log segment
 //! changes/SHARD/HISTORY-NUMBER-FROM-TO-HAS_BASE.log  header `Changes`; its body is operations as in the WAL
 //!
-//! file := {"format": 1, "name": its name, "header": ...} LF  length u32  LZ4 block  crc u32
+//! file := {"format": 1 or 2, "name": its name, "header": ...} LF  length u32  LZ4 block  crc u32
 //! ```
 //! Numbers in names are decimal, and times are Unix milliseconds. `crc` is the CRC-32C of all bytes before it. `HASH` is
 //! XXH3-128, seeded with the database id. Shards keep each listing small.
@@ -24,7 +25,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::files::{is_encrypted, list, missing, read_ahead, read_file};
 
-const FORMAT: u64 = 1;
+/// A file has the lowest format that can hold it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Format {
+    First = 1,
+    /// An operation may have a pointer instead of a value. The pointer means nothing: the key keeps the value that it has.
+    KeptValues = 2,
+}
+
 /// The end of the name of a base.
 pub const BASE_SUFFIX: &str = ".base";
 /// [`Error::Unsupported`] names this for an encrypted file that is read without a key.
@@ -64,6 +72,12 @@ pub(crate) struct ChangesName {
 pub(crate) struct Base {
     pub(crate) database: u64,
     pub(crate) files: Vec<File>,
+    /// The machine and the directory of the database. Empty up to release 0.6.
+    #[serde(default)]
+    pub(crate) host: String,
+    /// The id of the change file before its first. `None` up to release 0.6.
+    #[serde(default)]
+    pub(crate) previous_file: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -81,7 +95,7 @@ pub(crate) struct Changes {
     /// The last state of the files before it, and those that it completes.
     pub(crate) marks: Vec<Mark>,
     pub(crate) families: Vec<Families>,
-    /// The random ids of the writers of the previous file and of this one. Release 0.5.0 has one writer for each history.
+    /// The ids of the previous file and of this one. In release 0.6 each process has one id, and in 0.5.0 each history.
     #[serde(default)]
     pub(crate) writers: (u64, u64),
 }
@@ -164,9 +178,9 @@ pub(crate) fn is_piece_name(name: &str) -> bool {
     name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-pub(crate) fn encode(name: String, header: &impl Serialize, body: &[u8]) -> Vec<u8> {
-    let json =
-        serde_json::to_vec(&Envelope { format: FORMAT, name, header }).expect("numbers and strings are JSON");
+pub(crate) fn encode(format: Format, name: String, header: &impl Serialize, body: &[u8]) -> Vec<u8> {
+    let json = serde_json::to_vec(&Envelope { format: format as u64, name, header })
+        .expect("numbers and strings are JSON");
     let head = [&json[..], b"\n", &(body.len() as u32).to_le_bytes()].concat();
     let mut bytes = vec![0; head.len() + lz4_flex::block::get_maximum_output_size(body.len()) + 4];
     bytes[..head.len()].copy_from_slice(&head);
@@ -254,7 +268,7 @@ impl<D: Vfs> Archive<D> {
         Ok(names)
     }
 
-    fn read<H: DeserializeOwned>(&self, dir: &str, name: &str) -> Result<(H, Vec<u8>)> {
+    pub(crate) fn read<H: DeserializeOwned>(&self, dir: &str, name: &str) -> Result<(H, Vec<u8>)> {
         let path = join(dir, name);
         let (bytes, damaged) =
             (read_file(&self.fs, &path, FILE_BYTES_MAX)?, |what| Error::corrupt(&path, 0, what));
@@ -268,7 +282,7 @@ impl<D: Vfs> Archive<D> {
         let (json, packed) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
         let envelope: Envelope<serde::de::IgnoredAny> =
             serde_json::from_slice(json).map_err(|_| damaged("the header is invalid"))?;
-        if envelope.format != FORMAT {
+        if !(Format::First as u64..=Format::KeptValues as u64).contains(&envelope.format) {
             return Err(Error::Unsupported {
                 what: format!("backup format {}", envelope.format),
                 file: path,

@@ -31,7 +31,10 @@ pub use self::{
     catalog::Catalog,
     format::{Archive, BASE_SUFFIX, ENCRYPTED},
     restore::{Restored, STAGING_DIR},
-    writer::{Destination, Policy, Timeline, UNMOUNTED, Writer},
+    writer::{
+        Claim, Destination, Outcome, Policy, Standing, Timeline, UNMOUNTED, Wait, Writer, is_taken,
+        of_another_database,
+    },
 };
 
 /// Receives the bytes that are done, and their total.

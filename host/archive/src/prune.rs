@@ -144,6 +144,11 @@ impl Prune {
         Ok(true)
     }
 
+    /// The oldest base that stays, if any before it is removed.
+    pub(crate) fn first_kept(&self) -> Option<BaseName> {
+        (self.pruned.bases > 0).then(|| self.bases[self.kept])
+    }
+
     /// Only a piece that the base before lacks could make that one the better choice.
     fn sample(&self, archive: &Archive<impl Vfs>) -> Result<Stage> {
         let (base, _) = archive.read_whole_base(self.bases[self.kept])?;

@@ -11,8 +11,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nokv_core::engine::write_manifest;
-use nokv_core::formats::batch::Ops;
+use nokv_core::engine::{ReadMode, write_manifest};
+use nokv_core::formats::batch::{Op, Ops};
 use nokv_core::vfs::{Vfs, VfsFile, join};
 use nokv_core::write_back::WriteBack;
 use nokv_db::{CfId, Db, Error, Kind, Options, Result, WriteBatch};
@@ -29,8 +29,10 @@ const MARKER: &str = "RESTORING-backup";
 const BATCH_BYTES: usize = 16 << 10;
 
 /// The result of a restore.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Restored {
+    /// Who wrote that history; empty if that is unknown.
+    pub host: String,
     /// The time of the base that it began with.
     pub base_unix_ms: u64,
     /// The last write of the database.
@@ -126,6 +128,13 @@ fn advance_families<V: Vfs>(db: &Db<V>, families: &Families) -> Result<()> {
     Ok(())
 }
 
+fn set_expiry<V: Vfs>(db: &Db<V>, op: &Op<'_>) -> Result<()> {
+    let reuse = db.engine().reuse_values();
+    let mut batch = WriteBatch::new();
+    reuse.set_expiry(&mut batch, ReadMode::Latest, op.key, op.expires_at)?;
+    db.apply(batch).map(drop)
+}
+
 /// Applies those of the operations after `since` that the database lacks, up to the seq `until`.
 fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, (since, ops): (u64, &[u8]), until: u64) -> Result<()> {
     let (mut batch, applied) = (WriteBatch::new(), db.published_seq().0);
@@ -134,12 +143,23 @@ fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, (since, ops): (u64, &[u8]), unti
         return Err(invalid("it does not continue the files before it"));
     }
     for (before, op) in (since..until).zip(Ops::new(ops)) {
-        let op = op
-            .ok()
-            .filter(|op| op.kind != Kind::Pointer)
-            .ok_or_else(|| invalid("an operation is invalid"))?;
-        if before >= applied {
-            batch.push(&op)?;
+        let op = op.map_err(|_| invalid("an operation is invalid"))?;
+        match op.kind {
+            _ if before < applied => {}
+            // Only its seq matters.
+            Kind::Pointer if !db.engine().families().is_live(op.key.cf) => {
+                batch.push(&Op { kind: Kind::Put, ..op })?
+            }
+            Kind::Pointer => {
+                if !batch.is_empty() {
+                    db.apply(std::mem::take(&mut batch))?;
+                }
+                match set_expiry(db, &op) {
+                    Err(Error::Conflict) => return Err(invalid("it renews a key that does not exist")),
+                    set => set?,
+                }
+            }
+            _ => batch.push(&op)?,
         }
         if batch.bytes() >= BATCH_BYTES {
             db.apply(std::mem::replace(&mut batch, WriteBatch::with_capacity(2 * BATCH_BYTES)))?;
@@ -190,12 +210,12 @@ impl<D: Vfs> Archive<D> {
             write_manifest(fs, &staging, &manifest)?;
             let db = Db::open_on(fs.clone(), options.clone())?;
             let first = db.published_seq().0;
-            self.replay(catalog, route, at, &db, advance)?;
+            self.replay(catalog, route, &base, at, &db, advance)?;
             let seq = db.published_seq().0;
             db.close()?;
             drop(db);
             publish(fs, dir)?;
-            Ok(Restored { base_unix_ms: name.unix_ms, seq, changes: seq - first })
+            Ok(Restored { host: base.host, base_unix_ms: name.unix_ms, seq, changes: seq - first })
         })
     }
 
@@ -236,6 +256,7 @@ impl<D: Vfs> Archive<D> {
         &self,
         catalog: &Catalog,
         route: Route,
+        base: &Base,
         at: u64,
         db: &Db<V>,
         advance: &mut dyn FnMut(u64),
@@ -252,6 +273,14 @@ impl<D: Vfs> Archive<D> {
         let mut writer = None;
         read_ahead(route.changes, read, |index, file| -> Attempt<()> {
             let ((name, bytes), (header, ops)) = (catalog.changes[index], file?);
+            if writer.is_none() && base.previous_file.is_some_and(|id| id != header.writers.0) {
+                let error = Error::corrupt(
+                    catalog.bases[route.base].file(),
+                    0,
+                    "it is of a branch that a revert has undone",
+                );
+                return Err(of_part(Part::Base(route.base))(error));
+            }
             if writer.replace(header.writers.1).is_some_and(|previous| previous != header.writers.0) {
                 return Err(of_part(Part::Changes(index))(Error::corrupt(
                     name.file(),

@@ -6,6 +6,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::growth::Growth;
+use super::reuse::Reused;
 use super::stats::GcCounters;
 use super::{GcStats, Job, Refusal, SegmentId};
 use crate::error::{Error, Result};
@@ -18,6 +19,7 @@ pub(crate) struct Collector {
     state: Mutex<GcState>,
     pub(super) counters: GcCounters,
     pub(crate) growth: Growth,
+    pub(crate) reused: Reused,
     /// The live bytes that the running sweep has yet to move, at most.
     unmoved_bytes: AtomicU64,
 }

@@ -5,23 +5,55 @@
 //! 2. A table or memtable counts a shared record once. The sum over all of them can exceed a segment's size until
 //!    compaction drops the older entries, which only delays the segment's collection.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::ControlFlow;
 
 use nokv_formats::batch::Op;
 use nokv_formats::key::key_hash;
-use nokv_formats::{KeyRef, Kind, ValuePtr, Version};
+use nokv_formats::{KeyRef, Kind, Seq, ValuePtr, Version};
 
 use crate::engine::{Engine, ReadMode, SegmentId, Separated};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::read::view::Tables;
-use crate::sync::Arc;
+use crate::sync::{Arc, Mutex};
 use crate::vfs::Vfs;
 use crate::write::WriteBatch;
 
 /// No further value is copied into a batch of this size.
 const COPIED_BYTES_MAX: u64 = 256 << 20;
+
+/// Beyond this many, a backup copies the values.
+const REUSED_MAX: usize = 64 << 10;
+
+/// The records that were reused in the writes that a backup has yet to read. The log does not tell them from new ones.
+#[derive(Default)]
+pub(crate) struct Reused(Mutex<BTreeMap<(SegmentId, u64), Uses>>);
+
+/// The published seqs at the first and the last lookup.
+struct Uses {
+    first: Seq,
+    last: Seq,
+}
+
+fn record_of(pointer: &[u8]) -> Option<(SegmentId, u64)> {
+    ValuePtr::decode(pointer).ok().map(|ptr| ((ptr.bucket, ptr.segment), ptr.offset))
+}
+
+impl Reused {
+    fn note(&self, pointer: &[u8], published: Seq) {
+        let mut records = self.0.lock();
+        if records.len() < REUSED_MAX
+            && let Some(record) = record_of(pointer)
+        {
+            records.entry(record).or_insert(Uses { first: published, last: published }).last = published;
+        }
+    }
+
+    pub(crate) fn forget_before(&self, seq: Seq) {
+        self.0.lock().retain(|_, uses| uses.last >= seq);
+    }
+}
 
 /// The right to reuse pointers in a batch. Keep it until that batch is published or given up.
 pub struct ValueReuse<'e, V: Vfs, I: MemIndex> {
@@ -31,6 +63,14 @@ pub struct ValueReuse<'e, V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Whether the logged write of `pointer` at `seq` is known to leave its key's value as it was. For a backup.
+    #[doc(hidden)]
+    pub fn keeps_value(&self, seq: Seq, pointer: &[u8]) -> bool {
+        // The write that added the record was published before its first lookup.
+        record_of(pointer)
+            .is_some_and(|record| self.gc.reused.0.lock().get(&record).is_some_and(|uses| seq > uses.first))
+    }
+
     /// Prepares changes of expiry that write no value.
     #[doc(hidden)]
     pub fn reuse_values(&self) -> ValueReuse<'_, V, I> {
@@ -67,6 +107,9 @@ impl<V: Vfs, I: MemIndex> ValueReuse<'_, V, I> {
                 return Err(Error::BatchTooLarge { bytes, count, limit: COPIED_BYTES_MAX });
             }
             hit = self.engine.get_with_expired_in(mode, key, Version::MAX)?.ok_or(Error::Conflict)?;
+        }
+        if is_reusable && self.engine.retired.followed() != Seq::MAX {
+            self.engine.gc.reused.note(&hit.value, self.engine.published());
         }
         let kind = if is_reusable { Kind::Pointer } else { Kind::Put };
         batch.push(&Op { kind, key, version: Version::MAX, meta: hit.meta, expires_at, value: &hit.value })

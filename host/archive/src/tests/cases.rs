@@ -7,7 +7,7 @@ use nokv_db::{Error, Vfs};
 use nokv_testkit::{Rng, open_db};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Rule};
 
-use super::{DAY_MS, HOUR_MS, Server, content, files, options, restore_to};
+use super::{DAY_MS, HOUR_MS, Server, content, files, options, renew, restore_to};
 use crate::Policy;
 
 pub(super) const HOURLY: Policy = Policy { base_interval_ms: HOUR_MS, retention_ms: None };
@@ -248,4 +248,58 @@ fn a_restore_after_two_hours_of_writes_reads_about_a_thousand_files_at_most() {
     let plan = server.archive().catalog().unwrap().plan;
     let longest = (0..720).map(|ago| plan.route(server.now() - ago * 10_000).unwrap().changes.len()).max();
     assert!(longest < Some(1200), "{longest:?}");
+}
+
+#[test]
+fn new_expiries_upload_no_values_even_if_a_restart_repeats_the_upload() {
+    let mut server = server(HOURLY);
+    let expiry = server.now() + DAY_MS;
+    let renew_all = |server: &Server| {
+        (0..200).for_each(|n| renew(&server.db, &[10 + n % 10], expiry + u64::from(n)).unwrap())
+    };
+    let before = server.store.bytes_written();
+    renew_all(&server);
+    server.run_after(1000);
+    assert!(server.store.bytes_written() - before < 200 * 40);
+    write(&server);
+    server.run_after(1000);
+    renew_all(&server);
+    server.store.add_rule(Rule::any(IoErrorKind::Other).sticky());
+    server.clock.advance_ms(1000);
+    assert!(server.writer.step().is_err());
+    let server = restarted(&server);
+    assert!(server.store.bytes_written() < 200 * 40);
+    assert!(server.restore_latest() == Some(content(&server.db)));
+}
+
+#[test]
+fn a_backlog_that_is_larger_than_a_base_gives_way_to_one() {
+    let mut server = server(HOURLY);
+    let before = server.store.bytes_written();
+    for _ in 0..60 {
+        server.clock.advance_ms(1000);
+        write(&server);
+        server.timeline.sample(&server.db);
+    }
+    server.db.compact().unwrap();
+    // Each upload takes twelve seconds.
+    for _ in 0..20 {
+        server.clock.advance_ms(12_000);
+        server.writer.step().unwrap();
+    }
+    assert!(server.store.bytes_written() - before < 5 * 50_000);
+    assert!(server.restore_latest() == Some(content(&server.db)));
+}
+
+#[test]
+fn the_oldest_moment_follows_the_prunes() {
+    let mut server = server(Policy { retention_ms: Some(2 * HOUR_MS), ..HOURLY });
+    let first = server.writer.oldest_ms().unwrap();
+    for _ in 0..5 {
+        write(&server);
+        server.run_after(HOUR_MS + 9);
+        let oldest = server.writer.oldest_ms().unwrap();
+        assert!(server.restore(oldest).unwrap().is_some() && server.restore(oldest - 1).unwrap().is_none());
+    }
+    assert!(server.writer.oldest_ms() > Some(first));
 }

@@ -4,14 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_core::clock::ManualClock;
-use nokv_db::{Db, IterOptions, Options, Result, Vfs};
+use nokv_core::engine::ReadMode;
+use nokv_core::formats::KeyRef;
+use nokv_db::{CfId, Db, IterOptions, Options, Result, Vfs, WriteBatch};
 use nokv_testkit::{AnyFs, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs};
 
-use crate::{Archive, Policy, Timeline, Writer};
+use crate::{Archive, Claim, Outcome, Policy, Standing, Timeline, Writer};
 
+mod bucket;
 mod cases;
 mod model;
+mod owners;
 mod restarts;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -32,6 +36,17 @@ fn content(db: &Db<AnyFs>) -> Content {
             .collect()
     };
     (db.published_seq().0, db.cfs().into_iter().map(|(name, cf)| ((name, cf.0), hashed(cf))).collect())
+}
+
+/// Gives the key another expiry as a Redis server does, if it exists.
+fn renew(db: &Db<AnyFs>, key: &[u8], expires_at: u64) -> Result<()> {
+    if db.get(key)?.is_none() {
+        return Ok(());
+    }
+    let reuse = db.engine().reuse_values();
+    let mut batch = WriteBatch::new();
+    reuse.set_expiry(&mut batch, ReadMode::Latest, KeyRef::new(CfId::DEFAULT, key), expires_at)?;
+    db.write(batch, &Default::default()).map(drop)
 }
 
 fn options() -> Options {
@@ -84,7 +99,11 @@ impl Server {
         let (clock, store) = (Arc::new(ManualClock::new(now_ms)), FaultFs::new(store));
         let db = open_db(disk.clone(), Options { clock: Some(clock.clone()), ..options() })?;
         let (archive, timeline) = (Archive::new(store.clone(), "backup"), Timeline::resume(&db)?);
-        let writer = Writer::follow(&archive, db.clone(), timeline.clone(), policy, 0, 96 << 10)?;
+        let mut claim = Claim::new(db.clone(), timeline.clone(), policy, 96 << 10);
+        let writer = match claim.poll(&archive, 0, &Standing::default())? {
+            Outcome::Writer(writer) => *writer,
+            Outcome::Wait(wait) => return Err(nokv_db::Error::InvalidArgument(format!("{wait:?}"))),
+        };
         Ok(Self { writer, db, disk, store, clock, timeline })
     }
 

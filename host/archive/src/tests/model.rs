@@ -11,7 +11,7 @@ use nokv_db::{Compression, Expiry, Result, TableWriter, Vfs, WriteBatch, WriteOp
 use nokv_testkit::{Rng, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Op, Rule};
 
-use super::{Content, DAY_MS, HOUR_MS, Server, content, files, restore_to};
+use super::{Content, DAY_MS, HOUR_MS, Server, content, files, renew, restore_to};
 use crate::{Archive, Policy};
 
 /// What the database held during a time. Spans overlap if the clock steps back, or if a crash may have undone one.
@@ -101,6 +101,9 @@ impl Model {
                 db.transaction(|tx| tx.set_with_ttl(cf, &[rng.below(30) as u8], &rng.bytes(3000), expiry))
             }
             18..22 => Ok(()),
+            23..30 => (0..20)
+                .step_by(3)
+                .try_for_each(|key| renew(db, &[key], rng.choose(&[0, db.engine().now_ms() + DAY_MS]))),
             roll => {
                 let mut batch = WriteBatch::new();
                 for _ in 0..=rng.below(8) {

@@ -1,13 +1,14 @@
 //! When a history continues, and when it must not.
 
-use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
+use nokv_core::formats::redis::{FAMILY_EXPIRIES, FAMILY_SYSTEM, SYSTEM_LOAD, expiry_key};
 use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile};
-use nokv_db::{Error, Vfs};
+use nokv_db::{Error, Options, Vfs};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{MemFs, Rule};
 
 use super::cases::{HOURLY, paths, restarted, server, write};
 use super::{HOUR_MS, Server, content, options};
+use crate::files::write_file;
 
 /// Also checks the latest moment.
 fn histories(server: &Server) -> usize {
@@ -107,4 +108,46 @@ fn a_restart_does_not_continue_a_damaged_last_file() {
     let last = paths(&server, ".log").pop().unwrap();
     server.store.open(&last, OpenMode::ReadWrite).unwrap().set_len(9).unwrap();
     assert_eq!(histories(&restarted(&server)), 2);
+}
+
+#[test]
+fn an_offline_compaction_ends_the_history_only_if_a_redis_key_had_expired() {
+    for (life_ms, expected) in [(HOUR_MS, 1), (2000, 2)] {
+        let mut server = server(HOURLY);
+        let cf = server.db.create_cf(FAMILY_EXPIRIES).unwrap();
+        server.db.set_cf(cf, &expiry_key(3, server.now() + life_ms, b"cart"), b"").unwrap();
+        server.run_after(1000);
+        server.clock.advance_ms(5000);
+        server.disk = server.disk.kill_clone();
+        let db =
+            open_db(server.disk.clone(), Options { clock: Some(server.clock.clone()), ..options() }).unwrap();
+        db.compact().and_then(|()| db.close()).unwrap();
+        assert_eq!(histories(&restarted(&server)), expected);
+    }
+}
+
+#[test]
+fn a_machine_that_is_reverted_with_its_memory_stops_and_leaves_the_undone_time() {
+    // Its clock may show the pause, or go on where it was.
+    for pause_ms in [50_000, 0] {
+        let mut reverted = server(HOURLY);
+        let mut undone = restarted(&reverted);
+        for n in 0..45 {
+            undone.db.set(b"order", &[n]).unwrap();
+            undone.run_after(1000);
+        }
+        for path in paths(&undone, ".log") {
+            let (dir, name) = path.rsplit_once('/').unwrap();
+            write_file(reverted.store.inner(), dir, name, &undone.store.inner().contents(&path).unwrap())
+                .unwrap();
+        }
+        reverted.clock.advance_ms(pause_ms);
+        let error = (0..if pause_ms > 0 { 1 } else { 31 }).find_map(|n| {
+            reverted.db.set(b"other", &[n]).unwrap();
+            reverted.clock.advance_ms(1007);
+            reverted.writer.step().err()
+        });
+        assert!(reverted.writer.has_lost_address(&error.unwrap()));
+        assert!(reverted.restore_latest() == Some(content(&undone.db)));
+    }
 }

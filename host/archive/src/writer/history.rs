@@ -12,21 +12,25 @@ use std::hash::{BuildHasher, RandomState};
 
 use nokv_core::engine::backup_notes::RETAINED_BYTES;
 use nokv_core::vfs::join;
-use nokv_db::{Db, Result, Seq, Vfs, WriteBatch};
+use nokv_db::{Db, Kind, Result, Seq, Vfs, WriteBatch};
 use serde::{Deserialize, Serialize};
 
 use super::records::{Destination, to_json};
+use super::target::taken;
 use super::timeline::{Position, States, Timeline};
 use super::{FILE_BYTES, Target, UPLOADS_MAX};
-use crate::catalog::plan_of;
+use crate::catalog::{longest_branches, plan_of};
 use crate::files::{create_dir, is_damage, missing};
-use crate::format::{Archive, BaseName, Changes, ChangesName, Families, Mark, SHARD_RUN, encode};
+use crate::format::{Archive, BaseName, Changes, ChangesName, Families, Format, Mark, SHARD_RUN, encode};
 
 /// How often new changes are stored.
 const INTERVAL_MS: u64 = 1000;
 /// An idle database records its time once soon after the last change, and then rarely.
 const FIRST_IDLE_MS: u64 = 3000;
 const IDLE_MS: u64 = 60_000;
+/// A smaller backlog is not worth a gap, and neither is one that is uploaded in this time.
+const BACKLOG_BYTES_MIN: u64 = 16 * FILE_BYTES as u64;
+const CATCH_UP_MS: u64 = 20_000;
 pub(super) const LOG_LACKS_WRITES: &str = "the log lacks some writes";
 
 #[derive(Serialize, Deserialize)]
@@ -38,10 +42,10 @@ pub(super) struct History {
     /// The stored ones are complete up to this time.
     pub(super) stored_ms: u64,
     pub(super) bytes_since_base: u64,
-    /// The last operation and the last state that are in a file, and the writer of that file.
+    /// The last operation and the last state that are in a file, and the id of that file.
     seq: u64,
     state: Option<(Mark, Families)>,
-    last_writer: u64,
+    pub(super) last_writer: u64,
     /// A failed write may have taken effect, so it is repeated with the same name and content.
     unsent: Vec<Unsent>,
     #[serde(skip, default = "random")]
@@ -55,6 +59,8 @@ pub(super) struct History {
     /// The last files have not reached the present.
     #[serde(skip)]
     pub(super) is_behind: bool,
+    #[serde(skip)]
+    behind_since_ms: Option<u64>,
     /// The last file had no new state.
     #[serde(skip)]
     is_idle: bool,
@@ -66,8 +72,32 @@ struct Unsent {
     header: Changes,
     /// Its last operation.
     until: u64,
+    /// A bit for each operation that has no value. The engine knows them only until it stops.
+    #[serde(default)]
+    kept_values: Vec<u64>,
     #[serde(skip)]
     bytes: Vec<u8>,
+}
+
+impl Unsent {
+    fn keeps_value(&self, seq: Seq) -> bool {
+        let index = (seq.0 - self.header.since - 1) as usize;
+        self.kept_values.get(index / 64).is_some_and(|bits| (bits >> (index % 64)) & 1 == 1)
+    }
+
+    fn encode(&mut self, ops: &WriteBatch) {
+        let format = if self.kept_values.is_empty() { Format::First } else { Format::KeptValues };
+        self.bytes = encode(format, self.name.file(), &self.header, ops.encoded());
+    }
+}
+
+fn kept_values(ops: &WriteBatch) -> Vec<u64> {
+    let mut bits = Vec::new();
+    for (index, _) in ops.iter().enumerate().filter(|(_, op)| op.kind == Kind::Pointer) {
+        bits.resize(index / 64 + 1, 0);
+        bits[index / 64] |= 1 << (index % 64);
+    }
+    bits
 }
 
 pub(super) fn random() -> u64 {
@@ -75,7 +105,16 @@ pub(super) fn random() -> u64 {
 }
 
 pub(super) fn read_log<V: Vfs>(db: &Db<V>, since: u64, until: u64) -> Result<WriteBatch> {
-    match db.engine().read_changes(Seq(since), Seq(until), FILE_BYTES) {
+    read_log_omitting(db, since, until, &|seq, pointer| db.engine().keeps_value(seq, pointer))
+}
+
+fn read_log_omitting<V: Vfs>(
+    db: &Db<V>,
+    since: u64,
+    until: u64,
+    omits: &dyn Fn(Seq, &[u8]) -> bool,
+) -> Result<WriteBatch> {
+    match db.engine().read_changes_omitting(Seq(since), Seq(until), FILE_BYTES, omits) {
         Err(error) if is_damage(&error) => {
             tracing::warn!(%error, "the backup cannot read the log");
             Ok(WriteBatch::new())
@@ -101,6 +140,7 @@ impl History {
             base: None,
             cut: None,
             is_behind: false,
+            behind_since_ms: None,
             is_idle: false,
         }
     }
@@ -111,19 +151,76 @@ impl History {
         timeline: &Timeline,
         bases: &[BaseName],
     ) -> Result<Option<Self>> {
-        let noted = timeline
-            .0
-            .lock()
-            .position
-            .as_ref()
-            .and_then(|at| serde_json::from_slice::<Self>(&at.history).ok());
-        let Some(mut own) = noted else { return Ok(None) };
+        let Some(mut own) = Self::noted(timeline) else { return Ok(None) };
         own.cut = own.reconcile(target, bases)?;
         match own.cut {
             None => own.base = bases.last().copied().filter(|base| base.history == own.id),
             Some(_) => own.unsent.clear(),
         }
         Ok(Some(own))
+    }
+
+    pub(super) fn noted(timeline: &Timeline) -> Option<Self> {
+        serde_json::from_slice(&timeline.0.lock().position.as_ref()?.history).ok()
+    }
+
+    /// The number of the first file that may not have arrived.
+    const fn first_unsent(&self) -> u64 {
+        self.files - self.unsent.len() as u64
+    }
+
+    fn list_end(&self, archive: &Archive<impl Vfs>) -> Result<Vec<(ChangesName, u64)>> {
+        archive
+            .changes_around(self.id, self.first_unsent().saturating_sub(1)..=self.files + UPLOADS_MAX as u64)
+    }
+
+    /// Whether another server has stored something after this one. `changes` include the end of this history.
+    fn is_overtaken(&self, bases: &[BaseName], changes: &[(ChangesName, u64)]) -> bool {
+        let noted_ms = self.unsent.iter().map(|file| file.name.to_ms).fold(self.stored_ms + 1, u64::max);
+        let is_foreign = |name: &ChangesName| match name.history == self.id {
+            true => name.number >= self.first_unsent() && self.unsent.iter().all(|own| own.name != *name),
+            false => name.history >> 32 > self.id >> 32 && name.to_ms > noted_ms,
+        };
+        changes.iter().any(|(name, _)| is_foreign(name))
+            || bases.last().is_some_and(|base| base.history != self.id && base.history >> 32 >= self.id >> 32)
+            || bases.iter().any(|base| base.history == self.id && base.unix_ms > noted_ms)
+    }
+
+    /// Whether the archive ends with this history. It takes no lock.
+    pub(super) fn is_latest(&self, archive: &Archive<impl Vfs>, bases: &[BaseName]) -> Result<bool> {
+        if self.destination.address != archive.dir {
+            return Ok(false);
+        }
+        // Every history begins in the first shard.
+        let changes = [self.list_end(archive)?, archive.changes_in([0])?].concat();
+        Ok(!self.is_overtaken(bases, &changes))
+    }
+
+    /// Fails if the history has gone on elsewhere under the same lock, as before a machine was reverted with its memory.
+    /// Returns whether its last file is there.
+    pub(super) fn check_end(&self, archive: &Archive<impl Vfs>) -> Result<bool> {
+        let changes = self.list_end(archive)?;
+        if self.is_overtaken(&[], &changes) {
+            return Err(taken(&archive.dir));
+        }
+        Ok(self.first_unsent() == 0 || changes.iter().any(|(name, _)| name.number + 1 == self.first_unsent()))
+    }
+
+    /// Ends the history if a base would reach the present sooner than its changes.
+    fn give_way_if_far_behind<V: Vfs>(&mut self, db: &Db<V>, timeline: &Timeline) {
+        let now_ms = db.engine().monotonic_ns() / 1_000_000;
+        self.behind_since_ms = self.is_behind.then(|| self.behind_since_ms.unwrap_or(now_ms));
+        let Some(oldest) = timeline.0.lock().waiting.front().cloned() else { return };
+        let backlog_bytes = db.engine().written_bytes() - oldest.written_bytes;
+        let base_bytes =
+            || db.engine().view().tables.file_bytes() + db.engine().value_log_live().values().sum::<u64>();
+        if self.base.is_some()
+            && self.behind_since_ms.is_some_and(|since_ms| now_ms - since_ms > CATCH_UP_MS)
+            && backlog_bytes > BACKLOG_BYTES_MIN
+            && backlog_bytes > base_bytes()
+        {
+            self.cut = Some("the changes that wait are larger than a base");
+        }
     }
 
     /// Builds the unsent files that have not arrived. Returns why the history cannot continue.
@@ -135,17 +232,10 @@ impl History {
         if self.destination != target.destination {
             return Ok(Some("its address or its encryption keys have changed"));
         }
-        let first = self.files - self.unsent.len() as u64;
-        let stored = target
-            .archive
-            .changes_around(self.id, first.saturating_sub(1)..=self.files + UPLOADS_MAX as u64)?;
-        let stored = || stored.iter().map(|(name, _)| *name);
-        let noted_ms =
-            self.unsent.last().map_or(self.stored_ms + 1, |last| last.name.to_ms.max(self.stored_ms + 1));
-        if stored().any(|name| name.number >= first && self.unsent.iter().all(|own| own.name != name))
-            || bases.last().is_some_and(|base| base.history != self.id && base.history >> 32 >= self.id >> 32)
-            || bases.iter().any(|base| base.history == self.id && base.unix_ms > noted_ms)
-        {
+        let first = self.first_unsent();
+        let end = self.list_end(&target.archive)?;
+        let stored = || end.iter().map(|(name, _)| *name);
+        if self.is_overtaken(bases, &end) {
             return Ok(Some("it has files of nokv backup, or of another copy of the database"));
         } else if first > 0
             && !stored()
@@ -159,11 +249,13 @@ impl History {
             read => drop(read?),
         }
         for file in self.unsent.iter_mut().filter(|own| stored().all(|name| own.name != name)) {
-            let ops = read_log(&target.db, file.header.since, file.until)?;
+            let ops = read_log_omitting(&target.db, file.header.since, file.until, &|seq, _| {
+                file.keeps_value(seq)
+            })?;
             if file.header.since + ops.len() as u64 != file.until {
                 return Ok(Some(LOG_LACKS_WRITES));
             }
-            file.bytes = encode(file.name.file(), &file.header, ops.encoded());
+            file.encode(&ops);
         }
         self.is_behind = true;
         Ok(None)
@@ -231,13 +323,14 @@ impl History {
         target.write(&files)?;
         self.stored_ms = self.unsent.drain(..).map(|file| file.name.to_ms).fold(self.stored_ms, u64::max);
         target.db.engine().retain_changes(Seq(self.seq), RETAINED_BYTES);
+        self.give_way_if_far_behind(&target.db, timeline);
         Ok(())
     }
 
     fn build<D: Vfs, V: Vfs>(&mut self, target: &Target<D, V>, timeline: &Timeline) -> Result<()> {
         let until = timeline.0.lock().waiting.back().map_or(self.seq, |state| state.seq);
         let (mut bodies, mut seq) = (Vec::<WriteBatch>::new(), self.seq);
-        while bodies.len() < target.uploads
+        while bodies.len() < target.window.files
             && bodies.last().is_none_or(|last| seq < until && last.bytes() >= FILE_BYTES)
         {
             let ops = read_log(&target.db, seq, until)?;
@@ -254,13 +347,15 @@ impl History {
         }
         self.cut = is_cut.then_some(LOG_LACKS_WRITES);
         for (file, ops) in self.unsent.iter_mut().zip(bodies) {
-            file.bytes = encode(file.name.file(), &file.header, ops.encoded());
+            file.encode(&ops);
         }
         Ok(())
     }
 
     fn add_file(&mut self, ops: &WriteBatch, states: &mut States) {
-        let writers = (std::mem::replace(&mut self.last_writer, self.writer), self.writer);
+        // A reverted machine can repeat a file's name and its random numbers, but then not with other operations.
+        let id = xxhash_rust::xxh3::xxh3_64_with_seed(ops.encoded(), self.writer ^ self.last_writer);
+        let writers = (std::mem::replace(&mut self.last_writer, id), id);
         let (marks, families) = self.state.clone().into_iter().unzip();
         let mut header = Changes { since: self.seq, marks, families, writers };
         self.seq += ops.len() as u64;
@@ -298,16 +393,28 @@ impl History {
             has_base: self.base.is_some(),
         };
         self.files += 1;
-        self.unsent.push(Unsent { name, header, until: self.seq, bytes: Vec::new() });
+        self.unsent.push(Unsent {
+            name,
+            header,
+            until: self.seq,
+            kept_values: kept_values(ops),
+            bytes: Vec::new(),
+        });
     }
 
     /// Asks the planner whether the listings have all files of the last stored moment. Returns the size of `base`.
-    pub(super) fn check(&mut self, archive: &Archive<impl Vfs>, base: BaseName) -> Result<u64> {
+    pub(super) fn check(
+        &self,
+        archive: &Archive<impl Vfs>,
+        base: BaseName,
+        bases: &[BaseName],
+    ) -> Result<u64> {
         let changes =
             archive.changes_around(self.id, base.first_changes..=self.files + UPLOADS_MAX as u64)?;
-        if changes.last().is_some_and(|(name, _)| name.number >= self.files) {
-            self.cut = Some("another server has written to it");
+        if self.is_overtaken(bases, &changes) {
+            return Err(taken(&archive.dir));
         }
+        let changes = longest_branches(&changes);
         let lost = || missing("find all changes in", join(&archive.dir, "changes"));
         plan_of(&[base], &changes).route(self.stored_ms.max(base.unix_ms)).ok_or_else(lost)?;
         archive.read_whole_base(base).map(|(base, _)| base.bytes())

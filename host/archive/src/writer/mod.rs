@@ -9,29 +9,38 @@ use nokv_core::engine::backup_notes::{RETAINED_BYTES, STORED_FILES_FILE};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{Db, Error, Result, Vfs};
 
+pub use self::claim::{Claim, Outcome, Standing};
 use self::history::{History, random};
 use self::records::DESTINATION_FILE;
 pub use self::records::Destination;
+pub use self::rule::Wait;
 use self::steps::ClockSteps;
 use self::target::Target;
+pub use self::target::of_another_database;
 pub use self::timeline::Timeline;
 use self::timeline::{LOADING, States, present};
 use self::upload::{KnownFiles, Upload};
+use self::window::Window;
 use crate::Progress;
-use crate::files::{is_damage, list, missing};
+use crate::files::is_damage;
 use crate::format::{Archive, BaseName};
 use crate::plan::Pruned;
 use crate::prune::Prune;
 
+mod claim;
 mod history;
+mod holder;
 mod records;
+mod rule;
 mod steps;
 mod target;
 mod timeline;
 mod upload;
+mod window;
 
 /// The operation of the I/O error for a directory that has had this database's backup, and is empty now.
 pub const UNMOUNTED: &str = "find this database's backup in";
+const NO_POSITION: &str = "this database does not continue it, as after a failover, a power failure, a restore or writes without nokv-backup";
 /// The size of a piece, and of the operations in a change file.
 const FILE_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
 /// A base is also due after changes of half its size, and at least this much. That bounds the time of a restore.
@@ -46,6 +55,8 @@ const JOB_SHARE: u64 = 8;
 const BASE_RETRY_MS: (u64, u64) = (2000, 600_000);
 /// How often a base records its progress.
 const RECORD_INTERVAL_MS: u64 = 2000;
+/// Listings are billed, so the end of the history is checked only after this many uploads, or a pause of the process.
+const UNCHECKED_UPLOADS_MAX: u64 = 30;
 const HOUR_MS: u64 = 3_600_000;
 
 /// When bases are taken and removed.
@@ -95,6 +106,10 @@ pub struct Writer<D: Vfs, V: Vfs> {
     pruned_ms: Option<u64>,
     pruned: Result<Pruned>,
     restorable_ms: Option<u64>,
+    /// The first base that had all its pieces at the last check.
+    oldest: Option<BaseName>,
+    /// The uploads of changes since the end of the history was last listed.
+    unchecked_uploads: u64,
 }
 
 impl<D: Vfs, V: Vfs> Writer<D, V> {
@@ -104,11 +119,15 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     /// [`Error::InvalidArgument`] if the address holds something else; the I/O error `WouldBlock` if it has a writer.
     pub fn open(archive: &Archive<D>, db: Db<V>, policy: Policy) -> Result<Self> {
         let destination = Destination { address: archive.dir.clone(), keys: 0 };
-        Self::on(Target::open(archive, db, destination)?, Timeline::default(), policy)
+        let database = db.engine().database_id();
+        archive.check_owner(database)?;
+        let target = Target::open(archive, db, destination)?;
+        target.archive.check_owner(database)?;
+        Self::on(target, Timeline::default(), policy)
     }
 
     /// As [`Writer::open`], for a continuous backup. `keys` is [`Destination::keys`], and its buffers take about `memory_bytes`.
-    pub fn follow(
+    fn follow(
         archive: &Archive<D>,
         db: Db<V>,
         timeline: Timeline,
@@ -116,19 +135,14 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         keys: u32,
         memory_bytes: usize,
     ) -> Result<Self> {
-        let (fs, dir) = (db.engine().fs(), db.engine().dir());
+        let fs = db.engine().fs();
+        let dir = db.engine().dir();
         let last = Destination::last_of(fs, dir).filter(|last| last.address == archive.dir);
-        if last.is_some()
-            && archive.fs.capabilities().directory_sync
-            && list(&archive.fs, &archive.dir)?.iter().all(|entry| entry.name != "pieces")
-        {
-            return Err(missing(UNMOUNTED, archive.dir.clone()));
-        }
         // Other keys may not read the pieces that a base would share.
         let known = Some(records::load(fs, dir, STORED_FILES_FILE).unwrap_or_default())
             .filter(|_| last.is_none_or(|last| last.keys == keys));
         let mut target = Target::open(archive, db, Destination { address: archive.dir.clone(), keys })?;
-        target.uploads = (memory_bytes / (2 * FILE_BYTES)).clamp(1, UPLOADS_MAX);
+        target.window = Window::new((memory_bytes / (2 * FILE_BYTES)).clamp(1, UPLOADS_MAX));
         Ok(Self { known, ..Self::on(target, timeline, policy)? })
     }
 
@@ -151,6 +165,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             history,
             job: None,
             steps: 0,
+            oldest: None,
+            unchecked_uploads: 0,
             known: None,
             recorded_ms: 0,
             checked_ms: 0,
@@ -166,6 +182,16 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     /// The last time whose state is known to be restorable.
     pub const fn restorable_ms(&self) -> Option<u64> {
         self.restorable_ms
+    }
+
+    /// The first such time.
+    pub fn oldest_ms(&self) -> Option<u64> {
+        self.oldest.map(|base| base.unix_ms)
+    }
+
+    /// Whether a restore of the latest moment gets the changes that are being stored.
+    pub fn is_continuous(&self) -> bool {
+        self.base().is_some()
     }
 
     /// What this writer has stored, before encryption.
@@ -211,6 +237,9 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         {
             return stored;
         }
+        if stored.as_ref().is_err_and(is_taken) {
+            return stored;
+        }
         // A full destination needs the prune, so a failure of the changes does not stop the job.
         let advanced = self.advance_job(self.target.db.engine().wall_ms());
         Ok(stored? | advanced?)
@@ -245,8 +274,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         present(&db)?.ok_or(Error::Busy(LOADING))?;
         let (pinned, unix_ms) = (pin(&db)?, db.engine().wall_ms());
         let name = BaseName { history, first_changes: 0, unix_ms };
-        let mut upload =
-            Upload::new(name, db.engine().database_id(), pinned, self.target.archive.piece_names()?, None);
+        let mut upload = Upload::new(name, &db, pinned, self.target.archive.piece_names()?, None);
         while upload.step(&mut self.target)? {
             progress(upload.done_bytes(), upload.base.bytes());
         }
@@ -274,7 +302,17 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let is_due = history.end(&self.timeline).is_none()
             && until.map_or_else(|| history.is_due(&self.timeline), |ms| history.stored_ms < ms);
         if is_due {
+            if std::mem::take(&mut self.timeline.0.lock().has_paused) {
+                self.unchecked_uploads = UNCHECKED_UPLOADS_MAX;
+            }
+            if self.unchecked_uploads >= UNCHECKED_UPLOADS_MAX {
+                if !history.check_end(&self.target.archive)? {
+                    self.checked_ms = 0;
+                }
+                self.unchecked_uploads = 0;
+            }
             history.store(&mut self.target, &self.timeline)?;
+            self.unchecked_uploads += 1;
         }
         if let Some(base) = history.base {
             self.restorable_ms = Some(base.unix_ms.max(history.complete_ms(&self.timeline.0.lock())));
@@ -330,16 +368,34 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     /// A lifecycle rule or an operator may have deleted files.
     fn check(&mut self, base: BaseName) -> Result<()> {
         let Some(history) = &mut self.history else { return Ok(()) };
-        match history.check(&self.target.archive, base) {
+        let bases = self.target.archive.base_names()?;
+        match history.check(&self.target.archive, base, &bases) {
             Err(error) if is_damage(&error) => {
                 tracing::warn!(%error, "the backup has lost a file; taking another base");
                 // A base under way may count on the same file.
-                (history.base, self.job, self.restorable_ms, self.loss) = (None, None, None, Some(error));
+                history.base = None;
+                self.job = None;
+                self.restorable_ms = None;
+                self.loss = Some(error);
             }
             bytes if self.job.is_none() => self.base_bytes = bytes?,
             bytes => drop(bytes?),
         }
+        self.oldest = self.first_whole_base(&bases)?;
         Ok(())
+    }
+
+    fn first_whole_base(&self, bases: &[BaseName]) -> Result<Option<BaseName>> {
+        for base in bases.iter().copied().filter(|base| Some(*base) >= self.oldest) {
+            if Some(base) == self.base() {
+                return Ok(Some(base));
+            }
+            match self.target.archive.read_whole_base(base) {
+                Err(error) if is_damage(&error) => {}
+                read => return read.map(|_| Some(base)),
+            }
+        }
+        Ok(None)
     }
 
     fn fail_base(&mut self, error: Error) -> Error {
@@ -352,7 +408,11 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     fn begin_base(&mut self) -> Result<()> {
         let (db, timeline, stored) =
             (self.target.db.clone(), self.timeline.clone(), self.target.archive.piece_names()?);
-        if let Some(cause) = self.history.as_ref().and_then(|history| history.end(&timeline)) {
+        let gap = match &self.history {
+            Some(history) => history.end(&timeline),
+            None => self.restorable_ms.map(|_| self.suspension().unwrap_or(NO_POSITION)),
+        };
+        if let Some(cause) = gap {
             tracing::warn!("the backup has a gap until its next base: {cause}");
             self.history = None;
         }
@@ -380,7 +440,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         });
         self.covered_bytes = history.bytes_since_base;
         let name = BaseName { history: history.id, first_changes: history.files, unix_ms };
-        let upload = Upload::new(name, db.engine().database_id(), pinned, stored, self.known.as_ref());
+        let mut upload = Upload::new(name, &db, pinned, stored, self.known.as_ref());
+        upload.base.previous_file = Some(history.last_writer);
         (self.base_bytes, self.recorded_ms) = (upload.base.bytes(), unix_ms);
         (self.history, self.job) = (Some(history), Some(Job::Base(Box::new(upload))));
         Ok(())
@@ -446,6 +507,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             Some(Job::Prune(mut prune)) => match prune.step(&self.target.archive) {
                 Ok(true) => self.job = Some(Job::Prune(prune)),
                 ended => {
+                    self.oldest = self.oldest.max(prune.first_kept());
                     // The next base replaces the damaged pieces that it shares.
                     self.known.take_if(|_| {
                         prune.damage.as_ref().is_some_and(|error| !is_missing(error)) && self.pruned.is_ok()
@@ -457,6 +519,11 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         }
         Ok(())
     }
+}
+
+/// Whether another writer has the address.
+pub fn is_taken(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if source.kind == IoErrorKind::WouldBlock)
 }
 
 fn is_missing(error: &Error) -> bool {

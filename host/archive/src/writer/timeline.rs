@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use nokv_core::engine::backup_notes::{self, NOTES_FILE};
-use nokv_core::formats::redis::{FAMILY_SYSTEM, SYSTEM_LOAD};
+use nokv_core::formats::redis::{FAMILY_EXPIRIES, FAMILY_SYSTEM, SPACES, SYSTEM_LOAD, expiry_key};
 use nokv_core::sync::Mutex;
 use nokv_core::vfs::{IoResult, OpenMode, VfsFile, join};
-use nokv_db::{CfId, Db, Error, Result, Vfs};
+use nokv_db::{CfId, Db, Error, IterOptions, Result, Vfs};
 use serde::{Deserialize, Serialize};
 
 use super::history::{LOG_LACKS_WRITES, read_log};
@@ -25,6 +25,7 @@ const DENSE_STATES_MAX: usize = 600;
 const STATES_MAX: usize = 100_000;
 /// A noted state is synced after this time.
 const UNSYNCED_MS_MAX: u64 = 2000;
+const PAUSE_MS: u64 = 2000;
 /// A larger step of the clock ends the history.
 const STEP_BACK_MS_MAX: u64 = 1000;
 pub(super) const STEP_AHEAD_MS_MAX: u64 = 60_000;
@@ -36,6 +37,8 @@ pub(super) struct State {
     pub(super) ms: u64,
     pub(super) seq: u64,
     pub(super) families: Arc<Families>,
+    /// What this process had written by then.
+    pub(super) written_bytes: u64,
 }
 
 /// A state in the notes. It names its families only if they have changed.
@@ -58,6 +61,8 @@ pub(super) struct States {
     pub(super) seen_ms: u64,
     /// The wall clock minus the monotonic clock at that time.
     offset_ms: Option<i64>,
+    /// Two samples were far apart, as around a snapshot of the machine. The writer resets it.
+    pub(super) has_paused: bool,
     /// How long the database seems to have been closed.
     pub(super) downtime_ms: u64,
     /// Why the history ends at `seen_ms`.
@@ -95,6 +100,24 @@ pub(super) fn present<V: Vfs>(db: &Db<V>) -> Result<Option<(u64, Families)>> {
     Ok(Some((snapshot.seq().0, all)))
 }
 
+/// A Redis server deletes expired keys through the log. The compactions of other programs drop them without a trace.
+fn may_have_lost_expired_keys<V: Vfs>(db: &Db<V>) -> Result<bool> {
+    let Some(cf) = db.cf(FAMILY_EXPIRIES) else { return Ok(false) };
+    let kept_from_ms = db.engine().expiry_cut_ms().saturating_add(1);
+    for space in 0..SPACES as u8 {
+        let due = IterOptions {
+            cf,
+            lower: Some(vec![space]),
+            upper: Some(expiry_key(space, kept_from_ms, &[])),
+            ..IterOptions::default()
+        };
+        if db.iter(due)?.next().transpose()?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 pub(super) const LOADING: &str = "a dump or a full sync is loading";
 
 impl Timeline {
@@ -110,11 +133,23 @@ impl Timeline {
                 && !read_log(db, noted, db.published_seq().0).is_ok_and(|ops| !ops.is_empty())
             {
                 states.end = Some(LOG_LACKS_WRITES);
+            } else if may_have_lost_expired_keys(db)? {
+                states.end = Some("another program may have dropped expired keys");
             }
         }
         states.save(db);
         states.sample(db);
         Ok(Self(Arc::new(Mutex::new(states))))
+    }
+
+    /// Ends the history, and releases the log that was kept for it.
+    pub(super) fn abandon<V: Vfs>(&self, db: &Db<V>, cause: &'static str) {
+        let states = &mut *self.0.lock();
+        if states.position.is_some() {
+            states.drop_notes(db, None);
+        }
+        *states = States { end: Some(cause), downtime_ms: states.downtime_ms, ..States::default() };
+        db.engine().retain_changes(nokv_db::Seq::MAX, 0);
     }
 
     /// A restore is as exact as these calls are frequent.
@@ -145,7 +180,7 @@ impl States {
         for (seq, note) in notes {
             let Note(ms, families) = serde_json::from_slice::<Note<Families>>(note).ok()?;
             let families = families.map(Arc::new).or_else(|| Some(all.waiting.back()?.families.clone()))?;
-            all.waiting.push_back(State { ms, seq, families });
+            all.waiting.push_back(State { ms, seq, families, written_bytes: 0 });
             all.seen_ms = all.seen_ms.max(ms);
         }
         Some(all)
@@ -208,10 +243,16 @@ impl States {
         } else if self.waiting.len() >= STATES_MAX {
             return Err("the destination was absent for too long");
         }
+        self.has_paused |= now > self.seen_ms + PAUSE_MS;
         self.seen_ms = now.max(self.seen_ms + 1);
         if let Some((seq, families)) = new {
             let same = self.last.take().map(|last| last.families).filter(|last| **last == families);
-            let state = State { ms: self.seen_ms, seq, families: same.unwrap_or_else(|| Arc::new(families)) };
+            let state = State {
+                ms: self.seen_ms,
+                seq,
+                families: same.unwrap_or_else(|| Arc::new(families)),
+                written_bytes: engine.written_bytes(),
+            };
             let mut bytes = Vec::new();
             state.encode(self.waiting.back(), &mut bytes);
             self.change_notes(db, |file, end| file.write_at(&bytes, end).map(|()| end + bytes.len() as u64));

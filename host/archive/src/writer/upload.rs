@@ -12,9 +12,10 @@ use nokv_core::engine::{PinnedFile, PinnedFiles};
 use nokv_core::vfs::{IoErrorKind, OpenMode, VfsFile, join};
 use nokv_db::{Db, Error, Result, Vfs};
 
+use super::holder::host_of;
 use super::{FILE_BYTES, Target};
 use crate::files::{is_damage, sync_dir};
-use crate::format::{Base, BaseName, File, encode, piece_name, sample_of};
+use crate::format::{Base, BaseName, File, Format, encode, piece_name, sample_of};
 
 /// The pieces of the database's immutable files, by [`identity`].
 pub(super) type KnownFiles = BTreeMap<String, Vec<String>>;
@@ -52,7 +53,7 @@ impl<V: Vfs> Upload<V> {
     /// `stored` are the pieces at the destination. Without `known`, none of them is trusted.
     pub(super) fn new(
         name: BaseName,
-        database: u64,
+        db: &Db<V>,
         pinned: PinnedFiles<V>,
         stored: HashSet<String>,
         known: Option<&KnownFiles>,
@@ -67,7 +68,7 @@ impl<V: Vfs> Upload<V> {
         }));
         Self {
             name,
-            base: Base { database, files },
+            base: Base { database: db.engine().database_id(), files, host: host_of(db), previous_file: None },
             is_lost: false,
             checks_all: known.is_none(),
             verified: None,
@@ -86,7 +87,12 @@ impl<V: Vfs> Upload<V> {
 
     /// Step a. Returns whether more steps follow. A failed step can be repeated.
     pub(super) fn step<D: Vfs>(&mut self, target: &mut Target<D, V>) -> Result<bool> {
-        for _ in self.unsent.len()..target.uploads {
+        for _ in self.unsent.len()..target.window.files_max {
+            if self.unsent.iter().map(|(_, bytes)| bytes.len()).sum::<usize>()
+                >= target.window.files * FILE_BYTES
+            {
+                break;
+            }
             self.file +=
                 self.base.files[self.file..].iter().take_while(|file| done_bytes(file) >= file.bytes).count();
             if self.file < self.base.files.len() {
@@ -118,7 +124,7 @@ impl<V: Vfs> Upload<V> {
     pub(super) fn finish<D: Vfs>(&self, target: &mut Target<D, V>) -> Result<()> {
         // ORDER: every piece is durable before the base, also one that a crashed run has left.
         sync_dir(&target.archive.fs, &target.archive.pieces_dir())?;
-        let bytes = encode(self.name.file(), &self.base, &self.pinned.manifest);
+        let bytes = encode(Format::First, self.name.file(), &self.base, &self.pinned.manifest);
         target.write(&[(target.archive.dir.clone(), self.name.file(), &bytes)])
     }
 

@@ -123,6 +123,10 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         if !setting.is_mutable {
             // Setting the current value is allowed.
             if setting.get(&config).as_bytes() == value {
+                // Only by itself, so that a tool which sets all values again asks for nothing.
+                if setting.name == "nokv-backup" && pairs.len() == 1 {
+                    call.state.publish_standing(|standing| standing.requests += 1);
+                }
                 continue;
             }
             return Err(wrong("can't set immutable config".to_owned()));

@@ -162,6 +162,7 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     if is_no_one {
         if call.state.is_replica() {
             call.state.set_role(call.keys, Role::Master)?;
+            call.state.publish_standing(|standing| standing.promotions += u64::from(standing.was_linked));
             tracing::info!("this server is a master now");
             call.state.warn_of_sentinels(call.client);
         }

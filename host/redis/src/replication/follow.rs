@@ -258,6 +258,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         of.link.heard = Some(Instant::now());
         let db = *of.db.get_or_insert(0);
         tracing::info!(offset = of.offset, "this replica follows its master");
+        server.state.publish_standing(|_| {});
         Master::new(server, db)
     };
     let up_since = Instant::now();

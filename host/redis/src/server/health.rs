@@ -17,6 +17,7 @@ pub(crate) struct Health {
     pub shard: Option<(String, u16)>,
     pub(super) excess: super::excess::Excess,
     pub(super) backup: Option<std::sync::Arc<std::sync::Mutex<String>>>,
+    pub(super) standing: Option<super::standing::SharedStanding>,
     /// As of the start: a dump that is saved later is no sign that an operator relies on `save`.
     save_warning: std::cell::OnceCell<Option<String>>,
 }

@@ -18,6 +18,7 @@ use super::io::{DESCRIPTORS, Threads};
 use super::listeners::{self, Host, Listening};
 use super::loan::CacheLoan;
 use super::saturation::Saturation;
+use super::standing::SharedStanding;
 use super::state::State;
 use super::syncer::Syncer;
 use super::tls::Tls;
@@ -65,6 +66,7 @@ pub struct Bound {
     descriptors_kept: usize,
     host: Option<String>,
     backup: Option<Arc<std::sync::Mutex<String>>>,
+    standing: Option<SharedStanding>,
 }
 
 /// An error that stops the server or prevents its start.
@@ -129,6 +131,12 @@ impl Bound {
         self.backup = Some(lines);
     }
 
+    /// Makes the server keep `standing` current.
+    #[doc(hidden)]
+    pub fn share_standing(&mut self, standing: SharedStanding) {
+        self.standing = Some(standing);
+    }
+
     /// Resolves host names once, so that the addresses checked are the addresses bound.
     fn checked(config: &Config) -> io::Result<Checked> {
         let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
@@ -180,6 +188,7 @@ impl Bound {
             descriptors_kept: 0,
             host: None,
             backup: None,
+            standing: None,
         })
     }
 
@@ -279,6 +288,7 @@ impl Bound {
         state.ledger.loan = self.loan;
         state.loading = to_load.is_some().then(Arc::default);
         state.health.backup = self.backup;
+        state.health.standing = self.standing;
         state.config.log_ignored_settings();
         super::oom::follow_role(&state.config);
         room::configure(&mut keys, &state.config, connector.is_some())?;
@@ -423,6 +433,7 @@ impl Server {
         self.state.look_at_clients();
         self.state.migrations.close_idle(Instant::now());
         self.sample_memory();
+        self.state.publish_standing(|_| {});
         self.state.publish_counters();
     }
 
@@ -503,6 +514,10 @@ impl Server {
         }
         if self.keys.close(now_ms()).is_err() {
             tracing::warn!("the numbers of keys were not stored: the next start counts them");
+        }
+        if self.state.health.backup.is_some() {
+            // The backup would not see what a compaction drops from now on.
+            self.keys.txn().backend().keep_expired_from(0);
         }
     }
 }

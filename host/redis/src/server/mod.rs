@@ -63,6 +63,8 @@ pub mod room;
 mod saturation;
 pub(crate) mod shutdown;
 pub mod socket;
+#[doc(hidden)]
+pub mod standing;
 pub mod state;
 pub mod steps;
 pub mod syncer;

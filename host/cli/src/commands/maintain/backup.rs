@@ -115,12 +115,21 @@ fn metered<T>(what: &'static str, work: impl FnOnce(&mut dyn FnMut(u64, u64)) ->
 
 fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
     let (mut lines, mut backups, mut periods) = (Vec::new(), Vec::new(), Vec::new());
-    for (base, bytes) in catalog.plan.bases.iter().zip(&catalog.base_bytes) {
+    let mut hosts = Vec::new();
+    for ((base, bytes), host) in catalog.plan.bases.iter().zip(&catalog.base_bytes).zip(&catalog.base_hosts) {
+        if !host.is_empty() && hosts.last().is_none_or(|(last, _)| *last != host) {
+            hosts.push((host, base.at));
+        }
         let size = if base.is_damaged { "damaged".to_owned() } else { output::bytes(*bytes) };
         let age = whole_seconds(now_unix_ms().saturating_sub(base.at) / 1000);
         lines.push(format!("backup at {}: {size}; {age} ago", exact_date(base.at)));
-        backups.push(json!({"unix_ms": base.at, "date": exact_date(base.at), "bytes": bytes, "damaged": base.is_damaged}));
+        backups.push(json!({"unix_ms": base.at, "date": exact_date(base.at), "bytes": bytes, "damaged": base.is_damaged, "host": host}));
     }
+    lines.extend(
+        hosts
+            .iter()
+            .map(|(host, at)| format!("written by {} since {}", host.escape_debug(), exact_date(*at))),
+    );
     let mut end = None;
     for (from, to) in catalog.plan.periods().into_iter().map(std::ops::RangeInclusive::into_inner) {
         let gap_ms = end.replace(to).and_then(|end| from.checked_sub(end));
@@ -254,9 +263,13 @@ impl<B: Backend> Session<'_, B> {
         let _ = std::fs::remove_dir_all(Path::new(dir).join(STAGING_DIR));
         let (base, count) = (date(restored.base_unix_ms), output::plural(restored.changes, "later change"));
         let moment = json!({"unix_ms": at, "date": exact_date(at), "changes": restored.changes});
+        let mut text = format!("restored the backup of {base}, and {count} up to {}", exact_date(at));
+        if !restored.host.is_empty() {
+            text += &format!("\nit was written by {}", restored.host.escape_debug());
+        }
         self.done(
-            format!("restored the backup of {base}, and {count} up to {}", exact_date(at)),
-            json!({"from": args.from, "to": dir, "seq": restored.seq, "at": moment}),
+            text,
+            json!({"from": args.from, "to": dir, "seq": restored.seq, "at": moment, "host": restored.host}),
         )
     }
 }

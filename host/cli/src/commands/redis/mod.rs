@@ -370,7 +370,10 @@ impl<B: Backend> Session<'_, B> {
             .map(|(backup, db)| backup.start(db, shares.backup_bytes()))
             .transpose()?;
         match &backup {
-            Some(backup) => bound.report_backup(backup.status.info.clone()),
+            Some(backup) => {
+                bound.report_backup(backup.status.info.clone());
+                bound.share_standing(backup.status.standing.clone());
+            }
             None => store
                 .database()
                 .iter()

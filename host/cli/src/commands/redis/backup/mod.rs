@@ -9,24 +9,23 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use nokv_archive::{Destination, Policy, Timeline, Writer};
+use nokv_archive::{Claim, Destination, Policy, Timeline};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{Db, Error, StdFs};
 use nokv_redis::Config;
 
 use self::status::Status;
+use self::worker::Worker;
 use crate::args::moment::{millis_of, period, retention_note};
 use crate::commands::maintain::backup::{Place, require_outside};
 use crate::output::meter::note;
-use crate::store::location::{Location, is_url};
 use crate::store::{Failure, Result};
 
 pub(super) mod status;
+mod worker;
 
 const ADDRESS: &str = "nokv-backup";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
-/// The pause after a failure doubles from the first to the second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 /// How long the start waits for a refusal: at a new destination, and at one that has had a base of this database.
 const START_WAITS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(100));
 const STOP_WAIT: Duration = Duration::from_secs(8);
@@ -34,8 +33,12 @@ const STOP_WAIT: Duration = Duration::from_secs(8);
 #[derive(Clone)]
 pub(crate) struct Settings {
     address: String,
+    /// As in the settings.
+    given_address: String,
     key_file: Option<PathBuf>,
     policy: Policy,
+    /// At the start.
+    is_replica: bool,
 }
 
 /// Runs `work` on a thread that nobody joins, because a request to the destination can hang.
@@ -95,8 +98,10 @@ impl Settings {
         };
         Ok(Some(Self {
             address,
+            given_address: text(ADDRESS).unwrap_or_default(),
             key_file: text("nokv-backup-encryption-key").map(expand_home).map(PathBuf::from),
             policy,
+            is_replica: config.replicated.master.is_some(),
         }))
     }
 
@@ -123,7 +128,8 @@ impl Settings {
         require_outside(&self.address, dir)?;
         self.policy.retention_ms.inspect(|ms| note(&retention_note(*ms)));
         let (clear, Self { address, key_file, .. }) = (Place::open(&self.address, None)?, self.clone());
-        let is_new = !crate::store::db::is_database(dir);
+        // A replica gets its data from its master.
+        let is_new = !self.is_replica && !crate::store::db::is_database(dir);
         let next =
             format!("run nokv restore {address} --workdir {}, or choose another address", dir.display());
         let checked = spawn(move || {
@@ -160,16 +166,10 @@ impl Settings {
         let wait = self.start_wait(db.engine().dir());
         let ((keeps_writing, running), (keeps_sampling, sampling), (refuse, refusal)) =
             (channel(), channel(), channel());
-        let (status, timeline) = (Arc::new(Status::new()), Timeline::resume(&db).map_err(local_failure)?);
-        let worker = Worker {
-            settings: self,
-            db: db.clone(),
-            timeline: timeline.clone(),
-            status: status.clone(),
-            running,
-            memory_bytes,
-            pause: PAUSES.0.into(),
-        };
+        let status = Arc::new(Status::new(self.is_replica));
+        let timeline = Timeline::resume(&db).map_err(local_failure)?;
+        let claim = Claim::new(db.clone(), timeline.clone(), self.policy, memory_bytes);
+        let worker = Worker::new(self, claim, status.clone(), running, refuse);
         let watched = status.clone();
         spawn(move || {
             while pause(SAMPLE_INTERVAL, &sampling) {
@@ -177,7 +177,7 @@ impl Settings {
                 watched.report();
             }
         })?;
-        let ended = spawn(move || worker.run(refuse))?;
+        let ended = spawn(move || worker.run())?;
         refusal
             .recv_timeout(wait)
             .map_or(Ok(Running { status, ended, senders: [keeps_writing, keeps_sampling] }), Err)
@@ -196,96 +196,5 @@ impl Running {
     pub(super) fn finish(self) -> bool {
         drop(self.senders);
         self.ended.recv_timeout(STOP_WAIT) == Ok(true)
-    }
-}
-
-struct Worker {
-    settings: Settings,
-    db: Db,
-    timeline: Timeline,
-    status: Arc<Status>,
-    running: Receiver<()>,
-    memory_bytes: usize,
-    /// After the next failure.
-    pause: std::cell::Cell<Duration>,
-}
-
-impl Worker {
-    /// `refuse` gets the failure of the first attempt, if the address belongs to somebody else. Returns whether the backup
-    /// has the last write.
-    fn run(self, refuse: Sender<Failure>) -> bool {
-        let (Settings { address, key_file, policy }, mut refuse) = (&self.settings, Some(refuse));
-        loop {
-            let mut refuse = refuse.take();
-            match Place::open(address, key_file.as_deref()) {
-                Ok(place) => {
-                    let writer = Writer::follow(
-                        &place.archive,
-                        self.db.clone(),
-                        self.timeline.clone(),
-                        *policy,
-                        self.settings.destination().keys,
-                        self.memory_bytes,
-                    );
-                    let Err(error) =
-                        writer.inspect(|_| refuse = None).and_then(|writer| self.follow(&place, writer))
-                    else {
-                        return true;
-                    };
-                    let is_taken = kind_of(&error) == Some(IoErrorKind::WouldBlock);
-                    let refuse = refuse.filter(|_| is_taken || kind_of(&error).is_none());
-                    if refuse.is_some_and(|refuse| refuse.send(place.fail(&error)).is_ok()) {
-                        return false;
-                    }
-                    // On an object store the later server wins. Taking the address back would start a fight.
-                    if is_taken && is_url(address.as_ref()) {
-                        self.db.engine().retain_changes(nokv_db::Seq::MAX, 0);
-                        let next = "stop the other one, then restart this server";
-                        self.status.fail(&Failure::new(
-                            "another process has taken over the address",
-                            address,
-                            next,
-                        ));
-                        return false;
-                    }
-                    self.status.fail(&place.fail(&error));
-                }
-                Err(failure) => self.status.fail(&failure),
-            }
-            if !pause(self.next_pause(), &self.running) {
-                return false;
-            }
-        }
-    }
-
-    fn next_pause(&self) -> Duration {
-        self.pause.replace(PAUSES.1.min(2 * self.pause.get()))
-    }
-
-    /// Runs until the server stops, or the writer has lost its address.
-    fn follow(&self, place: &Place, mut writer: Writer<Location, StdFs>) -> nokv_db::Result<()> {
-        self.status.connect(&self.settings.address, &writer);
-        loop {
-            let (before, stepped) = (writer.written_bytes(), writer.step());
-            if writer.written_bytes() > before {
-                self.pause.set(PAUSES.0);
-            }
-            self.status.update(place, &writer);
-            let time = match stepped {
-                Ok(true) => Duration::ZERO,
-                Ok(false) => {
-                    self.status.note_idle();
-                    SAMPLE_INTERVAL
-                }
-                Err(error) if writer.has_lost_address(&error) => return Err(error),
-                Err(error) => {
-                    self.status.fail(&place.fail(&error));
-                    self.next_pause()
-                }
-            };
-            if !pause(time, &self.running) {
-                return writer.catch_up();
-            }
-        }
     }
 }

@@ -1,13 +1,14 @@
 //! Reports on the continuous backup in the log, in `INFO`, in `/health` and in the metrics.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
-use nokv_archive::Writer;
+use nokv_archive::{Standing, Writer};
 use nokv_core::sync::Mutex;
 use nokv_db::StdFs;
 use nokv_metrics::internal::{Source, gauge, total};
 use nokv_net::conditions::{Condition, Reporter, Severity};
 use nokv_net::internal::audit::{Actor, Outcome, Port};
+use nokv_redis::server::standing::{self, SharedStanding};
 use serde_json::Value as Json;
 
 use crate::args::moment::now_unix_ms;
@@ -26,6 +27,13 @@ const LOG_INTERVAL_MS: u64 = 60_000;
 struct Facts {
     started_ms: u64,
     restorable_ms: Option<u64>,
+    oldest_ms: Option<u64>,
+    /// A restore of the latest moment gets this server's changes.
+    is_continuous: bool,
+    /// This replica leaves the address to its master.
+    stands_by: bool,
+    /// Why it does not have the address otherwise.
+    exclusion: Option<String>,
     written_bytes: u64,
     /// Those of earlier writers.
     earlier_bytes: u64,
@@ -44,6 +52,8 @@ pub(crate) struct Status {
     facts: Mutex<Facts>,
     /// The lines for `INFO persistence`.
     pub(crate) info: Arc<std::sync::Mutex<String>>,
+    /// The server keeps it current.
+    pub(crate) standing: SharedStanding,
 }
 
 impl Facts {
@@ -62,13 +72,18 @@ impl Facts {
         let warning = |name, cause| {
             Condition::new(name, Severity::Warning, cause, "check the backup's destination").measured()
         };
-        let lag = self.lag_warning().map(|cause| warning("backup", cause).about(self.failure.is_some()));
+        let lag = self.lag_warning().map(|cause| {
+            warning("backup", cause).about(format_args!("{} {:?}", self.failure.is_some(), self.exclusion))
+        });
         self.reporter.report(
             lag.into_iter().chain(self.prune_failure.clone().map(|cause| warning("backup_retention", cause))),
         );
     }
 
     fn lag_warning(&self) -> Option<String> {
+        if let Some(exclusion) = &self.exclusion {
+            return Some(format!("this server is not backed up: {exclusion}"));
+        }
         let why = match (
             self.loss.as_ref().or(self.failure.as_ref()).or(self.base_failure.as_ref()),
             self.base_progress,
@@ -87,17 +102,44 @@ impl Facts {
 }
 
 impl Status {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(is_replica: bool) -> Self {
         let status = Self {
             facts: Mutex::new(Facts { started_ms: now_unix_ms(), ..Facts::default() }),
             info: Arc::default(),
+            standing: Arc::new(standing::Standing { is_replica, ..Default::default() }.into()),
         };
         status.report();
         status
     }
 
+    pub(super) fn standing(&self) -> Standing {
+        let standing::Standing { is_replica, is_linked, replication_ids, promotions, requests, .. } =
+            self.standing.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Standing { is_replica, is_linked, replication_ids, promotions, requests }
+    }
+
+    /// A promotion ends that at once.
+    fn stands_by(&self, facts: &Facts) -> bool {
+        facts.stands_by && self.standing().is_replica
+    }
+
+    /// The server does not have the address. Without an `exclusion`, it stands by.
+    pub(super) fn wait(&self, exclusion: Option<String>) {
+        let facts = &mut *self.facts.lock();
+        *facts = Facts {
+            started_ms: facts.restorable_ms.unwrap_or(facts.started_ms),
+            stands_by: exclusion.is_none(),
+            exclusion,
+            earlier_bytes: facts.earlier_bytes + facts.written_bytes,
+            reporter: std::mem::take(&mut facts.reporter),
+            ..Facts::default()
+        };
+    }
+
     pub(super) fn connect(&self, address: &str, writer: &Writer<Location, StdFs>) {
         let facts = &mut *self.facts.lock();
+        facts.stands_by = false;
+        facts.exclusion = None;
         facts.earlier_bytes += std::mem::take(&mut facts.written_bytes);
         Actor::new(Port::Redis, Some("(server)"), "").ran(&format!("backup to {address}"), Outcome::Started);
         if writer.restorable_ms().is_none() {
@@ -114,13 +156,18 @@ impl Status {
 
     /// Call it periodically, because a writer that hangs reports nothing.
     pub(super) fn report(&self) {
-        let facts = self.facts.lock();
+        let mut facts = self.facts.lock();
+        let stands_by = self.stands_by(&facts);
+        if stands_by {
+            facts.started_ms = now_unix_ms();
+        }
         facts.report();
         let error = facts.lag_warning().or(facts.prune_failure.clone());
-        let status = match (&error, facts.restorable_ms) {
-            (Some(_), _) => "err",
-            (None, Some(_)) => "ok",
-            (None, None) => "starting",
+        let status = match error {
+            Some(_) => "err",
+            None if stands_by => "standby",
+            None if facts.is_continuous => "ok",
+            None => "starting",
         };
         let mut info =
             format!("nokv_backup_status:{status}\r\nnokv_backup_age_seconds:{}\r\n", facts.age_ms() / 1000);
@@ -142,7 +189,10 @@ impl Status {
         facts.loss =
             writer.loss().map(|error| format!("a file is lost, and a new base is not finished: {error}"));
         facts.suspension = writer.suspension();
-        (facts.restorable_ms, facts.base_progress) = (writer.restorable_ms(), writer.base_progress());
+        facts.restorable_ms = writer.restorable_ms();
+        facts.oldest_ms = writer.oldest_ms();
+        facts.is_continuous = writer.is_continuous();
+        facts.base_progress = writer.base_progress();
         if let Some((done, bytes)) = facts.base_progress.filter(|_| facts.is_log_due()) {
             tracing::info!(target: LOG_TARGET, done, bytes, "uploading a base backup");
         }
@@ -183,6 +233,10 @@ impl<S: Source> Source for WithBackup<S> {
         let help =
             "Age of the last moment that the backup can restore. Before the first, the time since the start.";
         gauge(text, "nokv_backup_age_seconds", help, "", &[(0, facts.age_ms() as f64 / 1000.0)]);
+        if let Some(oldest_ms) = facts.oldest_ms {
+            let help = "Unix time of the oldest moment that the backup can restore.";
+            gauge(text, "nokv_backup_oldest_timestamp_seconds", help, "", &[(0, oldest_ms as f64 / 1000.0)]);
+        }
         for (name, help, is_failing) in [
             (
                 "nokv_backup_base_failing",

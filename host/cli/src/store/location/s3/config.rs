@@ -5,17 +5,19 @@
 //! the user did not mean.
 
 use std::env;
+use std::time::Duration;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::{Certificate, ClientConfigKey, ClientOptions, RetryConfig};
 use reqwest::header::{HeaderMap, HeaderValue, IF_NONE_MATCH};
 
 use super::cause::describe;
+use super::patience::{Patience, SILENCE_MAX};
 use super::retry::{ATTEMPTS, Retry};
 use crate::store::{Failure, Result};
 
-/// Enough for concurrent parts on a link of a few Mbit/s.
-const REQUEST_TIMEOUT: &str = "120s";
+/// A server may take long to join the parts of an upload.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
@@ -23,7 +25,11 @@ fn variable(name: &str) -> Option<String> {
 
 /// Clients of one bucket, which send each request once. The crate fixes headers when it builds a client.
 pub(super) struct Clients {
+    /// For requests without much of a body. They time out when their response makes no progress.
     pub(super) store: AmazonS3,
+    /// Leaves the timeout to `patience`.
+    pub(super) uploading: AmazonS3,
+    pub(super) patience: Patience,
     /// Does not complete a multipart upload over an existing object.
     pub(super) creating: AmazonS3,
     pub(super) retry: Retry,
@@ -45,13 +51,21 @@ pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
         let built = builder.with_bucket_name(bucket).with_retry(retry).build();
         built.map_err(|error| Failure::new(describe(&error), address, "check the AWS_ variables"))
     };
-    let options = client_options()?;
-    let store = build(builder(address, options.clone())?)?;
+    let options = client_options()?.with_timeout_disabled();
+    let store = build(builder(address, options.clone().with_read_timeout(SILENCE_MAX))?)?;
+    let uploading = build(builder(address, options.clone())?.with_credentials(store.credentials().clone()))?;
     let if_absent = is_conditional.then(|| (IF_NONE_MATCH, HeaderValue::from_static("*")));
     let headers: HeaderMap = if_absent.into_iter().collect();
-    let creating = builder(address, options.with_default_headers(headers))?;
+    let creating = builder(address, options.with_timeout(COMPLETION_TIMEOUT).with_default_headers(headers))?;
     let creating = build(creating.with_credentials(store.credentials().clone()))?;
-    Ok(Clients { store, creating, retry: Retry::new(attempts), is_conditional })
+    Ok(Clients {
+        store,
+        uploading,
+        patience: Patience::default(),
+        creating,
+        retry: Retry::new(attempts),
+        is_conditional,
+    })
 }
 
 /// As in the AWS command line, the certificates in `AWS_CA_BUNDLE` replace those of the system.
@@ -74,9 +88,7 @@ fn client_options() -> Result<ClientOptions> {
 }
 
 fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
-    let mut builder = AmazonS3Builder::new()
-        .with_client_options(options)
-        .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
+    let mut builder = AmazonS3Builder::new().with_client_options(options);
     // A bucket with Object Lock refuses an upload without a checksum. The signature needs this hash anyway.
     if variable("AWS_REQUEST_CHECKSUM_CALCULATION")
         .is_none_or(|value| !value.eq_ignore_ascii_case("when_required"))

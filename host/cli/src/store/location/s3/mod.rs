@@ -24,6 +24,7 @@ use crate::store::{Failure, Result};
 mod cause;
 mod config;
 mod object;
+mod patience;
 mod retry;
 mod upload;
 
@@ -165,7 +166,8 @@ impl Bucket {
                 _ if !clients.is_conditional => PutMode::Overwrite,
                 version => version.map_or(PutMode::Create, PutMode::Update),
             };
-            match self.change(path, || clients.store.put_opts(&key, bytes.clone(), mode.clone().into())) {
+            let put = || clients.uploading.put_opts(&key, bytes.clone(), mode.clone().into());
+            match self.change(path, || clients.patience.upload(bytes.content_length(), put())) {
                 Err(error) if error.kind == IoErrorKind::AlreadyExists => {}
                 put => {
                     *self.0.last_put.lock() = Some((key.clone(), put?.into()));

@@ -43,10 +43,14 @@ impl Upload {
     /// Starts to send the next part.
     pub(super) fn send(&mut self, part: Vec<u8>) -> IoResult<()> {
         self.wait_until_in_flight(PARTS_IN_FLIGHT - 1)?;
-        let (store, key, id) = (self.bucket.0.clients.store.clone(), self.key.clone(), self.id.clone());
+        let (store, key, id) = (self.bucket.0.clients.uploading.clone(), self.key.clone(), self.id.clone());
         let index = self.sent.len() + self.in_flight.len();
         let (retry, part) = (self.bucket.0.clients.retry.clone(), PutPayload::from(part));
-        let request = async move { retry.run(|| store.put_part(&key, &id, index, part.clone())).await };
+        let patience = self.bucket.0.clients.patience.clone();
+        let bytes = part.content_length() * PARTS_IN_FLIGHT;
+        let request = async move {
+            retry.run(|| patience.upload(bytes, store.put_part(&key, &id, index, part.clone()))).await
+        };
         self.in_flight.push_back(self.bucket.0.runtime.spawn(request));
         Ok(())
     }

@@ -325,6 +325,10 @@ impl Keyspace {
             // The engine dropped the entry, and the totals may still include its size.
             self.txn.deltas().is_inexact = true;
         }
+        if stored.is_none() && !self.is_shared {
+            // A copy that follows the log still has the entry.
+            self.txn.delete(table, key);
+        }
         if !kind.is_single() && collection != redis::packed::NUMBER {
             self.drop_elements(space, has_scores, collection)?;
         }

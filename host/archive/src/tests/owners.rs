@@ -1,0 +1,226 @@
+//! A master, its replica and stale copies of both have the same settings. `NOKV_BACKUP_SEEDS` sets the number of runs.
+
+use std::sync::Arc;
+
+use nokv_core::clock::ManualClock;
+use nokv_db::{Db, Options};
+use nokv_testkit::{AnyFs, Rng, open_db, sampled};
+use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
+
+use super::bucket::Bucket;
+use super::cases::HOURLY;
+use super::{DAY_MS, content, options, restore_to};
+use crate::{Archive, Claim, Outcome, Standing, Timeline, Wait, Writer, is_taken};
+
+struct Process {
+    disk: MemFs,
+    db: Db<AnyFs>,
+    archive: Archive<Bucket>,
+    claim: Claim<AnyFs>,
+    standing: Standing,
+    writer: Option<Writer<Bucket, AnyFs>>,
+    wait: Option<Wait>,
+}
+
+impl Process {
+    /// As the server's thread does, for at most `steps` uploads.
+    fn run(&mut self, steps: usize) {
+        if self.writer.is_none() {
+            self.wait = None;
+            match self.claim.poll(&self.archive, 0, &self.standing) {
+                Ok(Outcome::Writer(writer)) => self.writer = Some(*writer),
+                Ok(Outcome::Wait(wait)) => self.wait = Some(wait),
+                Err(error) => assert!(is_taken(&error), "{error}"),
+            }
+        }
+        let Some(writer) = &mut self.writer else { return };
+        let step = |_| self.claim.keep(writer, &self.standing).and_then(|()| writer.step());
+        if let Some(Err(error)) = (0..steps).map(step).find(|stepped| *stepped != Ok(true)) {
+            assert!(is_taken(&error), "{error}");
+            self.writer = None;
+        }
+    }
+
+    fn stop(mut self) -> MemFs {
+        if let Some(mut writer) = self.writer {
+            writer.catch_up().and_then(|()| self.claim.release(writer)).unwrap();
+        }
+        self.db.close().unwrap();
+        self.disk
+    }
+}
+
+struct World {
+    rng: Rng,
+    clock: Arc<ManualClock>,
+    bucket: Bucket,
+    /// The master, its replica, and then the copies.
+    processes: Vec<Process>,
+    snapshots: Vec<MemFs>,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut world = Self {
+            rng: Rng::new(seed),
+            clock: Arc::new(ManualClock::new(1000 * DAY_MS)),
+            bucket: Bucket::new(seed % 2 == 1),
+            processes: Vec::new(),
+            snapshots: Vec::new(),
+        };
+        (0..2).for_each(|at| world.start(at, MemFs::new()));
+        world.link();
+        // The replica may get the setting first.
+        world.processes[world.rng.index(2)].run(usize::MAX);
+        world.settle(3);
+        world
+    }
+
+    fn open(&self, disk: &MemFs) -> Db<AnyFs> {
+        open_db(disk.clone(), Options { clock: Some(self.clock.clone()), ..options() }).unwrap()
+    }
+
+    /// Starts a master, with a new id that may continue the present master's.
+    fn start(&mut self, at: usize, disk: MemFs) {
+        let db = self.open(&disk);
+        let mut replication_ids = vec![self.rng.below(u64::MAX).to_string()];
+        replication_ids.extend(self.processes.first().map(|first| first.standing.replication_ids[0].clone()));
+        let process = Process {
+            claim: Claim::new(db.clone(), Timeline::resume(&db).unwrap(), HOURLY, 96 << 10),
+            archive: Archive::new(self.bucket.for_new_process(), "backup"),
+            standing: Standing { replication_ids, ..Standing::default() },
+            writer: None,
+            wait: None,
+            disk,
+            db,
+        };
+        self.processes.insert(at, process);
+    }
+
+    fn link(&mut self) {
+        let ids = self.processes[0].standing.replication_ids.clone();
+        let replica = &mut self.processes[1].standing;
+        replica.is_replica = true;
+        replica.is_linked = true;
+        replica.replication_ids = ids;
+    }
+
+    /// Ten seconds pass.
+    fn tick(&mut self, writes: bool, steps: usize) {
+        self.clock.advance_ms(10_000);
+        let count = self.processes.len();
+        let first = self.rng.index(count);
+        for n in 0..count {
+            let process = &mut self.processes[(first + n) % count];
+            if writes {
+                process.db.set(&[self.rng.below(20) as u8], &self.rng.bytes(3000)).unwrap();
+            }
+            process.run(steps);
+        }
+        assert!(self.processes.iter().skip(2).all(|copy| copy.writer.is_none()));
+    }
+
+    /// The master has the address after so many ticks, and a restore returns its data.
+    fn settle(&mut self, ticks: usize) {
+        (0..ticks).for_each(|_| self.tick(true, usize::MAX));
+        let master = &self.processes[0];
+        assert!(master.writer.as_ref().is_some_and(Writer::is_continuous), "{:?}", master.wait);
+        let catalog = master.archive.catalog().unwrap();
+        assert_eq!(catalog.damage, []);
+        let restored = restore_to(&MemFs::new(), &self.bucket.files, catalog.latest.unwrap()).unwrap();
+        assert!(restored == Some(content(&master.db)));
+    }
+
+    fn promote_replica(&mut self) {
+        let id = self.rng.below(u64::MAX).to_string();
+        let standing = &mut self.processes[1].standing;
+        standing.replication_ids = vec![id, standing.replication_ids[0].clone()];
+        standing.is_replica = false;
+        standing.is_linked = false;
+        standing.promotions += 1;
+        self.processes.swap(0, 1);
+    }
+
+    fn step(&mut self) {
+        match self.rng.below(8) {
+            0 => self.snapshots.push(self.processes[self.rng.index(2)].disk.kill_clone()),
+            // A copy starts while the master is idle or busy, on a fast or a slow link.
+            1 | 2 if !self.snapshots.is_empty() => {
+                self.processes.truncate(3);
+                let disk = self.snapshots[self.rng.index(self.snapshots.len())].kill_clone();
+                self.start(2, disk);
+                let writes = self.rng.below(2) == 0;
+                let steps = self.rng.choose(&[1, usize::MAX]);
+                for _ in 0..15 {
+                    self.tick(writes, steps);
+                    assert!(self.processes[0].writer.is_some());
+                }
+                assert_eq!(self.processes[2].wait, Some(Wait::ForOperator));
+            }
+            // A failover. The old master runs on, or restarts, before it is demoted.
+            3 | 4 => {
+                self.promote_replica();
+                if self.rng.below(2) == 0 {
+                    let disk = self.processes.remove(1).disk.kill_clone();
+                    self.start(1, disk);
+                }
+                self.settle(3);
+            }
+            // A long stop for an offline command.
+            5 => {
+                let disk = self.processes.remove(0).stop();
+                let db = self.open(&disk);
+                db.set(b"offline", &self.rng.bytes(9))
+                    .and_then(|()| db.compact())
+                    .and_then(|()| db.close())
+                    .unwrap();
+                (0..15).for_each(|_| self.tick(false, usize::MAX));
+                assert!(self.processes.iter().all(|process| process.writer.is_none()));
+                self.start(0, disk);
+            }
+            6 => {
+                let disk = self.processes.remove(0).disk.crash_clone(
+                    self.rng.below(99),
+                    CrashMode::Posix,
+                    CrashImage::Random,
+                );
+                self.start(0, disk);
+                self.settle(14);
+            }
+            _ => {
+                let disk = self.processes.remove(0).disk.kill_clone();
+                self.start(0, disk);
+            }
+        }
+        self.link();
+        self.settle(1);
+        assert_eq!(self.processes[1].wait, Some(Wait::ForPromotion));
+    }
+}
+
+#[test]
+fn the_master_keeps_the_address_through_clones_failovers_and_offline_commands() {
+    let seeds = std::env::var("NOKV_BACKUP_SEEDS").map_or(sampled(2, 8), |count| count.parse().unwrap());
+    for seed in 0..seeds {
+        println!("seed {seed}");
+        let mut world = World::new(seed);
+        (0..25).for_each(|_| world.step());
+    }
+}
+
+#[test]
+fn a_copy_takes_over_on_request_only_after_the_writer_has_stopped() {
+    for seed in 0..2 {
+        let mut world = World::new(seed);
+        let disk = world.processes[0].disk.kill_clone();
+        world.settle(1);
+        world.start(2, disk);
+        world.processes[2].standing.requests += 1;
+        world.settle(15);
+        world.processes.drain(..2);
+        (0..15).for_each(|_| world.tick(true, usize::MAX));
+        assert_eq!(world.processes[0].wait, Some(Wait::ForOperator));
+        world.processes[0].standing.requests += 1;
+        world.settle(14);
+    }
+}

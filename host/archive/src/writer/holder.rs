@@ -1,0 +1,104 @@
+//! What an address says about its last writer, and what a database remembers about its part in that.
+
+use std::sync::OnceLock;
+
+use nokv_db::{Db, Result, Vfs};
+use serde::{Deserialize, Serialize};
+
+use super::records;
+use crate::files::{is_damage, write_file};
+use crate::format::{Archive, BaseName, Format, SHARD_RUN, SHARDS, encode};
+
+const HOLDER_FILE: &str = "WRITER";
+const MEMBERSHIP_FILE: &str = "BACKUP-WRITER";
+
+/// The last server that has taken an address. Releases up to 0.6 do not write it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Holder {
+    pub host: String,
+    /// Drawn when a server takes the address from another. Its restarts keep it.
+    pub tenure: u64,
+    /// It waits for the previous writer to unlock the directory.
+    pub awaits_lock: bool,
+    /// It changes with each write, so a writer that stores no changes can show that it lives.
+    pub unix_ms: u64,
+    /// Drawn at a clean stop, and cleared at the next start.
+    pub stop: Option<u64>,
+    /// The ids of the databases that have had the address, the present one first.
+    pub databases: Vec<u64>,
+    pub is_replica: bool,
+    pub replication_ids: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Membership {
+    /// As in the [`Holder`] that this database wrote last.
+    pub tenure: u64,
+    pub stop: Option<u64>,
+    /// The database of the last writer that this one has shared a replication stream with.
+    pub partner: Option<u64>,
+}
+
+impl Membership {
+    pub fn load<V: Vfs>(db: &Db<V>) -> Self {
+        records::load(db.engine().fs(), db.engine().dir(), MEMBERSHIP_FILE).unwrap_or_default()
+    }
+
+    /// If that fails, the next start only waits longer.
+    pub fn save<V: Vfs>(&self, db: &Db<V>) {
+        records::save(db, MEMBERSHIP_FILE, self);
+    }
+}
+
+impl<D: Vfs> Archive<D> {
+    /// A damaged record counts as absent.
+    pub(super) fn holder(&self) -> Result<Option<Holder>> {
+        match self.read(&self.dir, HOLDER_FILE) {
+            Err(error) if is_damage(&error) => Ok(None),
+            read => read.map(|(holder, _)| Some(holder)),
+        }
+    }
+
+    pub(super) fn set_holder(&self, holder: &Holder) -> Result<()> {
+        write_file(
+            &self.fs,
+            &self.dir,
+            HOLDER_FILE,
+            &encode(Format::First, HOLDER_FILE.to_owned(), holder, &[]),
+        )
+    }
+
+    /// The number of change files that follow `base`, in its own history or in one that has no base yet.
+    pub(super) fn count_changes_after(&self, base: Option<BaseName>) -> Result<usize> {
+        let histories = base.map_or(0, |base| base.history >> 32);
+        let mut first_runs = vec![0, base.map_or(0, |base| base.first_changes / SHARD_RUN)];
+        first_runs.dedup();
+        let mut count = 0;
+        for first in first_runs {
+            for run in first..first + SHARDS {
+                let mut changes = self.changes_in([run % SHARDS])?;
+                changes.retain(|(name, _)| match base {
+                    Some(base) if base.history == name.history => name.number >= base.first_changes,
+                    _ => name.history >> 32 >= histories,
+                });
+                count += changes.len();
+                if changes.iter().all(|(name, _)| name.number + 1 != (run + 1) * SHARD_RUN) {
+                    break;
+                }
+            }
+        }
+        Ok(count)
+    }
+}
+
+/// Names a database for people: its machine and its directory.
+pub(super) fn host_of<V: Vfs>(db: &Db<V>) -> String {
+    static MACHINE: OnceLock<String> = OnceLock::new();
+    let machine = MACHINE.get_or_init(|| {
+        let by_command = |_| std::process::Command::new("hostname").output().map(|output| output.stdout);
+        let name = std::fs::read("/proc/sys/kernel/hostname").or_else(by_command);
+        name.map_or_else(|_| "?".to_owned(), |name| String::from_utf8_lossy(&name).trim().to_owned())
+    });
+    let dir = db.engine().dir();
+    format!("{machine}:{}", std::path::absolute(dir).unwrap_or_else(|_| dir.into()).display())
+}

@@ -1,0 +1,186 @@
+//! The thread that claims the backup's address, and writes to it while the server has it.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender};
+use std::time::{Duration, Instant};
+
+use nokv_archive::{Claim, Outcome, Standing, Wait, Writer, is_taken, of_another_database};
+use nokv_db::StdFs;
+
+use super::status::Status;
+use super::{SAMPLE_INTERVAL, Settings, kind_of, pause};
+use crate::commands::maintain::backup::Place;
+use crate::store::Failure;
+use crate::store::location::Location;
+
+/// The pause after a failure, or between two looks at another server's address, doubles within these bounds.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const WATCH_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// How one attempt has ended.
+enum Ended {
+    /// The server stops, and the backup has its last write.
+    Complete,
+    Waiting(Wait),
+    Failed(Failure),
+    /// No further attempt would help, so this fails a start that is still waiting.
+    Refused(Failure),
+}
+
+pub(super) struct Worker {
+    settings: Settings,
+    claim: Claim<StdFs>,
+    status: Arc<Status>,
+    running: Receiver<()>,
+    /// The start waits until this is used or dropped.
+    refuse: Option<Sender<Failure>>,
+    pause: Duration,
+}
+
+impl Worker {
+    pub const fn new(
+        settings: Settings,
+        claim: Claim<StdFs>,
+        status: Arc<Status>,
+        running: Receiver<()>,
+        refuse: Sender<Failure>,
+    ) -> Self {
+        Self { settings, claim, status, running, refuse: Some(refuse), pause: PAUSE_MIN }
+    }
+
+    /// Returns false if the backup may lack the last write.
+    pub fn run(mut self) -> bool {
+        loop {
+            let standing = self.status.standing();
+            let ended = self.attempt(&standing);
+            let refuse = self.refuse.take();
+            let mut time = self.next_pause();
+            let stands_by = matches!(ended, Ended::Waiting(Wait::ForPromotion));
+            match ended {
+                Ended::Complete => return true,
+                Ended::Waiting(wait) => {
+                    self.status.wait(self.explain(wait));
+                    time = time.min(WATCH_PAUSE_MAX);
+                }
+                Ended::Failed(failure) => self.status.fail(&failure),
+                Ended::Refused(failure) => {
+                    self.status.fail(&failure);
+                    if refuse.as_ref().is_some_and(|refuse| refuse.send(failure).is_ok()) {
+                        return false;
+                    }
+                }
+            }
+            drop(refuse);
+            if !self.pause_unless_changed(time, &standing) {
+                return stands_by;
+            }
+        }
+    }
+
+    fn attempt(&mut self, standing: &Standing) -> Ended {
+        let place = match Place::open(&self.settings.address, self.settings.key_file.as_deref()) {
+            Ok(place) => place,
+            Err(failure) => return Ended::Failed(failure),
+        };
+        let error = match self.claim.poll(&place.archive, self.settings.destination().keys, standing) {
+            Ok(Outcome::Writer(writer)) => match self.follow(&place, *writer) {
+                Ok(()) => return Ended::Complete,
+                Err(error) => error,
+            },
+            Ok(Outcome::Wait(Wait::ForAnotherAddress))
+                if self.refuse.is_some()
+                    && !standing.is_replica
+                    && !self.claim.is_last_writer_a_replica() =>
+            {
+                of_another_database()
+            }
+            Ok(Outcome::Wait(wait)) => return Ended::Waiting(wait),
+            Err(error) => error,
+        };
+        match kind_of(&error) {
+            None => Ended::Refused(place.fail(&error)),
+            _ if is_taken(&error) => {
+                let next = "this server keeps checking; stop the other one unless it is the master";
+                Ended::Failed(Failure::new("another process holds the address", &self.settings.address, next))
+            }
+            _ => Ended::Failed(place.fail(&error)),
+        }
+    }
+
+    /// `None` if there is nothing to warn of.
+    fn explain(&self, wait: Wait) -> Option<String> {
+        let Settings { address, given_address, .. } = &self.settings;
+        let writer = self.claim.last_writer().unwrap_or("another server").escape_debug();
+        let request = format!(
+            "to back up this server there, stop that one and run CONFIG SET nokv-backup {given_address}"
+        );
+        match wait {
+            Wait::ForPromotion | Wait::ForData => None,
+            Wait::ForQuiet => Some(format!(
+                "{writer} wrote last to {address}; this server takes over once nothing is stored there for two minutes"
+            )),
+            Wait::ForOperator => Some(format!("{writer} has the address {address}; {request}")),
+            Wait::ForAnotherAddress => {
+                Some(format!("{address} holds the backups of another database, of {writer}; {request}"))
+            }
+        }
+    }
+
+    fn next_pause(&mut self) -> Duration {
+        let time = self.pause;
+        self.pause = PAUSE_MAX.min(2 * time);
+        time
+    }
+
+    /// Returns false if the server stops.
+    fn pause_unless_changed(&mut self, time: Duration, standing: &Standing) -> bool {
+        let end = Instant::now() + time;
+        while pause(SAMPLE_INTERVAL, &self.running) {
+            if self.status.standing() != *standing {
+                self.pause = PAUSE_MIN;
+                return true;
+            }
+            if Instant::now() >= end {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Runs until the server stops, or the writer has lost its address.
+    fn follow(&mut self, place: &Place, mut writer: Writer<Location, StdFs>) -> nokv_db::Result<()> {
+        self.refuse = None;
+        self.status.connect(&self.settings.address, &writer);
+        loop {
+            let before = writer.written_bytes();
+            let stepped = match self.claim.keep(&writer, &self.status.standing()) {
+                Err(error) if writer.has_lost_address(&error) => Err(error),
+                // A full destination needs the step's prune.
+                kept => writer
+                    .step()
+                    .and_then(|has_worked| if has_worked { Ok(true) } else { kept.map(|()| false) }),
+            };
+            if writer.written_bytes() > before {
+                self.pause = PAUSE_MIN;
+            }
+            self.status.update(place, &writer);
+            let time = match stepped {
+                Ok(true) => Duration::ZERO,
+                Ok(false) => {
+                    self.status.note_idle();
+                    SAMPLE_INTERVAL
+                }
+                Err(error) if writer.has_lost_address(&error) => return Err(error),
+                Err(error) => {
+                    self.status.fail(&place.fail(&error));
+                    self.next_pause()
+                }
+            };
+            if !pause(time, &self.running) {
+                writer.catch_up()?;
+                return self.claim.release(writer);
+            }
+        }
+    }
+}

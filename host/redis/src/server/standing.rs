@@ -1,0 +1,41 @@
+//! What the program that runs `nokv-backup` needs to know, to tell whether this server should write the backup.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::state::State;
+use crate::replication::LinkState;
+
+/// The server's place in replication.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Standing {
+    pub is_replica: bool,
+    pub is_linked: bool,
+    /// The present id, then the previous one. Empty if the data is not that of a stream.
+    pub replication_ids: Vec<String>,
+    /// It has followed a master in this process. A stale copy of a replica has not.
+    pub was_linked: bool,
+    /// The calls of `REPLICAOF NO ONE` that made it a master after that.
+    pub promotions: u64,
+    /// The calls of `CONFIG SET nokv-backup`.
+    pub requests: u64,
+}
+
+pub type SharedStanding = Arc<Mutex<Standing>>;
+
+impl State {
+    /// Publishes the present standing, with `change`.
+    pub(crate) fn publish_standing(&self, change: fn(&mut Standing)) {
+        let Some(shared) = &self.health.standing else { return };
+        let standing = &mut *shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let replication = &self.replication;
+        standing.is_replica = self.is_replica();
+        standing.is_linked = replication.link.state == LinkState::Up;
+        standing.was_linked |= standing.is_linked;
+        standing.replication_ids.clear();
+        if replication.is_anchored {
+            standing.replication_ids.push(replication.id.clone());
+            standing.replication_ids.extend(replication.before.iter().map(|(id, _)| id.clone()));
+        }
+        change(standing);
+    }
+}
