@@ -67,7 +67,8 @@ pub struct Claim<V: Vfs> {
     has_seen_writer: bool,
     /// The address when the watch began, and that time.
     watch: Option<(Fingerprint, u64)>,
-    ids_differ_since_ms: Option<u64>,
+    /// This replica's id while the writer records another, and since when.
+    unrecorded_id: Option<(String, u64)>,
 }
 
 fn has_true_lock(archive: &Archive<impl Vfs>) -> bool {
@@ -91,7 +92,7 @@ impl<V: Vfs> Claim<V> {
             has_new_tenure: false,
             has_seen_writer: false,
             watch: None,
-            ids_differ_since_ms: None,
+            unrecorded_id: None,
         }
     }
 
@@ -330,10 +331,12 @@ impl<V: Vfs> Claim<V> {
         self.is_requested &= wait == Wait::ForQuiet;
         let now_ms = self.now_ms();
         let holder_id = self.holder.as_ref().and_then(|holder| holder.replication_ids.first());
-        let ids_differ = standing.is_linked && holder_id != standing.replication_ids.first();
-        self.ids_differ_since_ms = ids_differ.then(|| self.ids_differ_since_ms.unwrap_or(now_ms));
+        let unrecorded = standing.replication_ids.first().filter(|id| standing.is_linked && holder_id != Some(id));
+        if self.unrecorded_id.as_ref().map(|(id, _)| id) != unrecorded {
+            self.unrecorded_id = unrecorded.map(|id| (id.clone(), now_ms));
+        }
         // The master records a new id a moment after its replica has it.
-        Outcome::Wait(match (wait, self.ids_differ_since_ms.map(|since_ms| now_ms - since_ms)) {
+        Outcome::Wait(match (wait, self.unrecorded_id.as_ref().map(|(_, since_ms)| now_ms - since_ms)) {
             (Wait::ForAnotherAddress, Some(..ID_DELAY_MS)) => Wait::ForPromotion,
             (Wait::ForPromotion, Some(ID_DELAY_MS..)) => Wait::ForOperator,
             _ => wait,
