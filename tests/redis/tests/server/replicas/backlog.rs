@@ -25,6 +25,8 @@ fn write_much(master: &mut Node, keys: usize) {
 /// Returns the master's number of full syncs once the replica is back.
 fn miss_much(conf: &str, meanwhile: impl FnOnce(&mut Node)) -> String {
     let (mut master, mut replica) = pair(conf);
+    // The database is in memory here. On a real server it is in this directory too.
+    std::fs::write(master.dir.path().join("CURRENT"), "").unwrap();
     replica.stop();
     until("the master notices", || master.info("connected_slaves") == "0");
     write_much(&mut master, 1);
