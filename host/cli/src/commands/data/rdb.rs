@@ -18,6 +18,7 @@ use nokv_redis::rdb::file::{Record, Trouble, check_with};
 use nokv_redis::rdb::load::{Expired, Loaded, load};
 use nokv_redis::rdb::start::{is_new, note_started};
 use nokv_redis::rdb::{Target, dump};
+use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 
 use super::args;
@@ -252,15 +253,20 @@ fn store_keys(
         keys.allow_packing()?;
     }
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
-    // Mark the database as initialized, so that a server does not load its own RDB file. If this write fails, so did
-    // the load.
-    if note_started(&mut keys).is_ok() {
-        let _ = keys.commit();
-    }
+    // Mark the database as initialized, so that a server does not load its own RDB file.
+    let mut mark = || -> std::result::Result<(), Fail> {
+        note_started(&mut keys)?;
+        keys.commit().map(drop).map_err(|error| match error {
+            CommitError::Store(error) => Fail::from(error),
+            CommitError::Conflict => Fail::of("ERR another writer has changed the database"),
+        })
+    };
+    let marked = mark();
     // If the close fails, the next server recounts the keys.
     let _ = keys.close(now);
     store.sync().map_err(refused)?;
-    result
+    result?;
+    Ok(marked?)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! 12       Redis 7.4      types 22 to 25: hashes with field expiry; opcode 244: slot sizes
 //! 13       Redis 8.6      type 26: streams with idempotent producers; opcode 243: key metadata
 //! 14       Redis 8.8      type 27: streams with released entries; type 28: arrays
+//! 15       Redis 8.10     types 29 to 32 and a section of templates: hashes that share field names, which are refused
 //! 80       Valkey 9       type 22: hashes with field expiry; opcode 243: a slot import
 //! ```
 //! Readers translate each type byte once, with [`Dialect::value_type`], and then see one set of types.

@@ -51,7 +51,7 @@ pub use writer::{Writer, payload};
 use crc::crc64;
 
 /// The newest supported RDB version, that of Redis 8.8.
-pub const VERSION_MAX: u16 = 14;
+pub const VERSION_MAX: u16 = 15;
 /// The version of Valkey 9, which is read too.
 pub const VERSION_VALKEY: u16 = 80;
 /// The version that is written unless a value needs a newer one: see [`dialect::version_of`].

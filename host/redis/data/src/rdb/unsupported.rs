@@ -28,6 +28,7 @@ pub fn type_name(of: u8, module: u64) -> Option<String> {
         6 | 7 => Some(characters(module >> 10, 9)),
         9 => Some("hash (zipmap of Redis 2.4)".to_owned()),
         TYPE_ARRAY => Some("array".to_owned()),
+        29..=32 => Some("hash (with a template of Redis 8.10)".to_owned()),
         _ => None,
     }
 }

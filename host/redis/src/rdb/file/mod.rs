@@ -1,4 +1,4 @@
-//! Reads a whole snapshot file (`dump.rdb`) as a stream, of the versions that Redis 2.6 to 8.8 and Valkey up
+//! Reads a whole snapshot file (`dump.rdb`) as a stream, of the versions that Redis 2.6 to 8.10 and Valkey up
 //! to 9 write.
 //!
 //! ```text
@@ -42,6 +42,7 @@ pub(super) const MAGIC: &str = "REDIS";
 pub(super) const MAGIC_VALKEY: &str = "VALKEY";
 /// The first version with a checksum at its end.
 const VERSION_WITH_CRC: u16 = 5;
+const VERSION_WITH_TEMPLATES: u16 = 15;
 
 const OP_SLOT_IMPORT: u8 = 0xf3;
 const OP_SLOT_SIZES: u8 = 0xf4;
@@ -399,8 +400,14 @@ impl<R: Read> FileReader<R> {
                     );
                 }
                 byte => {
-                    let unknown =
-                        || Trouble::File { offset: at, what: format!("opcode {byte} is not known").into() };
+                    let hint = match self.version {
+                        VERSION_WITH_TEMPLATES => "; the hash templates of Redis 8.10 are not supported",
+                        _ => "",
+                    };
+                    let unknown = || Trouble::File {
+                        offset: at,
+                        what: format!("opcode {byte} is not known{hint}").into(),
+                    };
                     let of = self.dialect.value_type(byte).ok_or_else(unknown)?;
                     let name = self.string(Limit::NAME)?;
                     let module =
@@ -456,6 +463,16 @@ impl<R: Read> FileReader<R> {
     /// # Errors
     /// [`Trouble::File`], or the error of `take`.
     pub fn value(&mut self, key: &Key, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Outcome<()> {
+        self.elements(key, take).map_err(|trouble| match trouble {
+            Trouble::File { offset, what } => {
+                let what = format!("{what}, in key {} of database {}", shown(&key.name), key.db);
+                Trouble::File { offset, what: what.into() }
+            }
+            Trouble::Taker(_) => trouble,
+        })
+    }
+
+    fn elements(&mut self, key: &Key, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Outcome<()> {
         match key.of {
             TYPE_MODULE if key.kind.is_some() => return self.module(key.module, take),
             TYPE_MODULE => return self.skip_module(),

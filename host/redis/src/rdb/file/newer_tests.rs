@@ -116,3 +116,13 @@ fn opcode_243_depends_on_the_dialect() {
     assert_eq!(restore(&mut Bench::new(), &payload(1)), "+OK");
     assert!(restore(&mut Bench::new(), &payload(0)).contains("metadata AAAB"));
 }
+
+#[test]
+fn version_15_loads_unless_it_has_hash_templates() {
+    let file = |of: u8| [&b"REDIS0015"[..], &[of], b"\x01k\x01v\xff", &[0; 8]].concat();
+    assert_eq!(loaded(&file(TYPE_STRING)).run("GET k"), "v");
+    for of in 29..=32 {
+        let error = check(&file(of)[..]).expect_err("a template").to_string();
+        assert!(error.starts_with("key k has the type hash (with a template"), "{error}");
+    }
+}

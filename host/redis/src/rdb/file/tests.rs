@@ -144,10 +144,10 @@ fn a_length_is_only_believed_with_its_bytes() {
     let mut file = b"REDIS0009\x00\x01k\x80\x1f\xff\xff\xff".to_vec();
     file.extend([0; 100]);
     let Err(Trouble::File { offset, what }) = check(&file[..]) else { panic!("it is cut") };
-    assert_eq!((offset, &*what), (117, "the file ends early: it is cut"));
+    assert_eq!((offset, &*what), (117, "the file ends early: it is cut, in key k of database 0"));
     file.splice(12..17, [0x81, 0, 0, 1, 0, 0, 0, 0, 0]);
     let Err(Trouble::File { what, .. }) = check(&file[..]) else { panic!("it is too long") };
-    assert_eq!(what, "a string is longer than 512 MiB");
+    assert_eq!(what, "a string is longer than 512 MiB, in key k of database 0");
 }
 
 /// What is read of a stream is given before more of it is read.
@@ -238,12 +238,12 @@ fn other_files_are_refused() {
         (&b"REDIS"[..], "this is no RDB file: it is too short"),
         (b"hello world", "this is no RDB file: it does not begin with REDIS and a version"),
         (
-            b"REDIS0015\xff",
-            "the file has RDB version 15: supported are Redis' versions up to 14 and Valkey's version 80",
+            b"REDIS0016\xff",
+            "the file has RDB version 16: supported are Redis' versions up to 15 and Valkey's version 80",
         ),
         (
             b"VALKEY081\xff",
-            "the file has RDB version 81: supported are Redis' versions up to 14 and Valkey's version 80",
+            "the file has RDB version 81: supported are Redis' versions up to 15 and Valkey's version 80",
         ),
     ] {
         let Err(Trouble::File { what: said, .. }) = check(file) else { panic!("{what}") };

@@ -332,7 +332,8 @@ fn read_node(
         push_field(&mut field, name);
         fields.push(field);
     }
-    if number(packed)? != 0 || there < 1 || deleted < 0 {
+    // `XTRIM MINID` can leave a node whose entries are all deleted.
+    if number(packed)? != 0 || there < 0 || deleted < 0 {
         return Err(DAMAGED);
     }
     let mut left = there;

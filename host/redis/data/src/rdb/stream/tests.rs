@@ -131,3 +131,13 @@ fn damage_is_refused() {
     assert!(shown(&replaced(b"\x01h", b"\x01g")).is_err());
     assert!(shown(&sound).is_ok());
 }
+
+#[test]
+fn a_node_with_only_deleted_entries_is_skipped() {
+    let deleted = b"\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\
+        \x1d\x1d\0\0\0\x0a\0\x00\x01\x01\x01\x01\x01\x81f\x02\x00\x01\
+        \x03\x01\x00\x01\x00\x01\x81v\x02\x04\x01\xff";
+    let plain = body(TYPE_STREAM_2);
+    let trimmed = [&[TYPE_STREAM_2, 2], &deleted[..], &plain[2..]].concat();
+    assert_eq!(shown(&trimmed).expect("a stream"), shown(&plain).expect("a stream"));
+}
