@@ -17,6 +17,10 @@ pub(crate) const IO_THREADS: &str = "io-threads";
 pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
 /// It is in [`Config::noted`] if it was set, which a gateway tells from the default.
 pub(crate) const CLUSTER_ENABLED: &str = "cluster-enabled";
+/// [`Config::noted`] holds its source, [`CHOSEN`] or [`DERIVED`], unless it is the default.
+pub(crate) const CLIENTS_LIMIT: &str = "maxmemory-clients";
+pub(crate) const CHOSEN: &str = "chosen";
+const DERIVED: &str = "derived";
 pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
 
 /// When writes are synced to disk: `appendfsync`.
@@ -421,6 +425,23 @@ impl Config {
     #[doc(hidden)]
     pub fn skips_unsupported(&self) -> bool {
         self.noted.contains_key(SKIP_UNSUPPORTED)
+    }
+
+    /// Sets `maxmemory-clients` to a value that the user has not chosen, and that `CONFIG REWRITE` must not store.
+    #[doc(hidden)]
+    pub fn derive_clients_limit(&mut self, bytes: usize) {
+        self.clients_bytes_max = bytes;
+        self.noted.insert(CLIENTS_LIMIT, DERIVED.to_owned());
+    }
+
+    /// Whether the user has chosen the setting `name`. `None` if only a comparison with its default can tell.
+    pub(crate) fn is_chosen(&self, name: &str) -> Option<bool> {
+        let note = self.noted.get(name)?;
+        match name {
+            CLIENTS_LIMIT => Some(note == CHOSEN),
+            CLUSTER_ENABLED => Some(true),
+            _ => None,
+        }
     }
 
     /// `nokv-sentinel-master`.

@@ -36,10 +36,7 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
     }
     let more = settings::all()
         .filter(|s| !written.contains(&s.name) && s.name != "dir")
-        .filter(|s| {
-            s.get(config) != s.get(&default)
-                || (s.name == crate::config::CLUSTER_ENABLED && config.noted.contains_key(s.name))
-        })
+        .filter(|s| config.is_chosen(s.name).unwrap_or_else(|| s.get(config) != s.get(&default)))
         .map(line_of);
     let users = users.iter().map(|words| {
         let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();

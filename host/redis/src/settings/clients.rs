@@ -77,17 +77,18 @@ pub(super) const SETTINGS: &[Setting] = &[
                     return Err("percentage argument must be less or equal to 100".to_owned());
                 }
                 c.clients_percent = Some(percent as u8);
-                return Ok(());
+            } else {
+                let wrong = |what: String| {
+                    if what.contains("memory value") {
+                        "argument must be a memory or percent value".into()
+                    } else {
+                        what
+                    }
+                };
+                c.clients_bytes_max = memory(v, 0, usize::MAX as u64 / 2).map_err(wrong)? as usize;
+                c.clients_percent = None;
             }
-            let wrong = |what: String| {
-                if what.contains("memory value") {
-                    "argument must be a memory or percent value".into()
-                } else {
-                    what
-                }
-            };
-            c.clients_bytes_max = memory(v, 0, usize::MAX as u64 / 2).map_err(wrong)? as usize;
-            c.clients_percent = None;
+            c.noted.insert(crate::config::CLIENTS_LIMIT, crate::config::CHOSEN.to_owned());
             Ok(())
         },
     ),

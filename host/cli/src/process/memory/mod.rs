@@ -122,6 +122,8 @@ pub(crate) struct Parts {
 pub(crate) struct Shares {
     parts: Parts,
     bytes: BTreeMap<Part, u64>,
+    #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "there are no requests to limit"))]
+    budget: Budget,
     /// Whether the caches may borrow from the Redis clients.
     #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "there is no lender"))]
     pub(crate) lends: bool,
@@ -262,7 +264,7 @@ impl Parts {
         let lender = None;
         let lends = !matches!(budget, Budget::Machine(_))
             && ![Part::BlockCache, Part::BloomCache].into_iter().chain(lender).any(is_fixed);
-        Ok(Shares { parts: self, bytes, lends })
+        Ok(Shares { parts: self, bytes, budget, lends })
     }
 }
 
@@ -299,15 +301,21 @@ impl Shares {
     /// Sets `maxmemory-clients` unless the user has, and returns the limit for one request.
     #[cfg(feature = "redis")]
     pub(crate) fn size_redis(&self, config: &mut nokv_redis::Config) -> usize {
-        if config.clients_bytes_max != UNSET {
-            return usize::MAX;
-        }
-        if config.clients_percent.is_some() {
-            config.clients_bytes_max = nokv_redis::Config::default().clients_bytes_max;
-            return usize::MAX;
-        }
-        config.clients_bytes_max = self.of(Part::RedisClients);
         // A reply is copied into the client's buffer, so a request briefly takes twice its size.
-        config.clients_bytes_max / 2
+        let half = self.of(Part::RedisClients) / 2;
+        if config.clients_bytes_max == UNSET {
+            if config.clients_percent.is_none() {
+                config.derive_clients_limit(self.of(Part::RedisClients));
+                return half;
+            }
+            config.clients_bytes_max = nokv_redis::Config::default().clients_bytes_max;
+        }
+        match self.budget {
+            // The user's limit does not lift the budget. A low one leaves a request about what a derived one would.
+            Budget::Given(bytes) | Budget::Cgroup(bytes) if half > 0 => {
+                half.max(usize::try_from(bytes / 5).unwrap_or(usize::MAX))
+            }
+            _ => usize::MAX,
+        }
     }
 }

@@ -188,3 +188,26 @@ fn the_default_follows_the_lowest_limit_of_cgroup_v1() {
     }
     assert_eq!(Budget::of_system(Path::new("/nonexistent")), Budget::Machine(u64::MAX / 4 * 3));
 }
+
+#[test]
+fn a_rewrite_stores_no_derived_limit_and_a_stored_one_keeps_the_budget() {
+    let start = |text: &[u8], budget| {
+        let mut redis = redis_defaults();
+        nokv_redis::conf_file::read(text, &mut redis).unwrap();
+        let request_bytes =
+            Parts::default().redis(&redis).divide(Budget::Given(budget)).unwrap().size_redis(&mut redis);
+        (redis, request_bytes)
+    };
+    let (mut redis, request_bytes) = start(b"", 128 * MIB);
+    assert_eq!(nokv_redis::conf_file::rewritten(b"", &redis, &[]), b"");
+    // A chosen limit is stored even if it equals the derived one, or the default.
+    for limit in [redis.clients_limit(), 2 << 30] {
+        let line = format!("maxmemory-clients {limit}\n");
+        nokv_redis::conf_file::read(&line, &mut redis).unwrap();
+        assert_eq!(nokv_redis::conf_file::rewritten(b"", &redis, &[]), line.as_bytes());
+    }
+    assert_eq!(
+        start(format!("maxmemory-clients {}", 2 * request_bytes).as_bytes(), 128 * MIB).1,
+        request_bytes
+    );
+}
