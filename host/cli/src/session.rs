@@ -70,12 +70,12 @@ impl<'a, B: Backend> Session<'a, B> {
     pub(crate) fn load_config(&mut self, cli: &Cli) -> Result<Option<PathBuf>> {
         #[cfg(feature = "redis")]
         if let Command::Redis(args) = &cli.command
-            && let Some(config) = redis::load(cli.config.as_deref(), &args.setting)?
+            && let Some(config) = redis::load(&cli.config_files(), &args.setting)?
         {
             let mut dir = redis::database_of(&config);
             if let Some(path) = &config.options_file {
-                if let Some(other) =
-                    cli.config.as_deref().filter(|other| redis::is_toml(other) && other != path)
+                if let Some(other) = cli.config_files().into_iter().rfind(|other| redis::is_toml(other))
+                    && other != path
                 {
                     self.note(&format!(
                         "the options in {} are ignored, because nokv-options names another file",

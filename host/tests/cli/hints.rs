@@ -247,3 +247,24 @@ fn habits_from_redis_get_the_right_hint() {
         assert!(said.contains(hint), "{line}: {said}");
     }
 }
+
+#[test]
+fn a_replaced_config_file_is_named() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    fs::write(dir.path().join("b.toml"), "").expect("a file");
+    let output = nokv(dir.path(), &["--config=a.toml", "options", "--config", "b.toml"]);
+    assert!(output.status.success());
+    assert_eq!(text(&output.stderr), "nokv: note: a.toml is ignored, because a later --config replaces it\n");
+}
+
+#[cfg(feature = "cluster")]
+#[test]
+fn a_database_can_be_promoted_but_gets_no_empty_cluster() {
+    for database in ["data", "data/nokv"] {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = dir.path();
+        ok(dir, &["set", "--workdir", database, "k", "v"]);
+        assert!(refused(dir, &["cluster", "--workdir", "data"]).contains("nokv cluster promote"));
+        assert!(nokv(dir, &["cluster", "promote", "--workdir", "data"]).status.success());
+    }
+}

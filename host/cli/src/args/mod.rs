@@ -24,6 +24,7 @@ use crate::commands::tools::{Completions, ManArgs};
 use crate::records::tsv;
 use crate::store::{Failure, Result};
 
+pub(crate) mod config_files;
 pub(crate) mod go_flags;
 pub(crate) mod help;
 pub(crate) mod moment;
@@ -78,12 +79,16 @@ pub struct Cli {
     /// Commands that write to the database apply the options, and servers log any exception. Other commands use only
     /// work_dir. --workdir overrides
     /// work_dir. For `serve`, the file can also set every flag and, below a line `[redis]`, Redis settings. `redis` also
-    /// accepts a redis.conf (any file whose name does not end in .toml). `pd` and `config` expect a topology file
-    /// instead.
+    /// accepts a redis.conf (any file whose name does not end in .toml); repeat the flag to give it both. `pd` and
+    /// `config` expect a topology file instead.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     // The service `nokv-node` names a file, and its `node.env` may name another.
     #[arg(overrides_with = "config")]
     pub config: Option<PathBuf>,
+
+    /// The other values of a repeated `--config`.
+    #[arg(skip)]
+    pub earlier_configs: Vec<PathBuf>,
 
     /// Print JSON instead of text
     #[arg(long, global = true)]

@@ -17,7 +17,7 @@ use crate::args::{Cli, Command};
 use crate::process::memory::Budget;
 use crate::process::signals::{self, Signals};
 use crate::session::Session;
-use crate::store::db::Files;
+use crate::store::db::{Files, is_database, locate};
 use crate::store::{Backend, Exit, Failure, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::run";
@@ -90,6 +90,15 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>> {
     Ok(nodes)
 }
 
+/// A new cluster inside a database would be empty, as if the data were lost. A cluster that is already there may start.
+fn refuse_database(dir: &Path) -> Result<()> {
+    if !is_database(&locate(dir)) || dir.join("node-1").is_dir() {
+        return Ok(());
+    }
+    let next = "choose another directory; nokv cluster promote turns a database into a node, and nokv serve starts a node";
+    Err(Failure::new("this directory holds a single database or node", dir.display().to_string(), next))
+}
+
 /// Waits until all nodes respond, and bootstraps a cluster if all of them are new. An existing cluster starts even if a
 /// minority of its nodes exits.
 fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &str) -> Result<()> {
@@ -137,6 +146,7 @@ impl<B: Backend> Session<'_, B> {
         if let Some(command) = &args.command {
             return self.operate(&nodes_in(dir)?, command);
         }
+        refuse_database(dir)?;
         args.service.start_log()?;
         let mut signals = signals::catch()?;
         let page = page::listener(&args.service)?;

@@ -1,6 +1,6 @@
 //! `nokv redis`: the database as a Redis server.
 //!
-//! Precedence of settings, lowest first: defaults, the `--config` file, `redis.conf` settings passed as arguments
+//! Precedence of settings, lowest first: defaults, the `--config` files, `redis.conf` settings passed as arguments
 //! (`--port 7000`), the flags of this command.
 
 use std::net::Ipv6Addr;
@@ -141,17 +141,16 @@ pub(crate) fn is_toml(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
 }
 
-/// Parses the `redis.conf` at `path`, then applies `lines` on top. Returns `None` if there is neither.
+/// Parses each `redis.conf` among `files`, then applies `lines` on top. Returns `None` if there is neither.
 ///
 /// # Errors
 /// Returns the first invalid setting with its file and line, followed by any others.
-pub(crate) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Config>> {
-    let toml = path.filter(|path| is_toml(path)).map(Path::to_owned);
-    let path = path.filter(|_| toml.is_none());
-    if path.is_none() && lines.is_empty() {
+pub(crate) fn load(files: &[&Path], lines: &[String]) -> Result<Option<Config>> {
+    let (tomls, confs): (Vec<&Path>, Vec<&Path>) = files.iter().partition(|path| is_toml(path));
+    if confs.is_empty() && lines.is_empty() {
         return Ok(None);
     }
-    let mut config = Config { options_file: toml, ..memory::redis_defaults() };
+    let mut config = Config { options_file: tomls.last().map(PathBuf::from), ..memory::redis_defaults() };
     let wrong = |name: &dyn std::fmt::Display, error: conf_file::ConfError| {
         let place = |error: &conf_file::ConfError| match (&error.file, error.line) {
             (Some(file), line) => format!("{} line {line}", file.display()),
@@ -166,7 +165,9 @@ pub(crate) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Confi
         let next = "docs/redis-compatibility.md lists the settings; a file of database options ends in .toml";
         Failure::new(&*error.what, place(&error), format!("{next}{others}"))
     };
-    if let Some(path) = path {
+    for path in confs {
+        // `CONFIG REWRITE` changes only the last file, so the others count as included.
+        config.has_included_users = !config.users.is_empty();
         conf_file::load_first(path, &mut config).map_err(|error| wrong(&path.display(), error))?;
     }
     // Apply `dir` first, because relative paths are resolved against it, including those in the config file.
@@ -199,7 +200,8 @@ pub(crate) fn database_of(config: &Config) -> Option<PathBuf> {
 pub(crate) fn set_address(config: &mut Config, addr: &str) -> Result<()> {
     let wrong =
         |what: &str| Failure::new(what, format!("address {addr}"), "use HOST:PORT, such as 127.0.0.1:6380");
-    let (host, port) = addr.rsplit_once(':').ok_or_else(|| wrong("the port is missing"))?;
+    let missing = if addr.parse::<u16>().is_ok() { "the host is missing" } else { "the port is missing" };
+    let (host, port) = addr.rsplit_once(':').ok_or_else(|| wrong(missing))?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     config.bind = vec![if host.is_empty() { "0.0.0.0" } else { host }.to_owned()];
     if host.parse() == Ok(Ipv6Addr::UNSPECIFIED) {
@@ -486,6 +488,24 @@ mod tests {
         }
     }
 
+    #[test]
+    fn every_config_file_applies_in_any_order() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut files =
+            [("a.conf", "requirepass x"), ("b.conf", "timeout 7"), ("c.toml", "")].map(|(name, text)| {
+                let file = dir.path().join(name);
+                std::fs::write(&file, text).expect("a file");
+                file
+            });
+        for _ in 0..files.len() {
+            files.rotate_left(1);
+            let config = load(&files.each_ref().map(PathBuf::as_path), &[]).ok().flatten().expect("settings");
+            assert_eq!(config.password.as_deref(), Some("x"));
+            assert_eq!(config.timeout, 7);
+            assert_eq!(config.options_file, Some(dir.path().join("c.toml")));
+        }
+    }
+
     /// As in Redis, an argument says where the files of the settings are, whatever stands before it.
     #[test]
     fn relative_names_start_at_the_last_directory() {
@@ -498,7 +518,7 @@ mod tests {
             (&["logfile m.log", "dir /new"], ["/new", "/new/m.log"]),
         ] {
             let lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
-            let config = load(Some(&file), &lines).ok().flatten().expect("settings");
+            let config = load(&[&file], &lines).ok().flatten().expect("settings");
             assert_eq!(
                 [Some(config.dir), config.log_file],
                 expected.map(|path| std::path::absolute(path).ok())

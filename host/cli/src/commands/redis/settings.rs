@@ -21,7 +21,7 @@ fn flags(command: &Command) -> Vec<(String, bool)> {
 
 /// Returns whether `name` is a setting or another `redis.conf` directive.
 fn is_setting(name: &str) -> bool {
-    settings::find(name).is_some() || ["include", "rename-command", "user"].contains(&name)
+    settings::find(name).is_some() || ["include", "loadmodule", "rename-command", "user"].contains(&name)
 }
 
 /// Rewrites each `--NAME VALUE...` setting to `--setting LINE`.
@@ -71,7 +71,13 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
             out.push(arg);
             continue;
         }
-        let is_joined = text.contains(' ');
+        // `--requirepass="a b"` has one value, unless the value carries its own quotes.
+        let is_one_value = text.strip_prefix(&format!("--{name}=")).is_some_and(|value| {
+            value.trim() == value
+                && !value.contains(['"', '\''])
+                && settings::find(&name).is_some_and(|setting| !setting.is_list)
+        });
+        let is_joined = text.contains(' ') && !is_one_value;
         let mut values: Vec<OsString> = first.into_iter().collect();
         if values.is_empty() && !(name == "save" && args.peek().is_some_and(|next| is_named(next))) {
             // The first argument is always a value, even if it starts with `--`.
@@ -105,9 +111,18 @@ pub(crate) fn tip(arg: &str) -> Option<String> {
         return match arg {
             "-p" => Some("use '--port PORT'".to_owned()),
             _ if arg.starts_with('-') => None,
+            _ if arg.parse::<u16>().is_ok() => Some(format!("pass a port as '--port {arg}'")),
+            _ if !arg.contains('.') && !std::path::Path::new(arg).is_file() => {
+                Some(format!("pass a database directory as '--workdir {arg}'"))
+            }
             _ => Some(format!("pass a configuration file as '--config {arg}'")),
         };
     };
+    match typed {
+        "password" => return Some("use '--requirepass PASSWORD'".to_owned()),
+        "host" => return Some("use '--addr HOST:PORT'".to_owned()),
+        _ => {}
+    }
     // The length of the part between the common prefix and the common suffix.
     let distance = |name: &str| {
         let prefix = name.bytes().zip(typed.bytes()).take_while(|(a, b)| a == b).count();
@@ -158,8 +173,12 @@ mod tests {
             }
             assert_eq!(shown.join(" "), expected);
         }
-        for (given, line) in [(&["--save '60 1'"][..], "save '60 1'"), (&["--user", "bob on"], "user bob on")]
-        {
+        for (given, line) in [
+            (&["--save '60 1'"][..], "save '60 1'"),
+            (&["--user", "bob on"], "user bob on"),
+            (&["--requirepass=a b"], "requirepass \"a b\""),
+            (&["--save=60 1"], "save 60 1"),
+        ] {
             let args = ["nokv", "redis"].iter().chain(given).map(OsString::from);
             assert_eq!(take(&help::command(), args)[3], line);
         }

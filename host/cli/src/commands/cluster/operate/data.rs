@@ -87,7 +87,7 @@ impl<B: Backend> Session<'_, B> {
                 Some(self.backups(dir, key, *verify, *retention))
             }
             DataCommand::Recover { dirs, backup, key } => Some(self.recover(dirs, backup, key)),
-            DataCommand::Promote => Some(self.promote(workdir)),
+            DataCommand::Promote => Some(self.promote(&crate::store::db::locate(workdir))),
             _ => None,
         }
     }
