@@ -94,3 +94,28 @@ fn expired_collections_share_their_rounds_and_their_commit() {
     let left = lab.wait(async move { cluster.scan(0, &all, 0).await.expect("a page") });
     assert!(left.rest.is_none() && left.pairs.len() < 40, "{} rows stay", left.pairs.len());
 }
+
+#[test]
+fn expiry_keeps_up_with_writers_although_each_round_trip_is_slow() {
+    let mut lab = Lab::with_regions(3);
+    let cluster = lab.cluster.clone();
+    lab.wait(async move { cluster.allow_attached().await }).expect("the cluster version");
+    let (process, redis) = lab.gateway();
+    let writers = Vec::from_iter((0..8).map(|_| lab.connect()));
+    process.set_lag(150);
+    // The writers add 1,600 keys a second, and a round trip for each 256 keys would not delete that many.
+    for round in 0..20 {
+        for (number, writer) in writers.iter().enumerate() {
+            let prefix = ["a", "b", "c", "d"][number % 4];
+            drop(lab.start(
+                writer,
+                &Vec::from_iter((0..200).map(|n| format!("SET {prefix}{number}:{round}:{n} 1 PX 500"))),
+            ));
+        }
+        lab.clients.run(1000);
+    }
+    let info = lab.ask(&redis, "INFO stats").expect("a reply");
+    let expired =
+        info.word().lines().find_map(|line| line.strip_prefix("expired_keys:")?.parse::<u64>().ok());
+    assert!(expired >= Some(24_000), "{expired:?} of 32000");
+}

@@ -6,7 +6,7 @@
 //! 2. The position of the expiry scan stays. The cleanup transactions that follow delete what the leaders could not,
 //!    such as large collections.
 //! 3. The work is paced, so that clients keep most of their speed. Deletions that are [owed](super::backlog) are made
-//!    without a pause.
+//!    without a pause, and with as many requests in flight as the debt needs. So the time of a sync does not limit their rate.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -28,14 +28,20 @@ use crate::services::Target;
 
 const LOG_TARGET: &str = "nokv_redis::server::dispatch::mass_expiry";
 
-/// The index entries of one scan, and the keys that are deleted between two pauses.
+/// The index entries of one scan, and the keys that are deleted between two pauses, while nothing is owed.
 const SCAN_KEYS: usize = 2048;
 const STEP_KEYS: usize = 256;
+/// Both grow to this many times the debt, so that deletion gains on the writers, up to `STEP_KEYS_MAX`.
+const CATCH_UP_FACTOR: usize = 4;
+const STEP_KEYS_MAX: usize = 16_384;
+/// A scan ends early after this many bytes of keys.
+const SCAN_BYTES_MAX: usize = 4 << 20;
+const REQUEST_KEYS: usize = 256;
 /// After this many scans of one database, the others get their turn.
 const SCANS_MAX: usize = 16;
-/// Longer keys are left to transactions, so that a step fits one request.
+/// Longer keys are left to transactions, so that a request stays small.
 const KEY_BYTES_MAX: usize = 1024;
-/// A step sends at most this many requests to a region. A leader ends a request at each key that it cannot delete.
+/// A step has at most this many rounds of requests. A leader ends a request at each key that it cannot delete.
 const ROUNDS_MAX: usize = 8;
 /// Each step is followed by a pause of this many times its duration, up to `PAUSE_MS_MAX`.
 const PAUSE_FACTOR: u64 = 3;
@@ -51,12 +57,21 @@ const THROTTLE_MS_MAX: u64 = 500;
 /// The expiry time and the name of a key.
 type DueKey = (u64, Vec<u8>);
 
-/// Reads the next entries of the expiry index from `from` on that are due at `now_ms`.
-fn due_keys(snapshot: &dyn Backend, space: u8, from: &[u8], now_ms: u64) -> Answer<Vec<DueKey>> {
+/// Reads up to `limit` entries of the expiry index from `from` on that are due at `now_ms`.
+fn due_keys(
+    snapshot: &dyn Backend,
+    space: u8,
+    from: &[u8],
+    now_ms: u64,
+    limit: usize,
+) -> Answer<Vec<DueKey>> {
     let end = expiry_key(space, now_ms + 1, &[]);
-    let (mut cursor, mut due) = (snapshot.scan_keys(Table::Expiries, from, Some(&end))?, Vec::new());
-    while due.len() < SCAN_KEYS && cursor.advance()? {
+    let mut cursor = snapshot.scan_keys(Table::Expiries, from, Some(&end))?;
+    let mut due = Vec::new();
+    let mut bytes = 0;
+    while due.len() < limit && bytes < SCAN_BYTES_MAX && cursor.advance()? {
         let (time, key) = split_expiry_key(cursor.key())?;
+        bytes += key.len();
         due.push((time, key.to_vec()));
     }
     Ok(due)
@@ -165,6 +180,10 @@ impl Task {
         Some(Ok(()))
     }
 
+    fn step_keys(&self) -> usize {
+        (CATCH_UP_FACTOR * self.backlog.owed()).clamp(STEP_KEYS, STEP_KEYS_MAX)
+    }
+
     async fn expire_space(&self, space: u8, mut from: Vec<u8>) -> Option<Answer<()>> {
         for _ in 0..SCANS_MAX {
             let mut began_ms = self.router.now_ms();
@@ -176,13 +195,14 @@ impl Task {
             if from >= expiry_key(space, now_ms + 1, &[]) {
                 return Some(Ok(()));
             }
-            let scan = move || due_keys(&*snapshot, space, &from, now_ms);
+            let limit = self.step_keys().max(SCAN_KEYS);
+            let scan = move || due_keys(&*snapshot, space, &from, now_ms, limit);
             let due = match self.scheduler.worker(false).await?.run(scan).await? {
                 Ok(due) => due,
                 Err(fail) => return Some(Err(fail)),
             };
             let mut done = 0;
-            for step in due.chunks(STEP_KEYS) {
+            for step in due.chunks(self.step_keys()) {
                 if !may_expire_actively(&self.server()) || self.backlog.is_cleaned_elsewhere() {
                     return Some(Ok(()));
                 }
@@ -192,10 +212,10 @@ impl Task {
                 began_ms = self.router.now_ms();
             }
             // A failure is reported by the transaction that follows.
-            let Some((time, key)) = due.last().filter(|_| due.len() == SCAN_KEYS && done >= SCAN_KEYS / 2)
-            else {
+            if due.len() < SCAN_KEYS || done < due.len() / 2 {
                 return Some(Ok(()));
-            };
+            }
+            let (time, key) = due.last()?;
             from = [&expiry_key(space, *time, key)[..], &[0]].concat();
         }
         Some(Ok(()))
@@ -203,10 +223,14 @@ impl Task {
 
     /// Sends keys to their leaders, all regions at once. Returns the number of keys that the leaders have handled.
     async fn expire_step(&self, space: u8, due: &[DueKey]) -> usize {
-        let (mut by_region, mut done) = (self.by_region(space, due), 0);
+        let mut unsent = Vec::new();
+        for (region, keys) in self.by_region(space, due) {
+            unsent.extend(keys.chunks(REQUEST_KEYS).map(|keys| (region, keys.to_vec())));
+        }
+        let mut done = 0;
         for _ in 0..ROUNDS_MAX {
             let mut requests = Vec::new();
-            for (region, keys) in std::mem::take(&mut by_region) {
+            for (region, keys) in std::mem::take(&mut unsent) {
                 let deadline_ms = self.router.now_ms() + self.router.timeout_ms();
                 let Some((target, batch)) = expiry_batch(&self.server(), region, space, &keys, deadline_ms)
                 else {
@@ -226,7 +250,7 @@ impl Task {
                 publish_expired(&mut self.server(), db, &keys[..count], &report);
                 let is_declined = !matches!(report.stop, Stop::Resend);
                 keys.drain(..keys.len().min(count + usize::from(is_declined)));
-                by_region.insert(region, keys);
+                unsent.push((region, keys));
                 done += count;
             }
         }
