@@ -1,6 +1,7 @@
 //! Heals boundaries that contended units keep crossing. A *chain* is a run of regions joined by such boundaries.
 //!
-//! 1. The leaders of a chain move to one store, even if that is busy or their replicas are on different stores.
+//! 1. The leaders of the regions that the units touch move to one store, even if that is busy or their replicas are on
+//!    different stores. Where leaders are balanced by load, that must save more than it unbalances.
 //! 2. Its automatic boundaries are merged away if the whole chain is well below the size at which keys that are used
 //!    together are split. The merge records their prefix as an affinity, so no split undoes it.
 
@@ -9,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Crossing, StoreState};
 
-use super::plan::StoreView;
+use super::load::COMMAND;
+use super::plan::{StoreView, leader_share};
 use super::{RegionStatus, Scheduler};
 use crate::affinity::common_prefix;
-use crate::region::is_on;
+use crate::region::{covers, is_on};
 
 /// A boundary is healed once this many units have crossed it, over at least this many milliseconds.
 const UNITS_MIN: u64 = 16;
@@ -21,6 +23,10 @@ const LASTING_MS: u64 = 3_000;
 const QUIET_MS: u64 = 30_000;
 /// A longer chain is left alone: one store should not lead that much of the cluster.
 const CHAIN_REGIONS_MAX: usize = 64;
+/// A report names only a unit's lowest and highest key. In a chain up to this length, it is taken to touch all regions.
+const SHORT_CHAIN_REGIONS: usize = 4;
+/// A store may lead more than its share of the load if one in so many of those commands crosses a boundary.
+const CROSSING_DIVISOR: u64 = 16;
 
 /// The reported crossings of a region's start key.
 #[derive(Debug, Default)]
@@ -30,6 +36,8 @@ pub(super) struct Crossings {
     units: u64,
     /// The common prefix of the keys in the last report.
     prefix: Bytes,
+    /// When a report last named a key of this region.
+    touched_ms: Option<u64>,
 }
 
 impl Crossings {
@@ -81,6 +89,9 @@ impl Scheduler {
             if crossing.low < status.region.start && status.region.start <= crossing.high {
                 status.crossings.add(prefix.clone(), crossing.units, now_ms);
             }
+            if covers(&status.region, &crossing.low) || covers(&status.region, &crossing.high) {
+                status.crossings.touched_ms = Some(now_ms);
+            }
         }
     }
 
@@ -89,8 +100,11 @@ impl Scheduler {
         let chains = regions
             .chunk_by(|left, right| right.crossings.persist(now_ms) && left.region.end == right.region.start);
         for chain in chains.filter(|chain| (2..=CHAIN_REGIONS_MAX).contains(&chain.len())) {
-            if let Some(store) = common_store(chain, stores) {
-                healing.leaders.extend(chain.iter().map(|status| (status.region.id, store)));
+            let touched = touched(chain, now_ms);
+            if self.gathering_pays(&touched, stores, now_ms)
+                && let Some(store) = common_store(&touched, stores)
+            {
+                healing.leaders.extend(touched.iter().map(|status| (status.region.id, store)));
             }
             let bytes = chain.iter().map(|status| status.report.bytes).fold(0, u64::saturating_add);
             // An older leader reports a limit of 0. It would split the merged region again.
@@ -106,6 +120,30 @@ impl Scheduler {
         }
         healing
     }
+
+    fn gathering_pays(
+        &self,
+        regions: &[&RegionStatus],
+        stores: &BTreeMap<u64, StoreView>,
+        now_ms: u64,
+    ) -> bool {
+        let Some(share) = leader_share(stores, self.replicas) else { return true };
+        // Units with random keys touch every region, and no placement keeps those together.
+        if regions.len() > SHORT_CHAIN_REGIONS.max(self.regions.len() / stores.len()) {
+            return false;
+        }
+        let load: u64 = regions.iter().map(|status| status.load.rate).sum();
+        let per_minute = regions.iter().map(|status| status.crossings.per_minute(now_ms)).max().unwrap_or(0);
+        load <= share || load <= per_minute.saturating_mul(COMMAND * CROSSING_DIVISOR) / 60
+    }
+}
+
+fn touched<'a>(chain: &[&'a RegionStatus], now_ms: u64) -> Vec<&'a RegionStatus> {
+    let mut regions = chain.to_vec();
+    if chain.len() > SHORT_CHAIN_REGIONS {
+        regions.retain(|status| status.crossings.touched_ms.is_some_and(|ms| now_ms < ms + QUIET_MS));
+    }
+    regions
 }
 
 /// The healthy store with the most replicas of the chain, and then with the most of its leaders.
@@ -139,6 +177,40 @@ mod tests {
             );
         }
         scheduler.healing(&BTreeMap::new(), now_ms).merges.contains(&3)
+    }
+
+    /// The regions, of 32 on six stores, whose leaders gather when each pair is crossed eight times a second. The first and the
+    /// last region serve `commands` a second, and the others ten.
+    fn gathered(pairs: &[[u8; 2]], commands: u32) -> Vec<u64> {
+        let key = |number: u8| Bytes::from(vec![number]);
+        let mut scheduler = Scheduler::default();
+        for id in 2..34 {
+            let region =
+                Region { id: id.into(), start: key(id), end: key(id + 1), version: 1, ..Region::default() };
+            let commands_per_second = if matches!(id, 2 | 33) { commands } else { 10 };
+            scheduler.on_region_report(
+                1,
+                &region,
+                &RegionReport { commands_per_second, ..RegionReport::default() },
+                0,
+            );
+        }
+        for second in 0..4 {
+            for [low, high] in pairs {
+                scheduler
+                    .on_crossing(&Crossing { low: key(*low), high: key(*high), units: 8 }, second * 1000);
+            }
+        }
+        scheduler.update_loads(4000);
+        scheduler.healing(&crate::scheduler::plan::tests::stores(&[1; 6]), 4000).leaders.into_keys().collect()
+    }
+
+    #[test]
+    fn leaders_gather_only_where_units_touch_and_it_pays() {
+        assert_eq!(gathered(&[[2, 33]], 20), [2, 33]);
+        assert_eq!(gathered(&[[5, 7]], 20), [5, 6, 7]);
+        assert!(gathered(&[[2, 33]], 5000).is_empty(), "two busy regions with few crossings");
+        assert!(gathered(&[[2, 20], [5, 33], [9, 14], [11, 25]], 20).is_empty(), "random keys");
     }
 
     #[test]
