@@ -18,6 +18,9 @@ const UNSPANNED_WINDOWS: u32 = 600;
 const LOW_LOAD_DIVISOR: u64 = 8;
 /// A command that spans a boundary costs about five times as much, so a split gains only if at most one in so many does.
 const SPANNING_DIVISOR: u64 = 16;
+/// A region that saturates its leader splits at these rates of commands, however few requests carry them. Fewer commands do not
+/// explain the saturation. More come in pipelines, which a boundary would turn into transactions.
+const COSTLY_COMMANDS_PER_SECOND: std::ops::Range<u64> = 100..40_000;
 
 /// Load statistics of one region.
 #[derive(Debug, Default)]
@@ -32,6 +35,8 @@ pub struct Load {
     right: u64,
     /// The candidate split key separates keys that a coprocessor unit uses together, or gains nothing.
     is_ruled_out: bool,
+    /// The store is saturated, and most of its commands are this region's.
+    saturates_store: bool,
     split_key: Option<Bytes>,
     /// The longest prefix that the candidate shares with a key to its left. One more byte divides the load alike.
     shared_bytes: usize,
@@ -113,13 +118,26 @@ impl Load {
         self.is_ruled_out |= !is_saturated || spanning * SPANNING_DIVISOR > self.all;
     }
 
+    /// The commands of the current window.
+    pub(crate) const fn commands(&self) -> u64 {
+        self.all
+    }
+
+    /// Records that `store_commands` have saturated the store in this window. The rate of requests does not show that, because
+    /// gateways send fewer and larger ones as the leader gets busier.
+    pub(crate) const fn note_saturation(&mut self, store_commands: u64) {
+        self.saturates_store = 3 * self.all > 2 * store_commands;
+    }
+
     /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables load-based
     /// splitting.
     pub fn end_window(&mut self, now_ms: u64, limit: u64) {
         let window_ms = now_ms.saturating_sub(self.since_ms).max(1);
         let rate = self.requests * 1000 / window_ms;
-        let is_good =
-            limit > 0 && rate >= limit && !self.is_ruled_out && self.left.min(self.right) * 4 >= self.all;
+        let commands_per_second = self.all * 1000 / window_ms;
+        let is_costly = self.saturates_store && COSTLY_COMMANDS_PER_SECOND.contains(&commands_per_second);
+        let is_overloaded = limit > 0 && (rate >= limit || is_costly);
+        let is_good = is_overloaded && !self.is_ruled_out && self.left.min(self.right) * 4 >= self.all;
         *self = Self {
             since_ms: now_ms,
             split_key: self.split_key.take().filter(|_| is_good),
@@ -131,7 +149,7 @@ impl Load {
                 0
             },
             is_busy: limit > 0 && rate * LOW_LOAD_DIVISOR >= limit,
-            commands_per_second: self.all * 1000 / window_ms,
+            commands_per_second,
             ..Self::default()
         };
     }
@@ -211,6 +229,23 @@ mod tests {
             !load.split_key().is_empty()
         };
         assert_eq!([splits(true, 2), splits(true, 3), splits(false, 0)], [true, false, false]);
+    }
+
+    #[test]
+    fn few_large_requests_split_the_region_that_saturates_its_store() {
+        let splits = |commands: usize, store_commands: u64| {
+            let mut load = Load::default();
+            for second in 1..=u64::from(WINDOWS) {
+                load.count_units(&[([7_u8], [7]), ([3], [3])].repeat(commands / 2));
+                load.note_saturation(store_commands);
+                load.end_window(second * 1000, 3000);
+            }
+            !load.split_key().is_empty()
+        };
+        assert!(splits(1000, 1100));
+        assert!(!splits(1000, 2000), "other regions can move instead");
+        assert!(!splits(10, 10), "something else keeps the store busy");
+        assert!(!splits(50_000, 50_000), "pipelines");
     }
 
     /// The same for coprocessor requests. `units` gives the lowest and highest key of each unit of a request.

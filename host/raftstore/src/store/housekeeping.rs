@@ -117,7 +117,6 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     fn tick_groups(&mut self, now: Now) {
         let (campaigns, vote_delay_ms) = (self.run_queue.take_campaigns(), self.health.vote_delay_ms());
-        let automatic = self.automatic_splits();
         self.run_queue.schedule_running(|region| {
             if self.snapshots.is_paused(region) {
                 return false;
@@ -134,16 +133,32 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             true
         });
-        for region in self.run_queue.in_use().take_while(|_| self.ticks.is_multiple_of(HEARTBEAT_TICKS)) {
-            let Some(group) = self.groups.get_mut(region) else { continue };
-            if automatic.load {
-                group.load().require_gain(self.utilization.is_saturated());
-            }
-            group.load().end_window(now.mono_ms, self.options.split_load);
+        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
+            self.end_load_windows(now.mono_ms);
         }
         // Hibernating groups keep their caches, so this covers all groups.
         if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.resources.has_cached() {
             self.groups.values_mut().for_each(|group| group.cache().evict(now.mono_ms));
+        }
+    }
+
+    fn end_load_windows(&mut self, now_ms: u64) {
+        let is_automatic = self.automatic_splits().load;
+        let store_commands: u64 = self
+            .run_queue
+            .in_use()
+            .filter_map(|region| Some(self.groups.get_mut(region)?.load().commands()))
+            .sum();
+        for region in self.run_queue.in_use() {
+            let Some(group) = self.groups.get_mut(region) else { continue };
+            if is_automatic {
+                group.load().require_gain(self.utilization.is_saturated());
+                // A split helps only if another store can lead one half.
+                if self.utilization.is_known_saturated() && group.region().peers.len() > 1 {
+                    group.load().note_saturation(store_commands);
+                }
+            }
+            group.load().end_window(now_ms, self.options.split_load);
         }
     }
 
