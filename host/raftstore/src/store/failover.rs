@@ -3,7 +3,7 @@
 //! A process that ends breaks its connections and refuses new ones. So a store counts as down after two transport
 //! failures with no message from it in between. If it is restarted sooner, its new incarnation id tells the same. A
 //! wrong verdict costs only pre-votes: see `group::contact`. A machine that falls silent causes no failures, and is
-//! left to the election timeout.
+//! left to the election timeout, and to the [watch on hibernating regions](super::idle).
 
 use std::collections::BTreeMap;
 

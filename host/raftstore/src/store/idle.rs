@@ -7,8 +7,8 @@
 //! | leader | a lagging store comes back, or a majority stops responding |
 //! | follower | the heartbeats of the leader's store stop, or no longer list the region; that store refuses connections |
 //!
-//! A follower that wakes by itself also wakes the other members, so a dead leader is replaced as quickly as in an
-//! active region. Hibernation can only delay an election. It does not affect safety, because a majority confirms every
+//! A follower that wakes by itself also wakes the other members. If the leader's store is silent, they elect without
+//! another timeout. Hibernation can only delay an election. It does not affect safety, because a majority confirms every
 //! reply.
 
 use nokv_db::{MemIndex, Vfs};
@@ -70,7 +70,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.sleep(region, own);
             }
         }
-        if !self.run_queue.has_wakeups() && self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
+        let lost_ticks = self.lost_ticks();
+        let has_lost_store = self.contacts.heard_ticks.values().any(|tick| tick + lost_ticks == self.ticks);
+        if !self.run_queue.has_wakeups() && (has_lost_store || self.ticks.is_multiple_of(HEARTBEAT_TICKS)) {
             let looks = std::mem::take(&mut self.health.has_changed)
                 || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
             let is_needed = |region: u64, idle_group: &IdleGroup| {
@@ -81,7 +83,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                             .get(&region)
                             .is_some_and(|group| group.may_stay_idle(|store| self.is_silent(store)))
                 } else {
-                    idle_group.reported_tick + SILENT_TICKS <= self.ticks
+                    idle_group.reported_tick + SILENT_TICKS <= self.ticks || self.has_lost_leader(idle_group)
                 }
             };
             let needed =
@@ -89,8 +91,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.run_queue.queue_wakeups(needed.map(|(region, _)| *region).collect());
         }
         for region in self.run_queue.take_wakeups(WAKES_MAX) {
-            self.wake_all(region);
+            if self.run_queue.idle().get(&region).is_some_and(|idle| self.has_lost_leader(idle)) {
+                self.replace_silent_leader(region);
+            } else {
+                self.wake_all(region);
+            }
         }
+    }
+
+    /// A store that is silent for this long has missed two heartbeats, the first of them by an election timeout.
+    fn lost_ticks(&self) -> u64 {
+        HEARTBEAT_TICKS + (self.options.raft.election_ticks as u64).max(HEARTBEAT_TICKS + 2)
+    }
+
+    fn has_lost_leader(&self, idle: &IdleGroup) -> bool {
+        idle.leader != self.options.id && self.silent_ticks(idle.leader) >= self.lost_ticks()
     }
 
     /// Handles the hibernation notice of a leader on store `leader`. A follower whose log does not match stays awake,

@@ -59,8 +59,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if leader != self.options.id {
                 if is_lost && elections < ELECTIONS_MAX {
                     elections += 1;
-                    group.broadcast(LEADER_IS_SILENT);
-                    self.leave_silent_leader(region);
+                    self.replace_silent_leader(region);
                 }
                 continue;
             }
@@ -77,7 +76,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    fn silent_ticks(&self, store: u64) -> u64 {
+    /// Starts an early election of a hibernating follower, and asks the other followers to join it.
+    pub(super) fn replace_silent_leader(&mut self, region: u64) {
+        if let Some(group) = self.groups.get_mut(&region) {
+            group.broadcast(LEADER_IS_SILENT);
+        }
+        self.leave_silent_leader(region);
+    }
+
+    pub(super) fn silent_ticks(&self, store: u64) -> u64 {
         self.contacts.heard_ticks.get(&store).map_or(0, |tick| self.ticks - tick)
     }
 

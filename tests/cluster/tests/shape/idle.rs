@@ -76,6 +76,18 @@ fn reads_wake_no_region_and_a_silent_leader_is_replaced_within_a_second() {
 }
 
 #[test]
+fn the_idle_regions_of_a_frozen_store_have_new_leaders_within_two_seconds() {
+    for victim in 1..=3 {
+        let mut clients = regions(REGIONS, WorldOptions::default());
+        falls_silent(&mut clients);
+        clients.world.pause(victim);
+        clients.run(2000);
+        let others = (1..=3).filter(|store| *store != victim);
+        assert_eq!(others.map(|store| led(&clients.world, store) as u64).sum::<u64>(), 1 + REGIONS);
+    }
+}
+
+#[test]
 fn a_feed_and_a_count_see_the_writes_of_the_successor_of_an_idle_leader() {
     for victim in 1..=3 {
         let mut clients = regions(REGIONS, WorldOptions::default());
