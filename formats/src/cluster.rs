@@ -138,7 +138,8 @@ pub fn set_change_position(change: &mut [u8], term: u64, index: u64) {
 pub fn decode_change(bytes: &[u8]) -> Result<(u64, u64, Change<'_>), Malformed> {
     let mut r = Reader::new(bytes);
     let form = r.u8("form of a change")?;
-    let (term, index) = (r.u64("term of a change")?, r.u64("index of a change")?);
+    let term = r.u64("term of a change")?;
+    let index = r.u64("index of a change")?;
     let rest = &bytes[CHANGE_HEAD_BYTES..];
     match form {
         CLUSTER_CHANGE => Ok((term, index, Change::Data(rest))),

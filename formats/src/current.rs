@@ -307,7 +307,8 @@ mod tests {
     fn a_torn_newer_slot_falls_back_to_the_older() {
         let older = Current { generation: 4, db_id: 1, manifest: 7, clean: None };
         let newer = Current { generation: 5, manifest: 8, ..older.clone() };
-        let (old_bytes, mut new_bytes) = (older.to_bytes(), newer.to_bytes());
+        let old_bytes = older.to_bytes();
+        let mut new_bytes = newer.to_bytes();
         assert_eq!(newest(&old_bytes, &new_bytes), Ok((1, newer.clone())));
         assert_eq!(newest(&new_bytes, &old_bytes), Ok((0, newer)));
         new_bytes[20] ^= 1;

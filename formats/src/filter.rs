@@ -51,7 +51,8 @@ impl Filter {
     /// Adds the key with this hash.
     #[inline]
     pub fn insert(&mut self, hash: u64) {
-        let (line, probes) = (self.line_of(hash), self.probes);
+        let line = self.line_of(hash);
+        let probes = self.probes;
         if let Some(Line(words)) = self.lines.get_mut(line) {
             let mut bits = hash.wrapping_mul(MIX);
             for _ in 0..probes {
@@ -141,7 +142,8 @@ impl FilterShape {
     /// Reads the end of a filter whose lines take `line_bytes`.
     pub fn decode(tail: &[u8], line_bytes: u64) -> Result<Self, Malformed> {
         let mut r = Reader::new(tail);
-        let (probes, lines) = (r.u8("probes of a filter")?, r.u32("lines of a filter")?);
+        let probes = r.u8("probes of a filter")?;
+        let lines = r.u32("lines of a filter")?;
         let wrong = |what| Malformed::new(line_bytes as usize, what);
         if probes == 0 || probes > PROBES_MAX {
             return Err(wrong("1 to 7 probes of a filter"));

@@ -238,11 +238,13 @@ pub(crate) mod tests {
     /// Asserts that `bytes` are exactly the annotated dump `golden`: lines of `from-to  hex  what`.
     pub(crate) fn assert_golden(bytes: &[u8], golden: &str) {
         let mut at = 0;
-        let (mut found, mut expected) = (String::new(), String::new());
+        let mut found = String::new();
+        let mut expected = String::new();
         for line in golden.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (range, rest) = line.split_once(' ').unwrap();
             let (from, to) = range.split_once('-').unwrap();
-            let (from, to): (usize, usize) = (from.parse().unwrap(), to.parse().unwrap());
+            let from: usize = from.parse().unwrap();
+            let to: usize = to.parse().unwrap();
             assert_eq!(from, at, "ranges follow each other: {line}");
             let hex: String =
                 bytes.get(from..to).unwrap_or(&[]).iter().map(|b| alloc::format!("{b:02x}")).collect();

@@ -602,7 +602,8 @@ impl<'a> InnerRef<'a> {
         };
         let terminal = head.terminal.load(Ordering::Acquire);
         let copy = Self::alloc(arena, kind, head.depth.get(), head.leaf, terminal);
-        let (mut last, mut bitmap) = (Some(Branch::END), KeyBitmap::NOTHING);
+        let mut last = Some(Branch::END);
+        let mut bitmap = KeyBitmap::NOTHING;
         while let Some((branch, child)) = self.next(last, &mut bitmap) {
             let added = copy.add(branch, child);
             assert!(added, "the larger kind holds all");

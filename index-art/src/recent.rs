@@ -21,7 +21,8 @@ pub struct RecentLeaves(Box<[(AtomicUsize, Slot)]>);
 /// Mixes the start, the middle and the end of a key. Keys that differ only elsewhere evict each other.
 #[inline]
 fn hash(key: TreeKey<'_>) -> u64 {
-    let (cf, bytes) = (key.to_ref().cf.0, key.to_ref().user_key);
+    let cf = key.to_ref().cf.0;
+    let bytes = key.to_ref().user_key;
     let word = |at: usize| bytes[at..].first_chunk().map_or(0, |word| u64::from_le_bytes(*word));
     let words = match bytes.len().checked_sub(8) {
         Some(last) => word(0) ^ word(last / 2).rotate_left(21) ^ word(last).rotate_left(43),

@@ -217,7 +217,8 @@ impl Art {
         parent: Option<InnerRef<'_>>,
         child: InnerRef<'_>,
     ) -> (MutexGuard<'_, ()>, Option<MutexGuard<'_, ()>>) {
-        let (a, b) = (Self::lock_number(parent), Self::lock_number(Some(child)));
+        let a = Self::lock_number(parent);
+        let b = Self::lock_number(Some(child));
         let first = self.locks[a.min(b)].0.lock();
         (first, (a != b).then(|| self.locks[a.max(b)].0.lock()))
     }

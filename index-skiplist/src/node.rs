@@ -247,7 +247,8 @@ unsafe impl Sync for Nodes {}
 impl Nodes {
     /// An empty list for about `bytes`.
     pub fn new(bytes: usize) -> Self {
-        let (arena, entries) = (Arena::new(bytes / 4), Arena::new(bytes));
+        let arena = Arena::new(bytes / 4);
+        let entries = Arena::new(bytes);
         let nothing = EntryRef {
             version: Version(0),
             seq: Seq::ZERO,

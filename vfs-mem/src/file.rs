@@ -96,7 +96,8 @@ impl FileNode {
         if start >= end {
             return 0;
         }
-        let (first, last) = (start / PAGE, end.div_ceil(PAGE));
+        let first = start / PAGE;
+        let last = end.div_ceil(PAGE);
         let written =
             self.current.pages(first, last).filter(|(n, _)| !self.reserved.contains(*n)).count() as u64;
         last - first - self.reserved.covered(first, last) - written
@@ -178,7 +179,8 @@ impl FileNode {
 
     /// Makes `start..end` (whole sectors) and the length durable.
     pub(crate) fn persist(&mut self, start: u64, end: u64) {
-        let (first, last) = (start / SECTOR, end.div_ceil(SECTOR));
+        let first = start / SECTOR;
+        let last = end.div_ceil(SECTOR);
         let wanted: Vec<u64> =
             self.pending.range(first..last).filter(|(_, s)| !s.lost).map(|(n, _)| *n).collect();
         let mut rest = wanted.as_slice();

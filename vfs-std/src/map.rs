@@ -126,7 +126,8 @@ impl StdMap {
             self.positional.store(left.saturating_sub(1), Ordering::Relaxed);
             return false;
         }
-        let (now, pages) = (now_ms(), self.writable.load(Ordering::Relaxed));
+        let now = now_ms();
+        let pages = self.writable.load(Ordering::Relaxed);
         let is_recent = now < self.writable_until_ms.load(Ordering::Relaxed);
         if is_recent && (pages >> 32) * PAGE_BYTES <= offset && end <= u64::from(pages as u32) * PAGE_BYTES {
             return true;
@@ -295,7 +296,8 @@ mod tests {
             for t in 0..4u8 {
                 let memory = &memory;
                 scope.spawn(move || {
-                    let (at, mut back) = (u64::from(t) * 16, [0; 15]);
+                    let at = u64::from(t) * 16;
+                    let mut back = [0; 15];
                     // SAFETY: each thread has 16 bytes of its own, and the vector is not touched meanwhile.
                     unsafe {
                         memory.0.store(at + 1, &[t + 1; 15]);

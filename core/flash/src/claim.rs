@@ -26,8 +26,10 @@ fn scratch_blocks(geometry: Geometry) -> Range<u16> {
 
 /// Are the blocks from `first` on blank, except for interrupted claims?
 pub(crate) fn are_unused(chip: &mut Chip<impl Driver + ?Sized>, first: u16) -> IoResult<bool> {
-    let (geometry, scratch) = (chip.geometry, scratch_blocks(chip.geometry));
-    let (mut may_be_claim, mut may_be_scratch) = (true, first == 0);
+    let geometry = chip.geometry;
+    let scratch = scratch_blocks(chip.geometry);
+    let mut may_be_claim = true;
+    let mut may_be_scratch = first == 0;
     for block in (first..geometry.blocks as u16).rev() {
         if chip.is_blank(block, 0, geometry.block_bytes)? {
             may_be_claim = false;
@@ -42,14 +44,16 @@ pub(crate) fn are_unused(chip: &mut Chip<impl Driver + ?Sized>, first: u16) -> I
 }
 
 fn is_torn_claim(chip: &mut Chip<impl Driver + ?Sized>, block: u16) -> IoResult<bool> {
-    let (claim, mut found) = (BlockHeader::CLAIM.encode(chip.geometry, block), [0; HEADER_BYTES]);
+    let claim = BlockHeader::CLAIM.encode(chip.geometry, block);
+    let mut found = [0; HEADER_BYTES];
     let is_foreign = chip.try_read(block, 0, &mut found)?
         && found.iter().zip(claim).any(|(found, whole)| !found & whole != 0);
     Ok(!is_foreign && chip.is_blank(block, Layout::of(chip.geometry).data_at, chip.geometry.block_bytes)?)
 }
 
 fn is_torn_scratch(chip: &mut Chip<impl Driver + ?Sized>, block: u16) -> IoResult<bool> {
-    let (unit, mut buf) = (Layout::of(chip.geometry).unit, [0; CHUNK_BYTES]);
+    let unit = Layout::of(chip.geometry).unit;
+    let mut buf = [0; CHUNK_BYTES];
     for end in (unit..=chip.geometry.block_bytes).rev().step_by(unit) {
         if !chip.try_read(block, end - unit, &mut buf[..unit])?
             || (end.is_multiple_of(chip.erase_bytes) && !chip.is_blank(block, end - unit, end)?)
@@ -72,7 +76,8 @@ fn last_blank(chip: &mut Chip<impl Driver + ?Sized>, blocks: Range<u16>) -> IoRe
 
 /// Claims the blocks from `first` on.
 pub(crate) fn write(chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool, first: u16) -> IoResult<()> {
-    let (geometry, layout) = (chip.geometry, Layout::of(chip.geometry));
+    let geometry = chip.geometry;
+    let layout = Layout::of(chip.geometry);
     let is_free = |block: &u16| !pool.has(*block, USED | AVOIDED);
     let block = match first {
         _ if chip.is_multiwrite => last_blank(chip, first..pool.blocks().end)?,

@@ -41,11 +41,13 @@ fn overlay(target: &mut [u8], target_at: usize, source: &[u8], source_at: usize)
 impl Volume {
     /// Fills `buf`, which must end within the file.
     pub fn read(&mut self, slot: usize, offset: usize, buf: &mut [u8]) -> IoResult<()> {
-        let (entry, block_bytes) = (&self.entries[slot], self.chip.geometry.block_bytes);
+        let entry = &self.entries[slot];
+        let block_bytes = self.chip.geometry.block_bytes;
         let in_blocks = entry.end.saturating_sub(offset).min(buf.len());
         let mut done = 0;
         while done < in_blocks {
-            let (index, within) = ((offset + done) / block_bytes, (offset + done) % block_bytes);
+            let index = (offset + done) / block_bytes;
+            let within = (offset + done) % block_bytes;
             let len = (in_blocks - done).min(block_bytes - within);
             read_block(&mut self.chip, entry.blocks[index], within, &mut buf[done..done + len])?;
             done += len;
@@ -65,7 +67,8 @@ impl Volume {
         self.level_wear()?;
         while !bytes.is_empty() {
             let entry = &mut self.entries[slot];
-            let (end, stored) = (entry.end, entry.stored());
+            let end = entry.end;
+            let stored = entry.stored();
             let piece = |limit: usize| &bytes[..bytes.len().min(limit - offset)];
             let done = if offset > stored {
                 self.append(slot, &[0; HEAD_BYTES][..HEAD_BYTES.min(offset - stored)])?;
@@ -103,7 +106,8 @@ impl Volume {
         let mut rest = bytes;
         while self.entries[slot].end < new_end {
             let Entry { end, can_append, .. } = self.entries[slot];
-            let (index, within) = (end / block_bytes, end % block_bytes);
+            let index = end / block_bytes;
+            let within = end % block_bytes;
             if within > 0 && !can_append {
                 self.copy_block(slot, index, Prefer::LeastWorn, 0, &[])?;
             }
@@ -124,7 +128,8 @@ impl Volume {
                 entry.set_block(index, stored);
             }
             entry.tail.clear();
-            (entry.end, entry.can_append) = (end + chunk.len(), true);
+            entry.end = end + chunk.len();
+            entry.can_append = true;
             entry.mark_appended();
         }
         let entry = &mut self.entries[slot];
@@ -175,7 +180,8 @@ impl Volume {
         patch: &[u8],
     ) -> IoResult<()> {
         let mut new = self.take_block(prefer)?;
-        let (entry, block_bytes) = (&mut self.entries[slot], self.chip.geometry.block_bytes);
+        let entry = &mut self.entries[slot];
+        let block_bytes = self.chip.geometry.block_bytes;
         let used = (entry.end - index * block_bytes).min(block_bytes);
         let mut chunk = [0; CHUNK_BYTES];
         for offset in (0..used).step_by(CHUNK_BYTES) {
@@ -204,7 +210,9 @@ impl Volume {
                 .for_each(|block| self.pool.release(block & !ESCAPED));
             entry.head.take_if(|_| end == 0);
             entry.can_append &= end == entry.end;
-            (entry.end, entry.tail, entry.changed) = (end, tail, changed::ALL);
+            entry.end = end;
+            entry.tail = tail;
+            entry.changed = changed::ALL;
         }
         let entry = &mut self.entries[slot];
         entry.reserved = len.div_ceil(block_bytes).min(entry.reserved.into()) as u16;
@@ -228,7 +236,8 @@ impl Volume {
     pub fn level_wear(&mut self) -> IoResult<()> {
         while self.moves_allowed > 0 {
             self.moves_allowed -= 1;
-            let (pool, limit) = (&self.pool, self.pool.cold_excess());
+            let pool = &self.pool;
+            let limit = self.pool.cold_excess();
             let is_cold = |block: &u16| Some(pool.excess(block & !ESCAPED)) <= limit;
             let mut files = self.entries.iter().enumerate();
             match files.find_map(|(slot, entry)| Some((slot, entry.blocks.iter().position(is_cold)?))) {

@@ -88,7 +88,8 @@ impl Entry {
 
     /// Replaces a block, or adds one at the end.
     pub fn set_block(&mut self, index: usize, stored: u16) -> Option<u16> {
-        let (range, at) = (&self.changed_blocks, index as u16);
+        let range = &self.changed_blocks;
+        let at = index as u16;
         self.changed_blocks =
             if range.is_empty() { at..at + 1 } else { range.start.min(at)..range.end.max(at + 1) };
         if index == self.blocks.len() {
@@ -165,7 +166,8 @@ impl Entry {
     }
 
     pub fn mark_committed(&mut self) {
-        (self.changed, self.changed_blocks) = (0, 0..0);
+        self.changed = 0;
+        self.changed_blocks = 0..0;
         if let Some(head) = &mut self.head {
             head.changed = 0;
         }
@@ -182,7 +184,10 @@ impl Entry {
             format::NAME if data.len() <= PATH_BYTES_MAX => self.path = str::from_utf8(data).ok()?.into(),
             format::LEN if arg <= FILE_BYTES_MAX => self.len = arg,
             format::RESERVED if arg <= pool.flags.len() => self.reserved = arg as u16,
-            format::END if arg <= FILE_BYTES_MAX => (self.end, self.tail) = (arg, Vec::new()),
+            format::END if arg <= FILE_BYTES_MAX => {
+                self.end = arg;
+                self.tail = Vec::new();
+            }
             format::TAIL if self.tail.len() < CHUNK_BYTES => self.tail.extend_from_slice(data),
             format::BLOCKS if arg <= self.blocks.len() && arg + data.len() / 2 <= pool.flags.len() => {
                 for (index, stored) in (arg..).zip(data.chunks_exact(2)) {

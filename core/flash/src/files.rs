@@ -29,7 +29,8 @@ impl Shared<Volume> {
 
     /// Opens for writing the file that `choose` finds or makes.
     fn open_with(&self, path: &str, choose: fn(&mut Volume, &str) -> IoResult<usize>) -> IoResult<File> {
-        let (path, mut slot) = (normalize(path)?, 0);
+        let path = normalize(path)?;
+        let mut slot = 0;
         self.change(&mut |volume| {
             slot = choose(volume, &path)?;
             volume.entries[slot].handles += 1;
@@ -39,7 +40,8 @@ impl Shared<Volume> {
     }
 
     fn rename(&self, from: &str, to: &str, may_replace: bool) -> IoResult<()> {
-        let (from, to) = (normalize(from)?, normalize(to)?);
+        let from = normalize(from)?;
+        let to = normalize(to)?;
         self.change(&mut |volume| volume.rename(&from, &to, may_replace))
     }
 }

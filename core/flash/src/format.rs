@@ -209,7 +209,8 @@ impl Record {
 
     /// Adds the checksum, and returns the bytes to program.
     pub fn seal(&mut self, generation: u32, address: u32, unit_bytes: usize) -> &[u8] {
-        let (crc, len) = (self.crc(generation, address), self.ops_len() + FRAME_BYTES);
+        let crc = self.crc(generation, address);
+        let len = self.ops_len() + FRAME_BYTES;
         self.bytes[len - CRC_BYTES..len].copy_from_slice(&crc);
         &self.bytes[..len.next_multiple_of(unit_bytes)]
     }

@@ -98,7 +98,8 @@ impl Image {
 
     fn mount(bytes: Vec<u8>, geometry: Geometry) -> Result<Self, MountError> {
         let memory = Memory(Shared::new(bytes));
-        let (erase_bytes, driver) = (geometry.block_bytes, memory.clone());
+        let erase_bytes = geometry.block_bytes;
+        let driver = memory.clone();
         let volume = Volume::mount(Box::new(Chip {
             geometry,
             read_bytes: 1,

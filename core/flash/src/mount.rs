@@ -102,7 +102,8 @@ impl Volume {
         if let Some(block) = newer.first().filter(|_| headers.is_empty()) {
             return Err(MountError::Damaged { offset: self.chip.address(*block, 0) });
         }
-        (self.pool, self.entries) = (Pool::new(self.chip.geometry.blocks), Vec::new());
+        self.pool = Pool::new(self.chip.geometry.blocks);
+        self.entries = Vec::new();
         newer.iter().for_each(|block| self.pool.set(*block, NEWER));
         headers.iter().for_each(|first| self.pool.set(first.list[0], OLDER | AVOIDED));
         self.journal.header.generation = floor;
@@ -112,9 +113,12 @@ impl Volume {
     /// Replaces the state by that of a journal. False if its checkpoint is incomplete.
     fn replay(&mut self, header: &Header, has_older: bool) -> Result<bool, MountError> {
         let geometry = self.chip.geometry;
-        (self.pool, self.entries) = (Pool::new(geometry.blocks), Vec::new());
-        let (mut at, mut record) = (Cursor::at_block(0, geometry), Record::new());
-        let (mut slot, mut is_complete) = (usize::MAX, false);
+        self.pool = Pool::new(geometry.blocks);
+        self.entries = Vec::new();
+        let mut at = Cursor::at_block(0, geometry);
+        let mut record = Record::new();
+        let mut slot = usize::MAX;
+        let mut is_complete = false;
         // Until a record proves the checkpoint, an earlier mount may have read it as incomplete and begun to erase it.
         let mut may_be_half_erased = has_older;
         while let Some(&block) = header.blocks().get(at.index) {

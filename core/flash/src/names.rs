@@ -122,7 +122,8 @@ impl Volume {
 
     pub fn unlink(&mut self, slot: usize) {
         let entry = &mut self.entries[slot];
-        (entry.kind, entry.changed) = (Kind::Unlinked, changed::ALL);
+        entry.kind = Kind::Unlinked;
+        entry.changed = changed::ALL;
         entry.blocks.iter().for_each(|block| self.pool.set(block & !ESCAPED, HELD));
         self.tidy(slot);
     }

@@ -53,7 +53,8 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub fn new(blocks: usize) -> Self {
-        let (flags, wear) = (vec![0; blocks].into(), vec![0; blocks].into());
+        let flags = vec![0; blocks].into();
+        let wear = vec![0; blocks].into();
         Self {
             flags,
             wear,

@@ -36,7 +36,8 @@ impl Reserves {
     /// Accounts for a block that a mount found in use.
     pub fn estimate(&mut self, header: &BlockHeader, geometry: Geometry) {
         let batch_bytes = ASSUMED_BATCH_BYTES.min(geometry.blocks * geometry.block_bytes / 32);
-        let (log, store_id) = (Layout::of(geometry).log_blocks(batch_bytes), header.store_id);
+        let log = Layout::of(geometry).log_blocks(batch_bytes);
+        let store_id = header.store_id;
         let mut reserve =
             self.remove(store_id).unwrap_or(Reserve { store_id, rewrite: log, log_growth: log });
         let blocks = usize::from(header.segment_blocks);

@@ -81,7 +81,8 @@ impl Survey {
         let geometry = chip.geometry;
         let mut survey =
             Self { flags: vec![0; geometry.blocks], erases: vec![0; geometry.blocks], ..Self::default() };
-        let (mut refusal, mut repaired) = (MountError::Foreign, Vec::new());
+        let mut refusal = MountError::Foreign;
+        let mut repaired = Vec::new();
         for block in 0..geometry.blocks as u16 {
             let Some(mut bytes) = read_header(chip, block)? else { continue };
             if bytes.starts_with(&MAGIC) {
@@ -154,7 +155,9 @@ impl Survey {
                 pool.set(block, self.flags[index]);
             }
         }
-        (pool.wear_min, pool.turn, pool.journal_floor) = (floor, self.newest.1, self.journal_floor);
+        pool.wear_min = floor;
+        pool.turn = self.newest.1;
+        pool.journal_floor = self.journal_floor;
         pool.update_wear_min();
         pool.reserves = self.reserves;
         if self.known_blocks < chip.geometry.blocks && self.claims < CLAIMS_MAX {

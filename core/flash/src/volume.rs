@@ -89,7 +89,8 @@ impl Volume {
                     .filter(move |entry| below(split(&entry.path).0, dir) == Some(name))
                     .map(Entry::claimed)
             };
-            let (log, tables): (usize, usize) = (sizes(WAL_DIR).sum(), sizes(TABLE_DIR).sum());
+            let log: usize = sizes(WAL_DIR).sum();
+            let tables: usize = sizes(TABLE_DIR).sum();
             // A run replaces the log, and the runs are copied into the base. Neither exceeds an eighth of the storage.
             let eighth = self.chip.geometry.blocks / 8;
             let copies = log.min(eighth) + (tables / 2).min(eighth) + sizes(TABLE_DIR).max().unwrap_or(0);

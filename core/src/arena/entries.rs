@@ -172,7 +172,8 @@ impl EntryList {
     unsafe fn add_skip_links(&self, new: *mut Entry, mut older: *mut Entry) {
         // SAFETY: all entries are linked in this list, and no level exceeds the links of its entry.
         unsafe {
-            let (target, levels) = (((*new).version, (*new).seq), (*new).skip_links);
+            let target = ((*new).version, (*new).seq);
+            let levels = (*new).skip_links;
             for level in 1..=levels {
                 while !older.is_null() && (*older).skip_links < level {
                     older = link_at(older, (*older).skip_links).load(Ordering::Acquire);
@@ -358,7 +359,8 @@ mod tests {
                 (1..count).for_each(|n| list.link(new(n)));
                 assert!(list.iter().map(|entry| entry.version.0).eq((0..count).rev()));
                 for version in (0..count - 1).step_by(97).map(Version) {
-                    let (mut entries, mut visits) = (list.iter(), 0);
+                    let mut entries = list.iter();
+                    let mut visits = 0;
                     last_before(list.first().0, (version, Seq::MAX), |_| visits += 1);
                     entries.skip_to(version, Seq::MAX);
                     assert!(

@@ -52,7 +52,8 @@ mod system {
 
     /// Maps one huge page, backed by normal pages if the kernel has none.
     pub fn map() -> Option<NonNull<u8>> {
-        let (access, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE);
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        let flags = MapFlags::PRIVATE;
         // SAFETY: a new anonymous mapping at an address that the kernel chooses.
         let whole = unsafe { mmap_anonymous(null_mut(), 2 * LARGE_PAGE_BYTES, access, flags) };
         let whole = whole.ok()?.cast::<u8>();

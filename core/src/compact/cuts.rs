@@ -23,14 +23,18 @@ pub(crate) fn overlap_cuts<'a, T: TableInfo>(
     range: RangeInclusive<KeyRef<'a>>,
     options: &PickOptions,
 ) -> impl Iterator<Item = &'a KeyBuf> + use<'a, T> {
-    let (limit, mut bytes, mut tables) = (options.base_bytes, 0u64, 0);
+    let limit = options.base_bytes;
+    let mut bytes = 0u64;
+    let mut tables = 0;
     let next = version.levels().get(usize::from(level) + 1).filter(|_| level > 0);
     next.into_iter().flat_map(move |next| next.overlapping(level + 1, &range)).filter_map(move |table| {
         let is_full = bytes >= limit && tables >= 2;
         if is_full {
-            (bytes, tables) = (0, 0);
+            bytes = 0;
+            tables = 0;
         }
-        (bytes, tables) = (bytes.saturating_add(table.meta().file_bytes), tables + 1);
+        bytes = bytes.saturating_add(table.meta().file_bytes);
+        tables += 1;
         is_full.then_some(&table.meta().props.smallest)
     })
 }

@@ -56,7 +56,8 @@ impl Garbage {
         let entries = sum(version.tables().map(|table| table.meta().props.entries()));
         let entry_bytes = sum(version.tables().map(stored_bytes)) / entries.max(1);
         move |table| {
-            let (bytes, props) = (table.meta().file_bytes, &table.meta().props);
+            let bytes = table.meta().file_bytes;
+            let props = &table.meta().props;
             let is_expired = props.expiry_min != 0 && props.expiry_min.midpoint(props.expiry_max) <= now_ms;
             let tombstones =
                 share(bytes, props.deletes + props.range_deletes, props.entries() + props.range_deletes);
@@ -117,7 +118,8 @@ impl Expiries {
     pub(crate) fn new(mut entries: Vec<(u64, u64)>) -> Self {
         entries.sort_unstable();
         let step = sum(entries.iter().map(|(_, bytes)| *bytes)) / EXPIRY_POINTS as u64;
-        let (mut points, mut total) = (Vec::<(u64, u64)>::new(), 0u64);
+        let mut points = Vec::<(u64, u64)>::new();
+        let mut total = 0u64;
         for (n, (at, bytes)) in entries.iter().enumerate() {
             total = total.saturating_add(*bytes);
             if n + 1 == entries.len() || total - points.last().map_or(0, |(_, before)| *before) > step {

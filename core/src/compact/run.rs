@@ -137,7 +137,8 @@ impl<V: Vfs> OlderTables<V> {
 
     /// May anything with a seq below `seq` lie in `start..end`?
     fn may_hold_range(&self, cf: CfId, start: &[u8], end: &[u8], seq: Seq) -> bool {
-        let (start, end) = (KeyRef::new(cf, start), KeyRef::new(cf, end));
+        let start = KeyRef::new(cf, start);
+        let end = KeyRef::new(cf, end);
         self.tables.iter().any(|t| {
             let props = &t.meta().props;
             props.seq_min < seq && props.smallest.as_ref() < end && start <= props.largest.as_ref()
@@ -284,12 +285,14 @@ struct Ranges<'a> {
 }
 
 fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderTables<V>) -> Ranges<'a> {
-    let (mut kept, mut dropped) = (Vec::<Fragment>::new(), Seq::ZERO);
+    let mut kept = Vec::<Fragment>::new();
+    let mut dropped = Seq::ZERO;
     for f in all.fragments() {
         if job.dropped.contains_key(&f.cf) {
             continue;
         }
-        let (mut previous_stripe, mut seqs) = (None, Vec::new());
+        let mut previous_stripe = None;
+        let mut seqs = Vec::new();
         for seq in &f.seqs {
             let stripe = job.horizon.partition_point(|s| s < seq);
             // The newest tombstone in a stripe makes the others redundant.

@@ -23,7 +23,8 @@ pub(crate) fn neighbours_to_merge(sizes: &[u64], limit: u64) -> Option<Range<usi
         if !pays || taken.saturating_add(next) > limit {
             break;
         }
-        (step, taken) = (taken, taken.saturating_add(next));
+        step = taken;
+        taken = taken.saturating_add(next);
         range = range.start.min(at)..range.end.max(at + 1);
     }
     (taken <= limit).then_some(range)
@@ -45,7 +46,8 @@ mod tests {
     #[test]
     fn three_files_absorb_many_arrivals_cheaply() {
         const UNIT: u64 = 1 << 16;
-        let (mut files, mut rewritten) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut rewritten = 0;
         for arrival in core::iter::repeat_n(UNIT, 8000) {
             files.push(arrival);
             if files.len() > 3 {

@@ -45,7 +45,8 @@ pub(super) struct Append {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns the runs of the oldest memtable in key order. The caller releases their tickets.
     pub(super) fn reserve_appends(&self, memtable: &Memtable<I>) -> Result<Vec<Append>> {
-        let (bytes, full) = (memtable.memory_bytes(), self.options.memtable_bytes);
+        let bytes = memtable.memory_bytes();
+        let full = self.options.memtable_bytes;
         if bytes < full / 2 || self.is_oversized(bytes as u64) {
             return Ok(Vec::new());
         }
@@ -70,7 +71,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut install = self.install.lock();
         let view = self.view();
         let reserve = |keys: Run| {
-            let (first, last) = (keys.start().as_ref(), keys.end().as_ref());
+            let first = keys.start().as_ref();
+            let last = keys.end().as_ref();
             let place = |level| Some((level, install.busy.reserve(&view.tables, level, first, last)?));
             let (level, ticket) = levels.clone().rev().find_map(place)?;
             Some(Append { keys, level, ticket })
@@ -80,7 +82,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 fn find_runs<V: Vfs>(own: &mut impl Cursor, tables: &Tables<V>, bytes_min: usize) -> Result<Vec<Run>> {
-    let (mut runs, mut short_runs) = (Vec::new(), 0);
+    let mut runs = Vec::new();
+    let mut short_runs = 0;
     own.seek_first()?;
     for _ in 0..PROBES_MAX {
         let Some(first) = own.valid().then(|| own.key().to_buf()) else { break };
@@ -126,10 +129,8 @@ fn next_stored_key<V: Vfs>(tables: &Tables<V>, from: KeyRef<'_>, limit: KeyRef<'
             offer(smallest);
             continue;
         }
-        let (mut cursor, deleted) = (
-            table.cursor(CursorOptions { fill_cache: false, ..CursorOptions::default() }),
-            table.range_set()?,
-        );
+        let mut cursor = table.cursor(CursorOptions { fill_cache: false, ..CursorOptions::default() });
+        let deleted = table.range_set()?;
         cursor.seek(from)?;
         let first_deleted =
             if deleted.covering(from).is_empty() { deleted.bounds_around(from).1 } else { Some(from) };

@@ -210,7 +210,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Stall::Stop;
         }
         // 0 at the slowdown mark, 1 at the stop mark.
-        let (low, high) = (options.level0_slowdown_tables, options.level0_stop_tables);
+        let low = options.level0_slowdown_tables;
+        let high = options.level0_stop_tables;
         let by_level0 = if level0 <= low { 0.0 } else { (level0 - low) as f64 / (high - low).max(1) as f64 };
         let memtables = options.sealed_memtables_max as f64;
         let waiting = if sealed >= 2 { (sealed as f64 - 1.0) / memtables } else { 0.0 };

@@ -84,7 +84,8 @@ pub(super) fn recover(fs: &impl Vfs, dir: &str, last: Seq) -> Result<Option<Seq>
             .take_while(|(_, payload)| !payload.is_empty())
             .map(|(_, payload)| payload.len() as u64 + 16)
             .sum();
-        let (path, mut note) = (join(dir, NOTES_FILE), Vec::new());
+        let path = join(dir, NOTES_FILE);
+        let mut note = Vec::new();
         append(&mut note, last.0, &[]);
         let file = fs.open(&path, OpenMode::ReadWrite).at("open", &path)?;
         file.write_at(&note, end).and_then(|()| file.sync()).at("write", &path).map(|()| Some(Seq(stored)))

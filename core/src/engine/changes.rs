@@ -73,12 +73,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         bytes: usize,
         omits: &dyn Fn(Seq, &[u8]) -> bool,
     ) -> Result<WriteBatch> {
-        let (mut batch, mut next) = (WriteBatch::new(), since.0 + 1);
+        let mut batch = WriteBatch::new();
+        let mut next = since.0 + 1;
         let found = self.wal.log().filter(|_| since < until).map(|log| log.seek(Seq(next))).transpose()?;
         let Some((log, from)) = found.flatten() else { return Ok(batch) };
         log.visit_while(from, &mut |record| {
-            let (mut seq, malformed) =
-                (record.first_seq.0, |m| Error::malformed("log record", record.start.offset, m));
+            let mut seq = record.first_seq.0;
+            let malformed = |m| Error::malformed("log record", record.start.offset, m);
             for section in record.sections() {
                 let section = section.map_err(malformed)?;
                 for op in Ops::new(if section.kind == SECTION_BATCH { section.bytes } else { &[] }) {

@@ -37,7 +37,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !is_unused(self.fs(), target, &[TABLE_DIR, "vlog"])? {
             return Err(Error::InvalidArgument(alloc::format!("{target} is not empty")));
         }
-        let (pinned, tables) = (self.pin_files()?, join(target, TABLE_DIR));
+        let pinned = self.pin_files()?;
+        let tables = join(target, TABLE_DIR);
         self.fs().create_dir_all(&tables).at("create directory", &tables)?;
         let (fs, _anchor) = &self.fs().anchor(target).at("open", target)?;
         let mut created = Vec::new();
@@ -60,8 +61,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         target: &str,
         created: &mut Vec<String>,
     ) -> Result<()> {
-        let (mut dirs, mut left) =
-            (BTreeSet::from([TABLE_DIR]), pinned.files.iter().map(|file| file.bytes).sum());
+        let mut dirs = BTreeSet::from([TABLE_DIR]);
+        let mut left = pinned.files.iter().map(|file| file.bytes).sum();
         for file in &pinned.files {
             let parents =
                 core::iter::successors(split(&file.path), |(dir, _)| split(dir)).map(|(dir, _)| dir);
@@ -69,7 +70,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             {
                 fs.create_dir_all(&dir).at("create directory", &dir)?;
             }
-            let (from, to) = (self.directory.path(&file.path), join(target, &file.path));
+            let from = self.directory.path(&file.path);
+            let to = join(target, &file.path);
             let result =
                 match (file.is_immutable && fs.capabilities().hard_links).then(|| fs.link(&from, &to)) {
                     Some(Ok(())) => Ok(()),

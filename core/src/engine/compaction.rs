@@ -72,7 +72,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let has_run_out = self.space.has_merge_run_out();
         let mut install = self.install.lock();
         let view = self.view.load();
-        let (pressure, stamp) = (self.pressure(&view), self.review_stamp());
+        let pressure = self.pressure(&view);
+        let stamp = self.review_stamp();
         if self.may_have_dead_tables(&view.tables, &install.busy, &pressure) {
             let claim = Claim { choice: Choice::Idle, token: None, task: Task::RemoveDeadTables };
             return self.schedule.dropping_tables.try_set().then_some(claim);
@@ -283,8 +284,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut outputs = NewTables::new(self, (low, high));
         outputs.paced = Some(&paced);
         let ranges = range_deletes_of(&taken)?;
-        let (cuts, sources) =
-            (self.cuts_of_merge(&view.tables, inputs, &taken, to), self.sources_of(&view.tables, inputs)?);
+        let cuts = self.cuts_of_merge(&view.tables, inputs, &taken, to);
+        let sources = self.sources_of(&view.tables, inputs)?;
         // The view would keep its memtables in memory after their flush.
         drop(view);
         let stats =

@@ -134,7 +134,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Err(error) = self.review_unclaimed_backup(false).and_then(|()| self.trim_log_if_quiet()) {
             self.health.poison_if_fatal(&error);
         }
-        let (last, view) = (self.publisher.published().0, self.view());
+        let last = self.publisher.published().0;
+        let view = self.view();
         let table_entries = || view.tables.tables().map(|table| table.meta().props.entries()).sum();
         let uses_pause = self.schedule.check_idle(last)
             && (view.active.value_bytes() >= self.memtable_value_bytes_max() / (2 * VALUES_PER_MEMTABLE)

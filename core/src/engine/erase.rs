@@ -226,7 +226,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn delete_for_erasure(&self, erasure: &Erasure, first_table: TableId) -> Result<()> {
-        let ((needed, due_ns), followed) = (erasure.backup_due, self.retired.followed());
+        let (needed, due_ns) = erasure.backup_due;
+        let followed = self.retired.followed();
         if self.clock.monotonic_ns() < due_ns {
             if followed < needed {
                 return Err(Error::Busy("the backup has yet to store older writes"));

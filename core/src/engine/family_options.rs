@@ -64,7 +64,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         merged.table.block_bytes = options.block_bytes.unwrap_or(merged.table.block_bytes);
         merged.value_threshold_bytes = options.value_threshold_bytes.unwrap_or(merged.value_threshold_bytes);
         merged.validate()?;
-        let (state, threshold) = (&self.family_options, merged.separate_from());
+        let state = &self.family_options;
+        let threshold = merged.separate_from();
         state.threshold_min.fetch_min(threshold, Ordering::Relaxed);
         state.threshold_max.fetch_max(threshold, Ordering::Relaxed);
         let options = CfOptions { value_threshold_bytes: Some(threshold), ..options };

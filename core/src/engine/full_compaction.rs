@@ -42,7 +42,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.trim_log()
             .or_else(|error| if super::state::is_transient(&error) { Ok(()) } else { Err(error) })?;
         // Later writes are left alone, or a steady writer would keep this call from ending.
-        let (up_to, first_new) = (self.flushed_seq(), self.directory.next_table_id());
+        let up_to = self.flushed_seq();
+        let first_new = self.directory.next_table_id();
         let is_compacted = complete(&mut || match self.claim_full_step(up_to, first_new)? {
             Some(claim) => self.compact_now(claim, is_cancelled).map(|()| false),
             None => Ok(true),

@@ -180,12 +180,14 @@ fn refused<T>(path: &str, why: &str) -> Result<T> {
 
 impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
     fn add(&mut self, path: &'e str, replace: Option<&ReplacedRange>) -> Result<()> {
-        let (fs, directory) = (self.engine.fs(), &self.engine.directory);
+        let fs = self.engine.fs();
+        let directory = &self.engine.directory;
         let mut meta = Table::<V>::read_meta(fs, path)?;
         if meta.props.pointers > 0 || meta.props.range_deletes > 0 {
             return refused(path, "holds value pointers or range deletes: only plain tables can be ingested");
         }
-        let (low, high) = (&meta.props.smallest, &meta.props.largest);
+        let low = &meta.props.smallest;
+        let high = &meta.props.largest;
         if replace.is_some_and(|range| {
             low.as_ref() < KeyRef::new(range.cf, &range.start)
                 || high.as_ref() >= KeyRef::new(range.cf, &range.end)

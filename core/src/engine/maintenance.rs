@@ -36,7 +36,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// so the recovered memtables then reference several small ones of a bucket.
     #[doc(hidden)]
     pub fn follows_unclosed_runs(&self) -> bool {
-        let (view, mut segments) = (self.view(), self.vlog.segments());
+        let view = self.view();
+        let mut segments = self.vlog.segments();
         segments.retain(|s| {
             s.size < self.space.plan().segment_bytes / 4
                 && view.memtables().any(|memtable| memtable.names_segment(s.bucket, s.segment))
@@ -139,7 +140,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The segments to merge for their number. They and the tables that reference them have at most `budget` bytes.
     fn small_segments(&self, mut segments: Vec<SegmentUse>, budget: u64) -> Vec<SegmentUse> {
-        let (view, options, mut victims) = (self.view(), &self.options, Vec::new());
+        let view = self.view();
+        let options = &self.options;
+        let mut victims = Vec::new();
         let cost = |segments: &[SegmentUse]| {
             let has = |bucket, segment| segments.iter().any(|s| (s.bucket, s.segment) == (bucket, segment));
             (view.tables.tables().map(|table| table.meta()))

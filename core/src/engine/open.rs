@@ -125,7 +125,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         shared: Arc<TableShared>,
     ) -> Result<Arc<Self>> {
         options.validate()?;
-        let (mut last_failure, mut retries) = (None, 0);
+        let mut last_failure = None;
+        let mut retries = 0;
         loop {
             let mut manifest_end = None;
             let opened =
@@ -146,7 +147,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             {
                 return Err(error);
             }
-            (last_failure, retries) = (failure, retries + 1);
+            last_failure = failure;
+            retries += 1;
         }
     }
 
@@ -273,7 +275,8 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
 
     /// Prepares the files for writes: steps e and f. Returns the last seq that a backup has stored, if any.
     fn begin_writes(&mut self) -> Result<Option<Seq>> {
-        let (fs, dir) = (self.directory.fs(), self.directory.root());
+        let fs = self.directory.fs();
+        let dir = self.directory.root();
         let backed_up = super::backup_notes::recover(fs, dir, self.last_seq())?;
         self.manifest.begin_writes()?;
         make_table_dir(fs, dir)?;
@@ -305,7 +308,8 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
     /// Takes the memtable that the replay was filling, or makes an empty one.
     fn take_active_memtable(&mut self) -> Memtable<I> {
         let wal_segment = self.batch_log.as_ref().map_or(0, |log| log.end().segment);
-        let (options, next_seq) = (self.options, Seq(self.last_seq().0 + 1));
+        let options = self.options;
+        let next_seq = Seq(self.last_seq().0 + 1);
         self.replay
             .filling
             .take()

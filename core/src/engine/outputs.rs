@@ -56,7 +56,8 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
 
     /// As [`NewTables::commit`], with a handle for each table.
     pub(super) fn commit_and_open(mut self) -> Result<Finished<V>> {
-        let (engine, expiring) = (self.engine, core::mem::take(&mut self.expiring));
+        let engine = self.engine;
+        let expiring = core::mem::take(&mut self.expiring);
         let metas = self.commit()?;
         let tables: Vec<_> = metas.iter().map(|meta| engine.directory.table(meta.clone())).collect();
         for table in tables.iter().filter(|table| expiring.contains(&table.meta().id)) {

@@ -87,7 +87,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[doc(hidden)]
     pub fn verify_pinned(&self, pinned: &PinnedFiles<V>, file: &PinnedFile) -> Result<()> {
         let open = |meta: &TableMeta| {
-            let (path, uncached) = (self.directory.table_path(meta.id), Arc::new(TableShared::new(0, 1)));
+            let path = self.directory.table_path(meta.id);
+            let uncached = Arc::new(TableShared::new(0, 1));
             Arc::new(Table::new(self.fs().clone(), &path, meta.clone(), uncached))
         };
         let id = match &file.content {
@@ -113,9 +114,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn pin_files(&self) -> Result<PinnedFiles<V>> {
         self.health.check_open()?;
         let synced = self.sync_values()?;
-        let (install, mut edits) = (self.install.lock(), Vec::new());
+        let install = self.install.lock();
+        let mut edits = Vec::new();
         let _pin = self.retired.pin(self.view().tables.clone());
-        let (mut state, format) = (install.manifest.state().clone(), install.manifest.format());
+        let mut state = install.manifest.state().clone();
+        let format = install.manifest.format();
         self.value_segments().push_edits(&install, &synced, &mut edits);
         drop(install);
         state.apply(&edits)?;
@@ -143,7 +146,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             });
         }
         files.sort_by(|a, b| a.path.cmp(&b.path));
-        let (mut edits, mut manifest) = (state.to_edits(), format.to_le_bytes().to_vec());
+        let mut edits = state.to_edits();
+        let mut manifest = format.to_le_bytes().to_vec();
         edits.retain(|edit| !is_source_only(edit));
         Group { db_id: state.db_id, number: 0, durable: 0, edits }.encode(&mut manifest);
         Ok(PinnedFiles { seq: state.last_seq.max(state.flushed_seq), files, manifest, _pin })

@@ -51,7 +51,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Err(closed) = self.health.check_open() {
             return Vec::from([Problem::Failed(self.failure().unwrap_or(closed))]);
         }
-        let (reads, free_bytes) = (self.read_errors(), self.directory.free_bytes());
+        let reads = self.read_errors();
+        let free_bytes = self.directory.free_bytes();
         let refusal = self.write_refusal();
         let stall_ms = self.watch_stall().filter(|ms| *ms >= LONG_STALL_MS && refusal.is_none());
         let all = [
@@ -72,7 +73,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[doc(hidden)]
     pub fn read_errors(&self) -> Vec<Error> {
         self.directory.read_faults.current(|| {
-            let (view, segments) = (self.view(), self.vlog.segments());
+            let view = self.view();
+            let segments = self.vlog.segments();
             let tables = view.tables.tables().map(|table| DataFile::Table(table.meta().id));
             tables.chain(segments.iter().map(|one| DataFile::Values(one.bucket, one.segment))).collect()
         })
@@ -88,10 +90,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !is_transient(error) || matches!(error, Error::Busy(_)) {
             return;
         }
-        let (free_bytes, at_ns) = (self.directory.free_bytes(), self.clock.monotonic_ns());
+        let free_bytes = self.directory.free_bytes();
+        let at_ns = self.clock.monotonic_ns();
         let mut refused = self.health.refused.lock();
         let bytes = refused.as_ref().map_or(0, |old| old.bytes).max(bytes as u64).min(PROBE_BYTES_MAX);
-        let (error, seq) = (error.clone(), self.published());
+        let error = error.clone();
+        let seq = self.published();
         *refused = Some(RefusedWrite { error, bytes, seq, free_bytes, at_ns, is_confirmed: false });
     }
 

@@ -83,7 +83,8 @@ impl<'o, I: MemIndex> Replay<'o, I> {
         self.last_intent = (marker == Some(Marker::Intent)).then_some(record.first_seq);
         let file = "log record";
         let mut seq = record.first_seq;
-        let (mut has_ops, mut ranges) = (false, Vec::new());
+        let mut has_ops = false;
+        let mut ranges = Vec::new();
         for section in record.sections() {
             let section = section.map_err(|m| Error::malformed(file, record.start.offset, m))?;
             if section.kind != SECTION_BATCH {
@@ -128,7 +129,9 @@ impl<'o, I: MemIndex> Replay<'o, I> {
     fn forget(&mut self) {
         self.done.clear();
         self.filling = None;
-        (self.last, self.batches, self.ops) = (self.before, 0, 0);
+        self.last = self.before;
+        self.batches = 0;
+        self.ops = 0;
     }
 
     fn memtable(&mut self, segment: u32, seq: Seq) -> &Memtable<I> {
@@ -142,8 +145,11 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
     /// Replays the WAL into memtables, or creates it: steps b to d.
     pub(super) fn replay_log(&mut self) -> Result<()> {
         let Self { options, state, clean, vlog, tables, directory, .. } = self;
-        let (fs, dir, files) = (directory.fs(), directory.root(), (&*vlog, &*tables));
-        let (replay, report) = (&mut self.replay, &mut self.report);
+        let fs = directory.fs();
+        let dir = directory.root();
+        let files = (&*vlog, &*tables);
+        let replay = &mut self.replay;
+        let report = &mut self.report;
         let wal_dir = join(dir, WAL_DIR);
         let config = BatchLogConfig { segment_bytes: options.wal_segment_bytes / 8 * 8, db_id: state.db_id };
         if state.wal_floor == 0 {
@@ -171,7 +177,8 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
                 BatchLog::recover(fs, &wal_dir, config, from, visit, &mut || vlog.sync())?;
             Ok((Some(batch_log), report))
         };
-        let (mut value_lost, mut verified) = (false, BTreeSet::new());
+        let mut value_lost = false;
+        let mut verified = BTreeSet::new();
         // Nothing is written before the whole log was visited: an error in between leaves it as it is.
         let first = recover(from, &mut |record| {
             if clean.is_none() && !is_resolvable(&record, state.flushed_seq, files, &mut verified)? {
@@ -236,7 +243,8 @@ pub(super) fn unknown_log<V: Vfs>(fs: &V, wal_dir: &str, db_id: u64) -> Result<O
 
 /// Whether an identical `.damaged` copy of the file exists.
 fn is_quarantined<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry], name: &str) -> Result<bool> {
-    let (mut own, mut other) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut other = Vec::new();
     read_segment(fs, &join(dir, name), &mut own)?;
     for entry in entries {
         if entry.name.strip_prefix(name).is_some_and(|rest| rest.starts_with(".damaged")) {
@@ -289,7 +297,8 @@ fn first_unresolvable<V: Vfs>(
     flushed: Seq,
     (vlog, tables): (&ValueLog<V>, &Tables<V>),
 ) -> Result<Option<Position>> {
-    let (mut broken, mut verified) = (Vec::<Position>::new(), BTreeSet::new());
+    let mut broken = Vec::<Position>::new();
+    let mut verified = BTreeSet::new();
     let mut visit = |record: BatchLogRecord<'_>| {
         if !is_resolvable(&record, flushed, (vlog, tables), &mut verified)? {
             broken.push(record.start);

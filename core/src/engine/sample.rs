@@ -77,7 +77,8 @@ impl Draws {
     ) -> Result<()> {
         let average = table.meta().props.entries() / table.blocks()?.max(1) as u64;
         for _ in 0..BLOCKS_MAX.min(blocks.len()) {
-            let (block, before) = (self.within(blocks.clone()), choice.among);
+            let block = self.within(blocks.clone());
+            let before = choice.among;
             let after = if block == 0 { None } else { table.key_behind(block - 1)? };
             let cursor = table.cursor(CursorOptions { read_ahead: 0, ..CursorOptions::SCAN });
             self.offer_run(choice, cursor, after.as_ref(), table.key_behind(block)?.as_ref())?;
@@ -104,11 +105,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         seed: u64,
     ) -> Result<Option<Vec<u8>>> {
         self.health.check_open()?;
-        let (view, tier) = (self.view(), ReadTier::of(mode.budget()));
+        let view = self.view();
+        let tier = ReadTier::of(mode.budget());
         let next_family = KeyRef::new(CfId(lower.cf.0.saturating_add(1)), &[]);
         let range = lower..upper.map_or(next_family, |upper| KeyRef::new(lower.cf, upper));
-        let (mut draws, mut total) = (Draws(seed), 0);
-        let (mut of_memtable, mut of_table) = (None, None);
+        let mut draws = Draws(seed);
+        let mut total = 0;
+        let mut of_memtable = None;
+        let mut of_table = None;
         for memtable in view.memtables().filter(|memtable| !memtable.index().is_empty()) {
             let fences = memtable.fences(tier)?;
             let run_of = |key| fences.partition_point(|fence| fence.as_ref() < key);
@@ -119,7 +123,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         for table in view.tables.tables() {
             let props = &table.meta().props;
-            let (smallest, largest) = (props.smallest.as_ref(), props.largest.as_ref());
+            let smallest = props.smallest.as_ref();
+            let largest = props.largest.as_ref();
             if largest < range.start || range.end <= smallest {
                 continue;
             }

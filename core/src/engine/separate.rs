@@ -28,7 +28,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<Separated<'_, V, I>> {
         self.health.check_writable()?;
         self.check_free_space(bytes as u64).inspect_err(|error| self.note_write_error(error, bytes))?;
-        let (guard, mut separator) = (self.register_in_flight(), Separator::new(self));
+        let guard = self.register_in_flight();
+        let mut separator = Separator::new(self);
         let pushed = ops.try_for_each(|op| separator.pass(&op, |op| batch.push(op))?);
         separator.finish();
         pushed.inspect_err(|error| self.note_write_error(error, bytes))?;
@@ -74,7 +75,8 @@ impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
     /// Needs [`Separator::write_out`] before its pointers are used.
     pub(super) fn buffered(engine: &'e Engine<V, I>, buffer_bytes: usize) -> Self {
         let appender = BulkAppender::new(&engine.vlog, buffer_bytes);
-        let (families, default_threshold) = (engine.family_options.all(), engine.options.separate_from());
+        let families = engine.family_options.all();
+        let default_threshold = engine.options.separate_from();
         Self { engine, families, default_threshold, appended_bytes: 0, appender }
     }
 

@@ -21,7 +21,8 @@ fn is_within(key: KeyRef<'_>, lower: KeyRef<'_>, upper: Option<&[u8]>) -> bool {
 
 /// The separated values of a table in `lower..upper`. One block can point to very much, so those at the bounds are read.
 fn value_bytes_in<V: Vfs>(table: &Arc<Table<V>>, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<u64> {
-    let (mut blocks, mut sum) = (table.blocks_in(lower, upper)?, 0);
+    let mut blocks = table.blocks_in(lower, upper)?;
+    let mut sum = 0;
     for block in [blocks.next(), blocks.next_back()].into_iter().flatten() {
         table.visit_values(block, true, &mut |key, bytes| {
             sum += if is_within(key, lower, upper) { bytes } else { 0 }

@@ -61,7 +61,8 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         engine.check_preconditions(ticket, conditions, first, &[])?;
         engine.check_free_space(bytes as u64)?;
         let _in_flight = engine.register_in_flight();
-        let (mut outputs, mut separator) = (NewTables::new(engine, (first, first)), Separator::new(engine));
+        let mut outputs = NewTables::new(engine, (first, first));
+        let mut separator = Separator::new(engine);
         let mut tally = engine.counters.tally();
         let written =
             self.write_tables(ops.inspect(|op| tally.op(op.key.cf)), first, &mut separator, &mut outputs);
@@ -70,7 +71,8 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         // ORDER: values are durable before the edit that adds their pointers.
         let segments = engine.sync_values()?;
         let tables = outputs.commit().inspect_err(|error| engine.health.poison_if_fatal(error))?;
-        let (mut install, mut edits) = (engine.install.lock(), Vec::new());
+        let mut install = engine.install.lock();
+        let mut edits = Vec::new();
         engine.value_segments().push_edits(&install, &segments, &mut edits);
         engine.commit_tables(&mut install, &tables, edits, (last, ticket))?;
         tally.done(bytes);
@@ -86,11 +88,15 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         separator: &mut Separator<'_, V, I>,
         outputs: &mut NewTables<'_, V, I>,
     ) -> Result<Seq> {
-        let (mut ops, mut next) = (ops.peekable(), first);
-        let (table_bytes, metadata_bytes) = (self.engine.table_bytes(), self.engine.metadata_bytes_max());
+        let mut ops = ops.peekable();
+        let mut next = first;
+        let table_bytes = self.engine.table_bytes();
+        let metadata_bytes = self.engine.metadata_bytes_max();
         while ops.peek().is_some() {
-            let (deleted_at, put_at) = (next, Seq(next.0 + 1));
-            (outputs.seqs, next) = ((deleted_at, put_at), Seq(put_at.0 + 1));
+            let deleted_at = next;
+            let put_at = Seq(next.0 + 1);
+            outputs.seqs = (deleted_at, put_at);
+            next = Seq(put_at.0 + 1);
             let mut table = outputs.create()?;
             while let Some(op) = ops.next_if(|op| {
                 (table.estimated_bytes() < table_bytes && table.metadata_bytes() < metadata_bytes)

@@ -171,7 +171,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let pieces: Vec<_> = sections.iter().map(|s| [s.bytes]).collect();
         let mut member = Member { batch, disable_wal: false, outcome: None };
         let logged = {
-            let (_appending, mut commit) = (self.appending.lock(), self.commit.lock());
+            let _appending = self.appending.lock();
+            let mut commit = self.commit.lock();
             let group = core::slice::from_mut(&mut member);
             self.log_locked(&mut commit, group, &to_sections(sections, &pieces))?
         };

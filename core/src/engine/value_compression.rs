@@ -45,7 +45,8 @@ impl ValueCompression {
         if let Some(compressed) = super::compressed_ahead::take(codec, value) {
             return Some(compressed);
         }
-        let (mut backoff, mut compressed) = (*self.backoff.lock(), None);
+        let mut backoff = *self.backoff.lock();
+        let mut compressed = None;
         backoff.try_next(|| {
             compressed = vlog::compress(codec, value);
             compressed.is_some()

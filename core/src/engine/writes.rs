@@ -178,7 +178,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let first = commit.next_seq;
         let mut next = first;
         let mut number = commit.next_ticket;
-        let (mut logged, mut unlogged) = (false, None);
+        let mut logged = false;
+        let mut unlogged = None;
         for i in 0..group.len() {
             let (before, rest) = group.split_at_mut(i);
             let member = &mut rest[0];
@@ -396,7 +397,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if planted::is(Bug::PublishedBeforeApplied) {
             self.publisher.done(ticket.number, ticket.last);
         }
-        let (mut seq, mut ranges) = (ticket.first, Vec::new());
+        let mut seq = ticket.first;
+        let mut ranges = Vec::new();
         let mut tally = self.counters.tally();
         let mut coming = batch.iter().map(|op| op.key);
         for (at, op) in batch.iter().enumerate() {

@@ -126,7 +126,8 @@ impl<F: VfsFile> Frames<F> {
             crate::buffer::resize_zeroed(&mut window, most);
             let read = self.read(&mut window, at)?;
             window.truncate(read);
-            (self.window, self.start) = (window, at);
+            self.window = window;
+            self.start = at;
         }
         let from = usize::try_from(at - self.start).unwrap_or(usize::MAX);
         let rest = self.window.get(from..).unwrap_or_default();
@@ -172,7 +173,8 @@ impl<F: VfsFile> Frames<F> {
             return Ok(found);
         }
         let payload_end = at + (FRAME_HEAD_BYTES + head.payload_len) as u64;
-        let (mut tail, tail_len) = ([0; 16], head.frame_len - FRAME_HEAD_BYTES - head.payload_len);
+        let mut tail = [0; 16];
+        let tail_len = head.frame_len - FRAME_HEAD_BYTES - head.payload_len;
         let read = self.read(&mut tail[..tail_len.min(16)], payload_end)?;
         if let Err(what) = head.check_tail(&tail[..read]) {
             return Ok(ParsedFrame::Damage(what));
@@ -183,7 +185,8 @@ impl<F: VfsFile> Frames<F> {
 
     /// The checksum of `from..to`, read in pieces.
     pub fn crc(&mut self, from: u64, to: u64) -> Result<u32> {
-        let (mut crc, mut at) = (0, from);
+        let mut crc = 0;
+        let mut at = from;
         let mut piece = vec![0; self.window_bytes];
         while at < to {
             let most = usize::try_from(to - at).unwrap_or(usize::MAX).min(self.window_bytes);
@@ -269,7 +272,9 @@ impl<F: VfsFile> Frames<F> {
         from: u64,
         skip: impl Fn(&mut Self, &FrameLocation) -> Result<bool>,
     ) -> Result<u64> {
-        let (mut count, mut at, mut budget) = (0, from, self.len.saturating_mul(8));
+        let mut count = 0;
+        let mut at = from;
+        let mut budget = self.len.saturating_mul(8);
         while let Some(location) = self.find(at, &mut budget)? {
             count += u64::from(!skip(self, &location)?);
             at = location.end;

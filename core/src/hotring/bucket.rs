@@ -94,7 +94,8 @@ impl<'r> Bucket<'r> {
         if let Some(probe) = scan(&head.group, self.ways, fingerprint) {
             return probe;
         }
-        let (mut link, mut groups) = (&head.next, 1);
+        let mut link = &head.next;
+        let mut groups = 1;
         loop {
             if groups * GROUP >= self.ways {
                 return Probe::Full;

@@ -81,7 +81,8 @@ mod tests {
             let values: Vec<Arc<usize>> = (0..3).map(Arc::new).collect();
             let reported: Vec<usize> = std::thread::scope(|scope| {
                 let fill = |value: &Arc<usize>| {
-                    let (cell, value) = (&cell, value.clone());
+                    let cell = &cell;
+                    let value = value.clone();
                     scope.spawn(move || (**cell.get_or_fill(Box::new(value)), cell.get().map(|v| **v)))
                 };
                 let threads: Vec<_> = values.iter().map(fill).collect();

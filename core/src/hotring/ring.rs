@@ -48,7 +48,8 @@ impl HotRing {
     pub fn new(options: RingOptions, now_ns: u64) -> Self {
         let mut options = options;
         if options.window_slots == 0 || options.window_slot_ns == 0 {
-            (options.window_slots, options.window_slot_ns) = (0, 0);
+            options.window_slots = 0;
+            options.window_slot_ns = 0;
         }
         options.decay_shift = options.decay_shift.max(1);
         let bits = if options.bits == 0 { DEFAULT_BITS } else { options.bits.min(BITS_MAX) };
@@ -233,7 +234,8 @@ impl HotRing {
 
     /// Computes statistics. Scans every node, so keep it off hot paths.
     pub fn stats(&self) -> RingStats {
-        let (mut touches, mut drops) = (0u64, 0u64);
+        let mut touches = 0u64;
+        let mut drops = 0u64;
         for bucket in self.buckets() {
             bucket.each(|at| touches += at.touches());
             touches += bucket.admission.retired.load(Ordering::Relaxed);

@@ -51,7 +51,8 @@ fn has_older_entry<V: Vfs>(
     options: CursorOptions,
 ) -> Result<bool> {
     let start = upper.meta().props.smallest.as_ref().max(lower.meta().props.smallest.as_ref());
-    let (mut upper, mut lower) = (upper.cursor(options), lower.cursor(options));
+    let mut upper = upper.cursor(options);
+    let mut lower = lower.cursor(options);
     upper.seek(start)?;
     lower.seek(start)?;
     while upper.valid() && lower.valid() {
@@ -72,7 +73,8 @@ fn any_covered<V: Vfs>(
     options: CursorOptions,
     is_wrong: fn(Seq, (Seq, Seq)) -> bool,
 ) -> Result<bool> {
-    let (props, mut cursor) = (&other.meta().props, other.cursor(options));
+    let props = &other.meta().props;
+    let mut cursor = other.cursor(options);
     for delete in
         deleting.range_deletes()?.iter().filter(|delete| is_wrong(delete.seq, (props.seq_min, props.seq_max)))
     {

@@ -74,7 +74,8 @@ pub const RULES: &[(&str, Rule)] = &[
 /// # Errors
 /// The name of the first rule that is broken, and by what.
 pub fn check<T: TableInfo>(old: &Version<T>, new: &Version<T>, install: &Install) -> Result<(), String> {
-    let (old, new) = (view(old), view(new));
+    let old = view(old);
+    let new = view(new);
     for (name, rule) in RULES {
         rule(&old, &new, install).map_err(|what| format!("rule broken: {name}: {what}"))?;
     }
@@ -179,7 +180,8 @@ fn moves_keep_order(old: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), S
         let meta = Meta::meta(*source.table);
         let now = depth(source.level, source.ingest);
         let Some(was) = depth_before(meta.id).filter(|was| *was != now) else { continue };
-        let (start, end) = (meta.props.smallest.as_ref(), meta.props.largest.as_ref());
+        let start = meta.props.smallest.as_ref();
+        let end = meta.props.largest.as_ref();
         for other in new.sources() {
             let older = Meta::meta(*other.table);
             // An older table that was already above shares no key with this one, even if their ranges overlap.

@@ -24,12 +24,14 @@ pub(crate) fn table(word: &str) -> Arc<TableMeta> {
     let mut head = parts.next().unwrap();
     let mut bytes = 100;
     if let Some((rest, size)) = head.split_once('#') {
-        (head, bytes) = (rest, size.parse().unwrap());
+        head = rest;
+        bytes = size.parse().unwrap();
     }
     let mut seqs = (1, 1);
     if let Some((rest, range)) = head.split_once('@') {
         let (min, max) = range.split_once('-').unwrap_or((range, range));
-        (head, seqs) = (rest, (min.parse().unwrap(), max.parse().unwrap()));
+        head = rest;
+        seqs = (min.parse().unwrap(), max.parse().unwrap());
     }
     let (id, range) = head.split_once(':').unwrap();
     let (smallest, largest) = range.split_once("..").unwrap_or((range, range));
@@ -49,7 +51,10 @@ pub(crate) fn table(word: &str) -> Arc<TableMeta> {
             "puts" => props.puts = value,
             "rd" => props.range_deletes = value,
             "val" => props.live.push(VlogLive { bucket: 0, segment: 1, bytes: value }),
-            "exp" => (props.expiry_min, props.expiry_max) = (value, value),
+            "exp" => {
+                props.expiry_min = value;
+                props.expiry_max = value;
+            }
             _ => panic!("{part}"),
         }
     }

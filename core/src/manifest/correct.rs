@@ -43,7 +43,8 @@ pub(super) fn read_rest<F: VfsFile>(frames: &mut Frames<F>, at: u64) -> Result<V
 /// If exactly one bit of the frame at the start of `bytes` is wrong, returns its correct data and the frame's length.
 pub(super) fn corrected(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
     let (crc, rest) = bytes.split_first_chunk::<CRC_BYTES>()?;
-    let (crc, stored_len) = (u32::from_le_bytes(*crc), u32::from_le_bytes(*rest.first_chunk()?));
+    let crc = u32::from_le_bytes(*crc);
+    let stored_len = u32::from_le_bytes(*rest.first_chunk()?);
     let lengths = (0..u32::BITS).map(|bit| stored_len ^ (1 << bit));
     [stored_len].into_iter().chain(lengths).find_map(|len| {
         let data_len = usize::try_from(len).ok()?;

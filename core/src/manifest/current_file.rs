@@ -50,7 +50,8 @@ pub fn probe<V: Vfs>(fs: &V, dir: &str) -> Result<bool> {
 }
 
 fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Result<bool> {
-    let (name, path) = (entry.name.as_str(), join(dir, &entry.name));
+    let name = entry.name.as_str();
+    let path = join(dir, &entry.name);
     if name == "lost+found" || name.starts_with('.') {
         return Ok(true);
     }
@@ -147,7 +148,8 @@ fn next_generation(current: &Current, dir: &str) -> Result<u64> {
 pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u16) -> Result<()> {
     if fs.capabilities().atomic_rename {
         current.generation = next_generation(current, dir)?;
-        let (tmp, path) = (join(dir, TMP), join(dir, NAME));
+        let tmp = join(dir, TMP);
+        let path = join(dir, NAME);
         unlink_if_exists(fs, &tmp)?;
         let file = fs.create(&tmp).at("create", &tmp)?;
         // ORDER: sync the contents before the rename.

@@ -138,8 +138,11 @@ pub(super) fn replay_prefix<F: VfsFile>(
     frames: &mut Frames<F>,
     db_id: Option<u64>,
 ) -> Result<Prefix> {
-    let (mut state, mut at, mut groups) = (ManifestState::default(), 0u64, 0u64);
-    let (mut problem, mut corrections) = (None, Vec::new());
+    let mut state = ManifestState::default();
+    let mut at = 0u64;
+    let mut groups = 0u64;
+    let mut problem = None;
+    let mut corrections = Vec::new();
     while at < frames.len() {
         let decoded = match frame(frames, at)? {
             Ok((data, end)) => Group::decode_data(data).map(|group| (group, end)).map_err(|m| m.what),
@@ -194,7 +197,8 @@ fn check_torn<F: VfsFile>(
     if next == 0 {
         return Err(Error::corrupt(file, at, format!("expected {what}")));
     }
-    let (mut from, mut budget) = (at + 8, frames.len().saturating_mul(8));
+    let mut from = at + 8;
+    let mut budget = frames.len().saturating_mul(8);
     while let Some(location) = frames.find(from, &mut budget)? {
         if let Some(data) = frames.payload(&location)?
             && let Ok(group) = Group::decode_data(data)

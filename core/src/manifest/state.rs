@@ -280,7 +280,8 @@ impl ManifestState {
         require(pointer.group <= GROUP_MAX, "a raft group id is below 2^56")?;
         require(pointer.applied_index <= pointer.committed, "a raft group applies what is committed")?;
         if let Some(old) = self.raft.get(&pointer.group) {
-            let (from, to) = (old.position().unwrap_or_default(), pointer.position().unwrap_or_default());
+            let from = old.position().unwrap_or_default();
+            let to = pointer.position().unwrap_or_default();
             require(from <= to, "a raft group's log position never moves back")?;
             require(
                 old.truncated_index <= pointer.truncated_index,
@@ -296,7 +297,8 @@ impl ManifestState {
         let in_order = region.end_key.is_empty() || region.start_key < region.end_key;
         require(in_order, "a region's keys are in order")?;
         if let Some(old) = self.regions.get(&region.id) {
-            let (was, is) = (old.epoch, region.epoch);
+            let was = old.epoch;
+            let is = region.epoch;
             let grows = was.version <= is.version && was.conf_version <= is.conf_version;
             require(grows, "a region's epoch never moves back")?;
             require(old.state <= region.state, "a region's state never moves back")?;

@@ -39,7 +39,9 @@ impl<I: MemIndex> Memtable<I> {
             }
         }
         tier.check_may_wait()?;
-        let (mut cursor, mut keys, mut walked) = (self.index.cursor(), Vec::new(), 0_usize);
+        let mut cursor = self.index.cursor();
+        let mut keys = Vec::new();
+        let mut walked = 0_usize;
         cursor.seek_first()?;
         while cursor.valid() {
             walked += 1;

@@ -38,7 +38,8 @@ fn word_of(words: &[AtomicU64], hash: u64) -> &AtomicU64 {
 
 #[inline]
 fn set(words: &[AtomicU64], hash: u64) {
-    let (word, bits) = (word_of(words, hash), bits_of(hash));
+    let word = word_of(words, hash);
+    let bits = bits_of(hash);
     if word.load(Ordering::Relaxed) & bits != bits {
         word.fetch_or(bits, Ordering::Release);
     }

@@ -42,7 +42,8 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
         seq: Seq,
         budget: Option<&ReadBudget>,
     ) -> Result<Self> {
-        let (lower, upper) = (range.lower.as_ref(), range.upper.as_ref().map(KeyBuf::as_ref));
+        let lower = range.lower.as_ref();
+        let upper = range.upper.as_ref().map(KeyBuf::as_ref);
         let mut sources = Vec::new();
         for memtable in view.memtables() {
             if memtable.has_range_deletes() && memtable.with_ranges(|set| set.overlaps(lower, upper)) {
@@ -114,6 +115,7 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
                 Source::Table(_, set) => ask(set),
             }
         }
-        (self.known, self.newest) = (Some(known), newest);
+        self.known = Some(known);
+        self.newest = newest;
     }
 }

@@ -124,7 +124,8 @@ impl Fetch {
     fn wait(&mut self, kept_bytes_max: usize, is_wanted: impl Fn() -> bool) {
         let mut kept: usize = self.loaded.keys().map(|(_, _, len)| len).sum();
         if kept + core::mem::take(&mut self.missed_bytes) > kept_bytes_max {
-            (self.loaded, kept) = (BTreeMap::new(), 0);
+            self.loaded = BTreeMap::new();
+            kept = 0;
         }
         for (id @ (_, offset, len), file) in
             core::mem::take(&mut self.missed).into_iter().take_while(|_| is_wanted())
@@ -182,7 +183,8 @@ pub fn overlapped(
 ) -> Result<()> {
     let budget = ReadBudget::new(u64::MAX, OVERLAPPED_BYTES_MAX as u64);
     for first in (0..count).step_by(MISSED_MAX / 4) {
-        let (mut fetch, mut due) = (Fetch::default(), Vec::from_iter((first..count).take(MISSED_MAX / 4)));
+        let mut fetch = Fetch::default();
+        let mut due = Vec::from_iter((first..count).take(MISSED_MAX / 4));
         for _ in 0..ROUNDS_MAX {
             if due.len() < 2 {
                 break;

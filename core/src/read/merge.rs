@@ -54,7 +54,8 @@ impl<C: Cursor> Nearest<'_, C> {
     #[inline(always)]
     pub(super) fn is_after(&self, key: KeyRef<'_>) -> bool {
         let Some((slot, source)) = self.0 else { return true };
-        let (own, other) = ((key.cf, prefix_of(key.user_key)), (slot.cf, slot.prefix));
+        let own = (key.cf, prefix_of(key.user_key));
+        let other = (slot.cf, slot.prefix);
         own < other || own == other && key < source.key()
     }
 }
@@ -91,7 +92,8 @@ impl<C: Cursor> MergeCursor<C> {
     pub fn use_buffers(&mut self, mut buffers: MergeBuffers) {
         buffers.heap.clear();
         buffers.at.clear();
-        (self.heap, self.at) = (buffers.heap, buffers.at);
+        self.heap = buffers.heap;
+        self.at = buffers.at;
     }
 
     /// Takes the buffers for reuse. The cursor is invalid until the next seek.
@@ -238,7 +240,8 @@ impl<C: Cursor> MergeCursor<C> {
     /// Advances in the current direction, seeking all sources but the newest ahead to `target`. The cursor must be
     /// valid.
     pub(crate) fn skip_older_to(&mut self, target: KeyRef<'_>) -> Result<()> {
-        let (direction, newest_is_at_key) = (self.direction, self.at.first() == Some(&0));
+        let direction = self.direction;
+        let newest_is_at_key = self.at.first() == Some(&0);
         let mut is_newest = true;
         self.seek_all(direction, |source| match (core::mem::take(&mut is_newest), direction) {
             (true, Direction::Forward) if newest_is_at_key => source.next_key(),
@@ -389,7 +392,8 @@ impl<C: Cursor> MergeCursor<C> {
 
     /// By key, where the prefixes do not decide.
     fn order_whole(&self, a: &Slot, b: &Slot) -> Ordering {
-        let (x, y) = (&self.sources[a.source as usize], &self.sources[b.source as usize]);
+        let x = &self.sources[a.source as usize];
+        let y = &self.sources[b.source as usize];
         x.key().user_key.cmp(y.key().user_key)
     }
 
@@ -429,7 +433,8 @@ impl<C: Cursor> MergeCursor<C> {
 
     #[inline]
     fn pop(&mut self) -> Option<Slot> {
-        let (top, last) = (*self.heap.first()?, self.heap.pop()?);
+        let top = *self.heap.first()?;
+        let last = self.heap.pop()?;
         if !self.heap.is_empty() {
             self.sift_down(last);
         }

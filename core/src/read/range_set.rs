@@ -142,7 +142,8 @@ impl RangeSet {
     /// The fragments of the range deletes of one batch. No read sees part of a batch, so each keeps only its newest seq.
     pub(crate) fn fragments_of_batch(mut deletes: Vec<BatchedDelete<'_>>) -> Vec<Fragment> {
         deletes.sort_unstable_by_key(|(start, ..)| *start);
-        let (mut fragments, mut open) = (Vec::<Fragment>::with_capacity(deletes.len()), BinaryHeap::new());
+        let mut fragments = Vec::<Fragment>::with_capacity(deletes.len());
+        let mut open = BinaryHeap::new();
         let mut deletes = deletes.into_iter().peekable();
         while let Some((mut at, end, seq)) = deletes.next() {
             open.push((seq, KeyRef::new(at.cf, end)));

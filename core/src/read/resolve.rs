@@ -194,7 +194,8 @@ mod tests {
     fn look(is_plain: bool, version: u64, entries: &[EntryRef<'_>]) -> (usize, Option<u64>) {
         let mut resolver = Resolver::new(Bounds { version: Version(version), seq: Seq(100) });
         resolver.begin_source(None, is_plain);
-        let (mut looked, mut seen) = (0, None);
+        let mut looked = 0;
+        let mut seen = None;
         for entry in entries {
             let mut is_best = false;
             looked += 1;

@@ -77,7 +77,8 @@ impl Limits {
     /// Checks `batch`, and gives an upper bound of the memory that its entries take.
     pub fn check_batch(&self, batch: &Batch) -> Result<usize> {
         self.check_entry(batch.longest.0, batch.longest.1)?;
-        let (count, limit) = (batch.len() as u64, self.batch_bytes() as u64);
+        let count = batch.len() as u64;
+        let limit = self.batch_bytes() as u64;
         let bytes = batch.encoded.len() as u64 + count * ENTRY_OVERHEAD_BYTES as u64;
         if bytes > limit { Err(Error::BatchTooLarge { bytes, count, limit }) } else { Ok(bytes as usize) }
     }

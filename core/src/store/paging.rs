@@ -40,7 +40,8 @@ pub(super) fn fill(pairs: &mut Pairs<'_>) -> Result<Vec<u8>> {
 /// The next entry. There is none after an error or an empty page.
 pub(super) fn next(cursor: &mut Cursor, fetch: &Fetch<'_>) -> Result<Option<Pair>> {
     if cursor.at == cursor.page.len() {
-        (cursor.page, cursor.at) = (Vec::new(), 0);
+        cursor.page = Vec::new();
+        cursor.at = 0;
         let Some(start) = cursor.next.take() else { return Ok(None) };
         cursor.page = fetch(&start, cursor.end.as_deref())?;
     }

@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn no_notification_is_lost() {
-        let (turn, changed) = (Mutex::new(0), Condvar::new());
+        let turn = Mutex::new(0);
+        let changed = Condvar::new();
         let play = |side: u32| {
             for _ in 0..1000 {
                 let mut held = turn.lock();

@@ -168,7 +168,8 @@ impl<F: VfsFile> TableBuilder<F> {
             if self.block_open {
                 self.end_block()?;
             }
-            ((self.block_bytes, self.compression), self.backoff) = (wanted, Backoff::default());
+            (self.block_bytes, self.compression) = wanted;
+            self.backoff = Backoff::default();
         }
         Ok(())
     }
@@ -197,7 +198,8 @@ impl<F: VfsFile> TableBuilder<F> {
         let shared = common_prefix(last.user_key, key.user_key);
         let mut same_key = false;
         if let Some(stamp) = self.last_stamp {
-            let (mine, theirs) = (key.user_key.get(shared), last.user_key.get(shared));
+            let mine = key.user_key.get(shared);
+            let theirs = last.user_key.get(shared);
             same_key = last.cf == key.cf && mine.is_none() && theirs.is_none();
             let ascends = if same_key {
                 stamp_order(stamp, (entry.version, entry.seq)).is_lt()
@@ -291,7 +293,8 @@ impl<F: VfsFile> TableBuilder<F> {
         self.block.begin(&mut self.out, self.seq_base, self.seq_width);
         if !self.block.fits(seq) {
             // The seq is outside the expected range. Use full-width seqs from here on.
-            (self.seq_base, self.seq_width) = (Seq::ZERO, 7);
+            self.seq_base = Seq::ZERO;
+            self.seq_width = 7;
             self.out.truncate(self.out.len() - block::HEADER_BYTES);
             self.block.begin(&mut self.out, self.seq_base, self.seq_width);
         }
@@ -429,7 +432,8 @@ impl<F: VfsFile> TableBuilder<F> {
         footer.encode(&mut self.out);
         self.write_out()?;
         self.file.sync().at("sync", &self.path)?;
-        let (file_bytes, checksum) = (self.written, self.crc);
+        let file_bytes = self.written;
+        let checksum = self.crc;
         Ok(TableMeta { id: TableId::default(), file_bytes, checksum, global_seq: None, props })
     }
 

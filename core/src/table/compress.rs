@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn few_blocks_of_a_stretch_that_does_not_shrink_are_tried_and_few_behind_it_are_missed() {
-        let (mut backoff, mut in_vain) = (Backoff::default(), 0);
+        let mut backoff = Backoff::default();
+        let mut in_vain = 0;
         for _ in 0..801 {
             backoff.try_next(|| {
                 in_vain += 1;

@@ -171,7 +171,8 @@ impl FilterCache {
         if self.bound != 0 && pinned_bytes > self.bound / 2 {
             return false;
         }
-        (state.pinned, state.pinned_bytes) = (state.pinned + 1, pinned_bytes);
+        state.pinned += 1;
+        state.pinned_bytes = pinned_bytes;
         let limit = (self.bound + state.loan).saturating_sub(pinned_bytes);
         let _evicted = state.partitions.shrink_to(limit);
         drop(state);
@@ -180,7 +181,8 @@ impl FilterCache {
 
     fn unpin(&self, bytes: usize) {
         let mut state = self.change();
-        (state.pinned, state.pinned_bytes) = (state.pinned - 1, state.pinned_bytes - bytes);
+        state.pinned -= 1;
+        state.pinned_bytes -= bytes;
     }
 
     fn change(&self) -> MutexGuard<'_, State> {
@@ -202,7 +204,8 @@ impl FilterCache {
 
     fn insert(&self, slots: &Arc<Slots<Vec<u8>>>, n: usize, lines: Vec<u8>) {
         let bytes = lines.len();
-        let (cached, mut state) = (Cached::new(lines, bytes), self.change());
+        let cached = Cached::new(lines, bytes);
+        let mut state = self.change();
         let limit = self.bound + state.loan - state.pinned_bytes;
         let _evicted = state.partitions.insert(slots, n, &cached, limit);
         state.reloads += 1;
@@ -262,12 +265,14 @@ impl<V: Vfs> Table<V> {
         tier: ReadTier,
     ) -> Result<Probe<'t>> {
         let line = parts.shape.offset_of(key_hash);
-        let (n, within) = ((line / PARTITION_BYTES) as usize, line % PARTITION_BYTES);
+        let n = (line / PARTITION_BYTES) as usize;
+        let within = line % PARTITION_BYTES;
         let probe = |lines: &[u8]| Probe::of(parts.shape.may_contain(&lines[within as usize..], key_hash));
         if let Some(cached) = parts.slots.get(n) {
             return Ok(probe(&cached.value));
         }
-        let (offset, wasted_bytes) = (parts.extent.start + line - within, &parts.wasted_bytes[n]);
+        let offset = parts.extent.start + line - within;
+        let wasted_bytes = &parts.wasted_bytes[n];
         let len = PARTITION_BYTES.min(parts.extent.end - offset) as usize;
         let mut answer = Probe::Unfiltered(wasted_bytes);
         if self.shared.filters.admits(len, wasted_bytes.load(Ordering::Relaxed) as usize >= len) {

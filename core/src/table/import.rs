@@ -19,7 +19,9 @@ const COPY_BYTES: u64 = 256 << 10;
 
 /// Makes `seq` the global seq of `meta`.
 pub(crate) const fn set_global_seq(meta: &mut TableMeta, seq: Seq) {
-    (meta.global_seq, meta.props.seq_min, meta.props.seq_max) = (Some(seq), seq, seq);
+    meta.global_seq = Some(seq);
+    meta.props.seq_min = seq;
+    meta.props.seq_max = seq;
 }
 
 /// A durable copy that lacks its properties, index and footer, so nothing takes it for a table.
@@ -35,13 +37,17 @@ impl Import {
     /// Verifies `source`, and copies it to the new file `to`.
     pub(crate) fn begin<V: Vfs>(source: &Arc<Table<V>>, id: TableId, to: &str) -> Result<Self> {
         source.verify()?;
-        let (from, file, meta) = (source.path(), source.file()?, source.meta());
+        let from = source.path();
+        let file = source.file()?;
+        let meta = source.meta();
         let footer = read_footer(&*file, from)?;
         let index = read_tail(&*file, from)?.section(from, footer.index())?.to_vec();
         let target = source.fs().create(to).at("create", to)?;
         let write_back = WriteBack::default();
         let mut buffer = alloc::vec![0; COPY_BYTES.min(meta.file_bytes) as usize];
-        let (mut at, mut whole, mut checksum) = (0, 0, 0);
+        let mut at = 0;
+        let mut whole = 0;
+        let mut checksum = 0;
         while at < meta.file_bytes {
             let end = if at < footer.ranges_end { footer.ranges_end } else { meta.file_bytes };
             let len = (end - at).min(buffer.len() as u64) as usize;
@@ -63,12 +69,14 @@ impl Import {
 
     /// Completes the file at `path` as a durable table whose entries all have `seq`.
     pub(crate) fn finish<V: Vfs>(&self, fs: &V, path: &str, seq: Seq) -> Result<TableMeta> {
-        let (mut meta, Footer { uid, ranges_end, .. }) = (self.meta.clone(), self.footer);
+        let mut meta = self.meta.clone();
+        let Footer { uid, ranges_end, .. } = self.footer;
         set_global_seq(&mut meta, seq);
         let mut tail = Vec::new();
         meta.props.encode(&mut tail);
         block::seal(&mut tail, 0, Compression::None, uid, ranges_end);
-        let (index_at, props_end) = (tail.len(), ranges_end + tail.len() as u64);
+        let index_at = tail.len();
+        let props_end = ranges_end + tail.len() as u64;
         tail.extend_from_slice(&self.index);
         block::seal(&mut tail, index_at, Compression::None, uid, props_end);
         Footer { props_end, index_end: ranges_end + tail.len() as u64, ..self.footer }.encode(&mut tail);

@@ -255,7 +255,8 @@ impl IndexReader {
         parts: &Partitioned,
         n: usize,
     ) -> Result<Arc<Cached<Partition>>> {
-        let (layout, shared) = (&parts.layout, &table.shared);
+        let layout = &parts.layout;
+        let shared = &table.shared;
         let offset = parts.offset + layout.extent(n).start as u64;
         let stored = table.read_stored(offset, layout.extent(n).len(), self.tier)?;
         let index = layout.decode(n, &stored).map_err(|m| Error::malformed(table.path(), offset, m))?;

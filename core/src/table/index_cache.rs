@@ -90,7 +90,8 @@ impl TableShared {
         let mut indexes = self.indexes.lock();
         let loan = indexes.loan;
         let evicted = change(&mut indexes);
-        let (bytes, step) = (indexes.bytes(), self.cache.capacity() / RESIZE_STEPS);
+        let bytes = indexes.bytes();
+        let step = self.cache.capacity() / RESIZE_STEPS;
         if loan != indexes.loan || !(bytes..=bytes + 2 * step).contains(&indexes.reserved_bytes) {
             indexes.reserved_bytes = bytes + step;
             let capacity = self.cache.capacity().saturating_add(indexes.loan);

@@ -152,7 +152,8 @@ impl<V: Vfs> TableCursor<V> {
         self.moved(|this, open| {
             this.load(open, i)?;
             let Some(block) = this.block.clone() else { return Ok(()) };
-            let (view, mut at) = (block.view(), HEADER_BYTES);
+            let view = block.view();
+            let mut at = HEADER_BYTES;
             while at < block.layout().entries_end() {
                 if at == HEADER_BYTES || !view.is_older(at) {
                     this.enter_or(open, at)?;
@@ -169,7 +170,8 @@ impl<V: Vfs> TableCursor<V> {
     /// Runs a move; after an error the cursor is invalid.
     #[inline]
     fn moved(&mut self, step: impl FnOnce(&mut Walk, &Open<'_, V>) -> Result<()>) -> Result<()> {
-        let (table, walk) = (&*self.table, &mut self.walk);
+        let table = &*self.table;
+        let walk = &mut self.walk;
         walk.valid = false;
         let done = table.open(walk.index.tier).and_then(|open| step(walk, &open));
         if let Err(error) = &done {
@@ -245,7 +247,8 @@ impl Walk {
             return Ok(());
         }
         self.index.tier.check_len(len)?;
-        let (mut want, mut kept) = (len, 0);
+        let mut want = len;
+        let mut kept = 0;
         if sequential {
             // The last read may have ended inside this block.
             if self.index.tier == ReadTier::Disk
@@ -267,7 +270,8 @@ impl Walk {
         if self.ahead.len() < want {
             crate::buffer::resize_zeroed(&mut self.ahead, want);
         }
-        (self.ahead_at, self.ahead_len) = (offset, 0);
+        self.ahead_at = offset;
+        self.ahead_len = 0;
         let bytes = self.ahead.get_mut(kept..want).unwrap_or_default();
         table.read_at(offset + kept as u64, bytes, self.index.tier)?;
         self.ahead_len = want;
@@ -318,7 +322,8 @@ impl Walk {
         key.extend_from_slice(bytes);
         self.next = entry.next();
         self.entry = Some(entry);
-        (self.head_number, self.head_at) = (self.number, at);
+        self.head_number = self.number;
+        self.head_at = at;
         self.valid = true;
         Ok(())
     }
@@ -345,8 +350,12 @@ impl Walk {
         } else {
             key.extend_from_slice(view.key_bytes(&entry));
         }
-        (self.key.cf, self.next, self.entry, self.valid) = (cf, entry.next(), Some(entry), true);
-        (self.head_number, self.head_at) = (self.number, at);
+        self.key.cf = cf;
+        self.next = entry.next();
+        self.entry = Some(entry);
+        self.valid = true;
+        self.head_number = self.number;
+        self.head_at = at;
         Some((self.key.as_ref(), table.stamped(view.view(&entry)), block))
     }
 
@@ -452,7 +461,8 @@ impl Walk {
                 self.valid = false;
                 return Ok(());
             };
-            (i, before) = (previous, usize::MAX);
+            i = previous;
+            before = usize::MAX;
         }
     }
 }
@@ -535,7 +545,8 @@ impl<V: Vfs> Cursor for TableCursor<V> {
 
     #[inline(always)]
     fn entry(&self) -> Option<EntryRef<'_>> {
-        let (block, entry) = (self.walk.block.as_ref()?, self.walk.entry.as_ref()?);
+        let block = self.walk.block.as_ref()?;
+        let entry = self.walk.entry.as_ref()?;
         Some(self.table.stamped(block.view().view(entry)))
     }
 

@@ -78,7 +78,8 @@ impl Tail {
         let origin = BlockOrigin { file: path, uid: self.footer.uid, offset: range.start };
         let base = self.footer.filter_end;
         // The footer's parts ascend from `filter_end`, and `bytes` reaches to its end.
-        let (start, end) = ((range.start - base) as usize, (range.end - base) as usize);
+        let start = (range.start - base) as usize;
+        let end = (range.end - base) as usize;
         section_body(self.bytes.get(start..end).unwrap_or(&[]), origin)
     }
 
@@ -318,7 +319,8 @@ impl<V: Vfs> Table<V> {
         }
         let mut props = tail.props(path)?;
         if let Some(seq) = self.meta.global_seq {
-            (props.seq_min, props.seq_max) = (seq, seq);
+            props.seq_min = seq;
+            props.seq_max = seq;
         }
         if props != self.meta.props {
             let what = "the table properties do not match the manifest";
@@ -410,7 +412,8 @@ impl<V: Vfs> Drop for Table<V> {
 /// CRC-32C of the whole file.
 pub(super) fn checksum(file: &dyn VfsFile, path: &str, file_bytes: u64) -> Result<u32> {
     let mut buf = alloc::vec![0; SCAN_BYTES.min(usize::try_from(file_bytes).unwrap_or(SCAN_BYTES))];
-    let (mut sum, mut at) = (0, 0);
+    let mut sum = 0;
+    let mut at = 0;
     while at < file_bytes {
         let len = usize::try_from(file_bytes - at).map_or(buf.len(), |left| left.min(buf.len()));
         let part = &mut buf[..len];

@@ -103,7 +103,8 @@ impl<V: Vfs> Table<V> {
             return Ok(());
         }
         counts.indexes += 1;
-        let (open, mut reader) = (self.open(tier)?, IndexReader::new(tier, true));
+        let open = self.open(tier)?;
+        let mut reader = IndexReader::new(tier, true);
         let mut partition = reader.of_key(&open, key)?;
         let mut i = partition.find(key);
         if i >= partition.blocks().end {

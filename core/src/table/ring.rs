@@ -94,7 +94,8 @@ impl<T> Ring<T> {
             self.queue.retain(|(slots, _)| slots.strong_count() > 0);
         }
         self.queue.push_back((Arc::downgrade(slots), n));
-        (self.count, self.bytes) = (self.count + 1, self.bytes + cached.bytes);
+        self.count += 1;
+        self.bytes += cached.bytes;
         *slot.lock() = Some(cached.clone());
         evicted
     }
@@ -102,7 +103,8 @@ impl<T> Ring<T> {
     /// Evicts until at most `limit` bytes remain.
     pub(super) fn shrink_to(&mut self, limit: usize) -> Evicted<T> {
         // Readers may keep setting the marks, so bound the number of second chances.
-        let (mut evicted, mut chances) = (Vec::new(), self.queue.len());
+        let mut evicted = Vec::new();
+        let mut chances = self.queue.len();
         while self.bytes > limit
             && let Some((weak, n)) = self.queue.pop_front()
         {
@@ -128,7 +130,8 @@ impl<T> Ring<T> {
 
     fn take(&mut self, slot: &Slot<T>) -> Option<Arc<Cached<T>>> {
         let cached = slot.lock().take()?;
-        (self.count, self.bytes) = (self.count - 1, self.bytes - cached.bytes);
+        self.count -= 1;
+        self.bytes -= cached.bytes;
         Some(cached)
     }
 }
@@ -139,7 +142,8 @@ mod tests {
 
     #[test]
     fn inserts_keep_the_limit_and_spare_a_used_partition() {
-        let (mut ring, slots) = (Ring::default(), Slots::new(100));
+        let mut ring = Ring::default();
+        let slots = Slots::new(100);
         for n in 0..100 {
             ring.insert(&slots, n, &Cached::new(n, 10), 45);
             assert!(slots.get(0).is_some() && ring.bytes <= 45);

@@ -112,7 +112,8 @@ fn footer_of(bytes: &[u8]) -> Option<Footer> {
 
 /// The body of a section, if its checksum is valid.
 fn section(bytes: &[u8], uid: u128, range: core::ops::Range<u64>) -> Option<&[u8]> {
-    let (start, end) = (usize::try_from(range.start).ok()?, usize::try_from(range.end).ok()?);
+    let start = usize::try_from(range.start).ok()?;
+    let end = usize::try_from(range.end).ok()?;
     let (codec, body) = nokv_formats::block::unseal(bytes.get(start..end)?, uid, range.start).ok()?;
     (codec == 0).then_some(body)
 }
@@ -234,7 +235,8 @@ impl Walk<'_> {
     }
 
     fn by_checksum(&mut self, bytes: &[u8]) -> Result<()> {
-        let (mut at, mut lost_from) = (0, None);
+        let mut at = 0;
+        let mut lost_from = None;
         // Stop after the last entry; only metadata sections follow.
         while at < bytes.len() && self.found.entries < self.meta.props.entries() {
             let rest = bytes.get(at..).unwrap_or_default();
@@ -253,7 +255,10 @@ impl Walk<'_> {
                     }
                     at = end;
                 }
-                (Some(end), None) => (at, self.in_gap) = (end, true),
+                (Some(end), None) => {
+                    at = end;
+                    self.in_gap = true;
+                }
                 (None, _) => {
                     lost_from.get_or_insert(at);
                     self.in_gap = true;
@@ -276,7 +281,8 @@ impl Walk<'_> {
     /// Delivers the entries of a block; false if one does not decode or is out of place.
     fn entries(&mut self, block: &Block) -> Result<bool> {
         let mut key = KeyBuf::default();
-        let (view, end) = (block.view(), block.layout().entries_end());
+        let view = block.view();
+        let end = block.layout().entries_end();
         let mut at = HEADER_BYTES;
         let mut whole = true;
         while at < end {
@@ -296,7 +302,8 @@ impl Walk<'_> {
                 self.stamp = Some((entry.version, entry.seq));
                 self.found.entries += 1;
             } else {
-                (whole, self.in_gap) = (false, true);
+                whole = false;
+                self.in_gap = true;
             }
             at = next;
         }

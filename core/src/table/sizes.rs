@@ -55,11 +55,13 @@ impl<V: Vfs> Table<V> {
     /// # Errors
     /// Fails if the table cannot be loaded. A table outside the range is not loaded.
     pub(crate) fn blocks_in(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<Range<usize>> {
-        let (props, end) = (&self.meta().props, end_of(lower, upper));
+        let props = &self.meta().props;
+        let end = end_of(lower, upper);
         if end.is_some_and(|end| props.smallest.as_ref() >= end) || props.largest.as_ref() < lower {
             return Ok(0..0);
         }
-        let (open, mut reader) = (self.open(ReadTier::Disk)?, IndexReader::new(ReadTier::Disk, true));
+        let open = self.open(ReadTier::Disk)?;
+        let mut reader = IndexReader::new(ReadTier::Disk, true);
         let from = if lower <= props.smallest.as_ref() { 0 } else { reader.find(&open, lower)? };
         let to = match end.filter(|end| *end <= props.largest.as_ref()) {
             Some(end) => open.index.blocks().min(reader.find(&open, end)? + 1),
@@ -70,7 +72,8 @@ impl<V: Vfs> Table<V> {
 
     /// Starts to load data blocks without waiting for them.
     pub(crate) fn start_read(&self, blocks: core::ops::Range<usize>) -> Result<()> {
-        let (open, mut reader) = (self.open(ReadTier::Disk)?, IndexReader::new(ReadTier::Disk, true));
+        let open = self.open(ReadTier::Disk)?;
+        let mut reader = IndexReader::new(ReadTier::Disk, true);
         let mut extent = |block| reader.of_block(&open, block).map(|partition| partition.extent(block));
         if !blocks.is_empty()
             && let (Some((first, _)), Some((last, len))) = (extent(blocks.start)?, extent(blocks.end - 1)?)
@@ -101,7 +104,8 @@ impl<V: Vfs> Table<V> {
         if blocks.is_empty() {
             return Ok(());
         }
-        let (open, mut reader) = (self.open(ReadTier::Disk)?, IndexReader::new(ReadTier::Disk, false));
+        let open = self.open(ReadTier::Disk)?;
+        let mut reader = IndexReader::new(ReadTier::Disk, false);
         let (mut start, _) = self.block_extent(&*reader.of_block(&open, blocks.start)?, blocks.start)?;
         for first in blocks.clone().step_by(stride) {
             let last = (first + stride).min(blocks.end) - 1;

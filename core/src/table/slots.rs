@@ -77,7 +77,8 @@ impl BlockSlot {
         // The `Arc` reference counts precede the struct.
         prefetch::line(head - 2 * size_of::<usize>());
         prefetch::line(head + size_of::<Block>() - 1);
-        let (start, len) = (self.start.load(Ordering::Relaxed), self.len.load(Ordering::Relaxed) as usize);
+        let start = self.start.load(Ordering::Relaxed);
+        let len = self.len.load(Ordering::Relaxed) as usize;
         let (from, bytes) = match part {
             Part::Start => (0, len.min(START_BYTES)),
             Part::All if len <= ALL_BYTES_MAX => (0, len),

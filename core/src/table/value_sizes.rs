@@ -33,11 +33,14 @@ pub(super) struct ValueProfile(Vec<(usize, u64)>);
 impl ValueProfile {
     /// Interpolates the value bytes of some blocks, the first and the last among them.
     fn new(sample: &BTreeMap<usize, u64>) -> Self {
-        let (mut points, mut total, mut last) = (Vec::new(), 0u64, (0, 0u64));
+        let mut points = Vec::new();
+        let mut total = 0u64;
+        let mut last = (0, 0u64);
         for (&block, &bytes) in sample {
             total += last.1.midpoint(bytes) * (block - last.0) as u64;
             points.extend([(block, total), (block + 1, total + bytes)]);
-            (total, last) = (total + bytes, (block + 1, bytes));
+            total += bytes;
+            last = (block + 1, bytes);
         }
         let step = |point: &(usize, u64)| share(RESOLUTION, point.1, total);
         let ends = points.chunk_by(|a, b| step(a) == step(b)).flat_map(|run| [run[0], run[run.len() - 1]]);
@@ -98,7 +101,8 @@ impl<V: Vfs> Table<V> {
     }
 
     fn sample_values(self: &Arc<Self>) -> Result<ValueProfile> {
-        let (blocks, mut sample) = (self.blocks()?, BTreeMap::new());
+        let blocks = self.blocks()?;
+        let mut sample = BTreeMap::new();
         let read = |block| {
             let mut sum = 0;
             self.visit_values(block, false, &mut |_, bytes| sum += bytes).map(|()| sum)

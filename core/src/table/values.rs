@@ -48,7 +48,8 @@ impl CachedValues {
         (ptr, key, version): (&ValuePtr, KeyRef<'_>, Version),
         read: impl FnOnce() -> Result<Vec<u8>>,
     ) -> Result<Value> {
-        let (len, count) = (ptr.value_len as usize, shared.cache.capacity() / CACHE_BYTES_PER_SLOT);
+        let len = ptr.value_len as usize;
+        let count = shared.cache.capacity() / CACHE_BYTES_PER_SLOT;
         let owned = |bytes: Vec<u8>| {
             let start = bytes.len() - len;
             Value::tail(bytes, start)

@@ -88,7 +88,8 @@ impl<V: Vfs> Table<V> {
         filter: Option<&Filter>,
         cursor: &TableCursor<V>,
     ) -> Result<()> {
-        let (key, hash) = (cursor.key(), key_hash(cursor.key()));
+        let key = cursor.key();
+        let hash = key_hash(cursor.key());
         let (number, at) = cursor.head();
         if filter.is_some_and(|filter| !filter.may_contain(hash)) {
             return Err(self.corrupt_at(loaded, cursor, "key in the filter"));
@@ -149,7 +150,8 @@ impl<V: Vfs> Table<V> {
     fn compare(&self, loaded: &Loaded, mut seen: TableProps) -> Result<()> {
         let has_entries = seen.entries() > 0;
         for (i, range) in loaded.ranges.iter().enumerate() {
-            let (start, end) = (KeyRef::new(range.cf, &range.start), KeyRef::new(range.cf, &range.end));
+            let start = KeyRef::new(range.cf, &range.start);
+            let end = KeyRef::new(range.cf, &range.end);
             if i == 0 && !has_entries || start < seen.smallest.as_ref() {
                 seen.smallest.set(start);
             }

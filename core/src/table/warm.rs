@@ -100,7 +100,8 @@ impl<V: Vfs> Table<V> {
     }
 
     fn warm(&self, spans: impl Iterator<Item = Range<usize>>, eviction: Eviction) -> Result<()> {
-        let (open, mut reader) = (self.open(ReadTier::Disk)?, IndexReader::new(ReadTier::Disk, true));
+        let open = self.open(ReadTier::Disk)?;
+        let mut reader = IndexReader::new(ReadTier::Disk, true);
         let mut bytes_left = self.shared.cache.capacity() / CACHE_SHARE;
         for mut span in spans {
             while !span.is_empty() {

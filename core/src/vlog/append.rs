@@ -59,7 +59,8 @@ impl<'l, V: Vfs> BulkAppender<'l, V> {
         if !is_adjacent || extent.bytes.len() + value.bytes.len() > self.extent_bytes_max {
             self.log.write(ptr.bucket, &extent.segment, extent.offset, &extent.bytes)?;
             extent.bytes.clear();
-            (extent.segment, extent.offset) = (segment, offset);
+            extent.segment = segment;
+            extent.offset = offset;
         }
         encode_head(&ptr, Record { key, version, value: value.bytes }, &mut extent.bytes);
         extent.bytes.extend_from_slice(value.bytes);
@@ -132,7 +133,8 @@ impl<V: Vfs> ValueLog<V> {
             return Err(Error::ValueTooLarge(value.value_len));
         }
         self.check_alive()?;
-        let (stored_len, value_len) = (value.bytes.len() as u32, value.value_len as u32);
+        let stored_len = value.bytes.len() as u32;
+        let value_len = value.value_len as u32;
         let bucket = self.bucket_of(key, hot);
         let (segment, offset) = self.reserve(bucket, record_len(key.user_key.len(), stored_len))?;
         let ptr = ValuePtr { bucket, segment: segment.number, offset, value_len };

@@ -272,7 +272,8 @@ impl<V: Vfs> ValueLog<V> {
             return reserve_in(head, &mut locked);
         }
         let left = locked.head.as_ref().map(|head| (head.number, head.end.load(Ordering::Relaxed)));
-        let (entries, number) = (locked.entries, locked.next_segment);
+        let entries = locked.entries;
+        let number = locked.next_segment;
         locked.seal();
         drop(locked);
         let head = self.start_segment(bucket, number, state)?;

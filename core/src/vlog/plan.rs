@@ -185,8 +185,8 @@ mod tests {
             let picked = pick_automatic(&stats, 0.5, 100);
             assert!(picked.iter().all(|s| s.dead() > 0));
             let rest = stats.iter().filter(|s| !picked.contains(s));
-            let (dead, moved): (u64, u64) =
-                (rest.map(SegmentUse::dead).sum(), stats.iter().map(|s| s.live).sum());
+            let dead: u64 = rest.map(SegmentUse::dead).sum();
+            let moved: u64 = stats.iter().map(|s| s.live).sum();
             assert!(dead * 1000 <= 200 * (moved + dead), "{live}: {dead} of {moved}");
         }
     }

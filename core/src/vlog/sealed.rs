@@ -69,7 +69,8 @@ impl<V: Vfs> SealedFiles<V> {
     pub fn open(&self, id @ (bucket, segment): SegmentId) -> Result<Arc<Reader<V>>> {
         let reader = self.open_file(id)?;
         if !self.state.lock().checked.contains(&id) {
-            let (mut bytes, path) = ([0; SEGMENT_HEADER_BYTES as usize], &reader.path);
+            let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
+            let path = &reader.path;
             let len = reader.file.read_at(&mut bytes, 0).at("read", path)?;
             let header = SegmentHeader::decode(bytes.get(..len).unwrap_or(&[]))
                 .map_err(|m| Error::malformed(path, 0, m))?;

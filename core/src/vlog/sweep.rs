@@ -89,7 +89,8 @@ impl SweepLimits {
     /// The victims, deadest first. `tables` are those with pointers. The caller must seal the heads among the victims.
     pub(crate) fn pick(&self, segments: &[SegmentUse], tables: &[&TableMeta]) -> Vec<SegmentUse> {
         let goal = goal_of(self.discard_ratio);
-        let (ratio_min, mut room) = (RATIO_MIN.min(goal), self.moved_bytes_max);
+        let ratio_min = RATIO_MIN.min(goal);
+        let mut room = self.moved_bytes_max;
         let mut order = segments.to_vec();
         order.retain(|s| self.is_candidate(s) && s.dead_per_mille() >= ratio_min);
         order.sort_by_key(dead_order);

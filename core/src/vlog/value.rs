@@ -21,7 +21,8 @@ pub(crate) struct StoredValue<'a> {
 /// Returns the compressed form of `value`, if that saves an eighth. An incompressible first frame ends the attempt.
 pub(crate) fn compress(codec: Compression, value: &[u8]) -> Option<Vec<u8>> {
     let (head, rest) = value.split_first_chunk().filter(|_| value.len() <= VALUE_BYTES_MAX)?;
-    let (mut out, mut frame) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut frame = Vec::new();
     compressed_value::begin(head, codec, value.len() as u32, &mut out);
     for (number, raw) in rest.chunks(FRAME_BYTES).enumerate() {
         let has_shrunk = compress::compress(codec, raw, &mut frame);

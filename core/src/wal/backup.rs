@@ -119,7 +119,8 @@ impl<V: Vfs> Log<V> {
         if dir.trim_end_matches('/') == self.dir.trim_end_matches('/') {
             return Ok(true);
         }
-        let (probe, own) = (join(dir, PROBE_FILE_NAME), join(&self.dir, PROBE_FILE_NAME));
+        let probe = join(dir, PROBE_FILE_NAME);
+        let own = join(&self.dir, PROBE_FILE_NAME);
         // A crash or a concurrent backup may have created or removed the file.
         match fs.create(&probe) {
             Err(e) if e.kind != IoErrorKind::AlreadyExists => return Err(Error::io("create", &probe, e)),

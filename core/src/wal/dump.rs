@@ -215,7 +215,8 @@ impl<V: Vfs> Dump<V> {
                 let first = s.info().first_log_index;
                 let log_index = if first == 0 { 0 } else { first.saturating_add(self.ordinal) };
                 let position = Position { segment: s.number, offset: frame.offset };
-                let (from, len) = (frame.offset as usize + 8, frame.payload.len());
+                let from = frame.offset as usize + 8;
+                let len = frame.payload.len();
                 self.offset = frame.end as usize;
                 self.ordinal += 1;
                 let payload = self.bytes.get(from..from + len).unwrap_or_default();

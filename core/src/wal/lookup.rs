@@ -150,7 +150,8 @@ impl<V: Vfs> Log<V> {
         if !self.options.log_index {
             return Ok(());
         }
-        let (mut batch, mut bytes) = (Vec::new(), Vec::new());
+        let mut batch = Vec::new();
+        let mut bytes = Vec::new();
         for span in self.spans() {
             if span.info.sealed && self.options.clear_index_on_flush {
                 continue;

@@ -76,7 +76,8 @@ pub(crate) fn copy_unless_own<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     if Origin::of(&mut frames)? == Origin::Own {
         return Ok(false);
     }
-    let (mut name, mut earlier) = (format!("{path}.damaged"), 0u64);
+    let mut name = format!("{path}.damaged");
+    let mut earlier = 0u64;
     let copy = loop {
         match fs.create(&name) {
             Err(e) if e.kind == IoErrorKind::AlreadyExists => {}

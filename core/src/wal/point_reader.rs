@@ -112,8 +112,12 @@ impl<'l, V: Vfs> PointReader<'l, V> {
         loop {
             let epoch = self.log.readers.epoch();
             if at.segment != self.segment || !self.buffers_valid() {
-                (self.epoch, self.segment, self.end, self.file) = (epoch, at.segment, 0, None);
-                (self.near, self.earned) = (0..0, 0);
+                self.epoch = epoch;
+                self.segment = at.segment;
+                self.end = 0;
+                self.file = None;
+                self.near = 0..0;
+                self.earned = 0;
                 self.window.forget();
                 self.single.forget();
             }
@@ -156,11 +160,13 @@ impl<'l, V: Vfs> PointReader<'l, V> {
         let start = start.max(HEADER_BYTES as u64);
         let near = self.near.start.min(start)..self.near.end.max(end);
         if self.near.is_empty() || near.end - near.start > self.window_bytes {
-            (self.near, self.earned) = (start..end, 0);
+            self.near = start..end;
+            self.earned = 0;
         } else {
             self.near = near;
         }
-        let (near, here) = (&self.near, self.window.span());
+        let near = &self.near;
+        let here = self.window.span();
         let both = near.end.min(here.end).saturating_sub(near.start.max(here.start));
         // A window grows at its end only.
         let kept = if here.contains(&near.start) { both } else { 0 };

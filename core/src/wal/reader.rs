@@ -179,7 +179,9 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         loop {
             let epoch = self.log.readers.epoch();
             if epoch != self.epoch {
-                (self.epoch, self.known, self.file) = (epoch, None, None);
+                self.epoch = epoch;
+                self.known = None;
+                self.file = None;
                 self.window.forget();
             }
             match self.try_step() {
@@ -242,7 +244,10 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         let is_gone = |at: Position| at.segment < self.log.readers.floor();
         let again = self.from_start && self.last.is_none() && self.at.is_some_and(is_gone);
         if again {
-            (self.at, self.ordinal, self.known, self.file) = (None, Some(0), None, None);
+            self.at = None;
+            self.ordinal = Some(0);
+            self.known = None;
+            self.file = None;
             self.window.forget();
             self.slot.step_back(Position::NIL);
         }

@@ -231,7 +231,8 @@ impl<V: Vfs> Segment<V> {
         if !(1..=SMALL_SYNC_BYTES).contains(&new_bytes) || end + SMALL_SYNC_BYTES <= zeroed {
             return Ok(());
         }
-        let (from, to) = (end.max(zeroed), self.capacity.min(end + AHEAD_BYTES));
+        let from = end.max(zeroed);
+        let to = self.capacity.min(end + AHEAD_BYTES);
         if from < to {
             self.store(from, &vec![0; (to - from) as usize])?;
             self.zeroed.store(to, Ordering::Relaxed);
@@ -241,8 +242,8 @@ impl<V: Vfs> Segment<V> {
 
     /// The range to populate now, if the records end at `end`.
     pub fn pages_due(&self, end: u64) -> Option<Range<u64>> {
-        let (flushed, populated) =
-            (self.flushed.load(Ordering::Relaxed), self.populated.load(Ordering::Relaxed));
+        let flushed = self.flushed.load(Ordering::Relaxed);
+        let populated = self.populated.load(Ordering::Relaxed);
         populate::due(flushed, end, populated, self.capacity)
     }
 

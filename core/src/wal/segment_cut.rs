@@ -26,7 +26,8 @@ impl<V: Vfs> SegmentFile<V> {
         let mut state = self.state.lock();
         state.alive()?;
         self.writable()?;
-        let (first, entries) = (state.info.first_log_index, state.info.entries);
+        let first = state.info.first_log_index;
+        let entries = state.info.entries;
         let last = if first == 0 { 0 } else { first.saturating_add(entries).saturating_sub(1) };
         if first == 0 || entries == 0 || log_index > last {
             return Err(Error::IndexNotYet { index: log_index, last });
@@ -68,9 +69,12 @@ impl<V: Vfs> SegmentFile<V> {
         segment.store(cut, &[0; FRAME_HEAD_BYTES])?;
         segment.sync_all(cut)?;
         segment.zero_from(cut)?;
-        (open.end, open.entries) = (cut, keep);
-        (state.info, state.header) = (open.info(), open.segment.header());
-        (state.open, state.sealed_in_memory) = (Some(open), false);
+        open.end = cut;
+        open.entries = keep;
+        state.info = open.info();
+        state.header = open.segment.header();
+        state.open = Some(open);
+        state.sealed_in_memory = false;
         Ok(())
     }
 

@@ -279,7 +279,8 @@ impl<V: Vfs> SegmentFile<V> {
         let synced = open.segment.flush(open.end).and_then(|()| {
             let now = self.config.now_ns();
             open.segment.update_header(|h| {
-                (h.write_offset, h.entry_count) = (open.end, open.entries);
+                h.write_offset = open.end;
+                h.entry_count = open.entries;
                 h.modified_ns = now.max(h.modified_ns);
             })
         });
@@ -303,7 +304,8 @@ impl<V: Vfs> SegmentFile<V> {
         self.poison(open.segment.seal(open.end, open.entries, self.config.now_ns()))?;
         {
             let mut state = self.state.lock();
-            (state.info, state.header) = (open.info(), open.segment.header());
+            state.info = open.info();
+            state.header = open.segment.header();
         }
         // It can be made again from the records at any time: failing to write it loses nothing.
         let _ = write_index(&self.fs, &self.config, self.number);

@@ -49,7 +49,8 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
             let epoch = self.segment.readers.epoch();
             if epoch != self.epoch {
                 // A truncation may have replaced the file.
-                (self.epoch, self.file) = (epoch, None);
+                self.epoch = epoch;
+                self.file = None;
                 self.window.forget();
             }
             let info = self.segment.info();

@@ -289,7 +289,8 @@ fn header_end_mismatch(s: &Surveyed) -> Option<Damage> {
 
 /// Detects the lost tail of an unsealed segment from a gap in the log indexes.
 fn lost_tail(s: &Surveyed, next: Option<&Surveyed>) -> Option<Damage> {
-    let (first, next_first) = (s.info().first_log_index, next?.info().first_log_index);
+    let first = s.info().first_log_index;
+    let next_first = next?.info().first_log_index;
     let follows = first.saturating_add(s.entries);
     let is_lost = !s.is_sealed() && first != 0 && next_first != 0 && next_first != follows;
     is_lost.then_some(Damage {

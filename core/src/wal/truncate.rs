@@ -307,7 +307,9 @@ fn cut_view(s: &mut Surveyed, truncation: &Truncation) {
     let Truncation::Cut { end, entries } = truncation else { return };
     // A segment that ends earlier is corrupt and must still be reported.
     if s.end >= end.offset {
-        (s.end, s.entries, s.damage) = (end.offset, *entries, None);
+        s.end = end.offset;
+        s.entries = *entries;
+        s.damage = None;
         s.header = s.header.map(|h| SegmentHeader {
             flags: FLAG_ACTIVE,
             write_offset: end.offset.max(HEADER_BYTES as u64),

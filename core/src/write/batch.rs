@@ -129,7 +129,8 @@ impl WriteBatch {
     pub fn put_bookkeeping(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
         let value_bytes_max = self.value_bytes_max;
         self.put(cf, key, value)?;
-        (self.value_bytes_max, self.bookkeeping) = (value_bytes_max, self.bookkeeping.saturating_add(1));
+        self.value_bytes_max = value_bytes_max;
+        self.bookkeeping = self.bookkeeping.saturating_add(1);
         Ok(())
     }
 

@@ -38,13 +38,15 @@ impl Layout {
         }
         let header = *payload.first_chunk::<8>().ok_or(Malformed::new(0, "block header"))?;
         let header = u64::from_le_bytes(header);
-        let (seq_base, seq_width) = (header & Seq::MAX.0, (header >> 56) as u8);
+        let seq_base = header & Seq::MAX.0;
+        let seq_width = (header >> 56) as u8;
         if seq_width > 7 {
             return Err(Malformed::new(7, "width of a seq of at most 7 bytes"));
         }
         let tail = *payload.last_chunk::<TAIL_BYTES>().ok_or(Malformed::new(end, "block tail"))?;
         let tail = u64::from_le_bytes(tail);
-        let (restarts, buckets) = (tail as u32, (tail >> 32) as u32);
+        let restarts = tail as u32;
+        let buckets = (tail >> 32) as u32;
         let behind = u64::from(restarts) * 4 + u64::from(buckets) + TAIL_BYTES as u64;
         let entries_end = (end as u64).checked_sub(behind).filter(|at| *at > HEADER_BYTES as u64);
         let entries_end =
@@ -247,7 +249,9 @@ impl<'a> BlockRef<'a> {
             return Err(bad("seq of 56 bits"));
         }
         p += width as usize;
-        let (mut version, mut meta, mut expires_at) = (Version::MAX, 0, NEVER);
+        let mut version = Version::MAX;
+        let mut meta = 0;
+        let mut expires_at = NEVER;
         if head.flags & (HAS_VERSION | HAS_META | HAS_EXPIRY) != 0 {
             if head.flags & HAS_VERSION != 0 {
                 version = Version(word(p)?);

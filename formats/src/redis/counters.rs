@@ -56,7 +56,8 @@ impl Totals {
 
     /// Appends the stored form.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let (low, high) = (self.expiry_sum as i64, (self.expiry_sum >> 64) as i64);
+        let low = self.expiry_sum as i64;
+        let high = (self.expiry_sum >> 64) as i64;
         let fields = [self.keys, self.bytes, self.expiring, low, high, self.volatile_hashes];
         let used = fields.iter().rposition(|field| *field != 0).map_or(0, |last| last + 1);
         fields.iter().take(used).for_each(|field| varint::encode(field.cast_unsigned(), out));
@@ -67,7 +68,8 @@ impl Totals {
     /// # Errors
     /// [`Malformed`] for a truncated number or further bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (mut reader, mut fields) = (Reader::new(bytes), [0; 6]);
+        let mut reader = Reader::new(bytes);
+        let mut fields = [0; 6];
         for field in &mut fields {
             if !reader.is_empty() {
                 *field = reader.varint("counters of keys")?.cast_signed();

@@ -45,7 +45,8 @@ pub(super) fn split(value: &[u8]) -> Result<(Head, &[u8]), Malformed> {
     if form != FORM || flags & !(Head::NOT_INTEGERS | Head::HAS_GAPS | HAS_ENDS) != 0 {
         return Err(Malformed::new(0, "form or flags of a packed collection"));
     }
-    let (longest, count) = (reader.varint_u32(WHAT)?, reader.varint(WHAT)?);
+    let longest = reader.varint_u32(WHAT)?;
+    let count = reader.varint(WHAT)?;
     let ends = if flags & HAS_ENDS == 0 { None } else { Some((reader.u64(WHAT)?, reader.u64(WHAT)?)) };
     let elements = reader.prefixed(WHAT)?;
     reader.finish(WHAT)?;

@@ -176,9 +176,11 @@ impl<'v> StoredValue<'v> {
 
     fn of_head(kind: Kind, value: &'v [u8]) -> Result<Self, Malformed> {
         let head = Head::decode(value)?;
-        let (count, weight) = (head.count, head.weight());
+        let count = head.count;
+        let weight = head.weight();
         let rows = OwnedRows { collection: head.collection, weight };
-        let (has_gaps, has_stale_rows) = (head.has(Head::HAS_GAPS), head.has(Head::STALE_ROWS));
+        let has_gaps = head.has(Head::HAS_GAPS);
+        let has_stale_rows = head.has(Head::STALE_ROWS);
         Ok(match kind {
             Kind::String | Kind::Json => return Err(Malformed::new(0, "type of a collection")),
             _ if packed::is_packed(value) => Self::Packed { kind, count, weight },

@@ -257,7 +257,8 @@ impl Index {
             offsets: Vec::with_capacity(groups + 1),
             continues: alloc::vec![0; groups.div_ceil(64)],
         };
-        let (mut offset, mut last): (u64, &[u8]) = (extent.start, &[]);
+        let mut offset: u64 = extent.start;
+        let mut last: &[u8] = &[];
         index.offsets.push(offset);
         for n in 0..groups {
             starts(r.offset());
@@ -280,7 +281,8 @@ impl Index {
                 if i == 0 {
                     index.continues[n / 64] |= (len & 1) << (n % 64);
                 }
-                (offset, last) = (offset + (len >> 1), rest);
+                offset += len >> 1;
+                last = rest;
             }
             index.rests.extend_from_slice(last);
             index.ends.push(index.rests.len() as u32);
@@ -327,7 +329,8 @@ impl Index {
     ) -> Run {
         let tail = |i: usize| self.rest(i).get(skip..).unwrap_or_default();
         let words: Vec<u64> = range.clone().map(|i| word(tail(i))).collect();
-        let (mut nested, mut start) = (Vec::new(), range.start);
+        let mut nested = Vec::new();
+        let mut start = range.start;
         for ties in words.chunk_by(u64::eq).take_while(|_| depth < NESTED_DEPTH_MAX) {
             let end = start + ties.len();
             if ties.len() >= NESTED_SEPARATORS_MIN
@@ -547,7 +550,8 @@ mod tests {
             .iter()
             .flat_map(|name| (100..150).map(move |n| alloc::format!("{name}{n}").into_bytes()))
             .collect();
-        let (mut builder, mut stored) = (IndexBuilder::default(), Vec::new());
+        let mut builder = IndexBuilder::default();
+        let mut stored = Vec::new();
         for (at, key) in keys.iter().enumerate() {
             if at > 0 {
                 builder.next_key(KeyRef::new(CfId(0), key));

@@ -32,7 +32,8 @@ fn count_below(words: &[u64], target: u64) -> usize {
 impl Words {
     /// `words` must ascend.
     pub(super) fn new(mut words: Vec<u64>) -> Self {
-        let (mut rows, len) = (Vec::new(), words.len());
+        let mut rows = Vec::new();
+        let len = words.len();
         let filled = |part: &[u64]| Group(core::array::from_fn(|i| part.get(i).copied().unwrap_or(u64::MAX)));
         while words.len() > GROUP {
             rows.push(words.chunks(GROUP).map(filled).collect());

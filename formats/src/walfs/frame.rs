@@ -138,7 +138,8 @@ impl Ahead {
     #[inline]
     pub fn read(head: [u8; FRAME_HEAD_BYTES], free_bytes: u64) -> Self {
         let Head { crc, len } = zerocopy::transmute!(head);
-        let (crc, payload_len) = (crc.get(), len.get() as usize);
+        let crc = crc.get();
+        let payload_len = len.get() as usize;
         if crc == 0 && payload_len == 0 {
             return Self::End;
         }
@@ -258,7 +259,8 @@ pub fn find_whole_record<'a>(bytes: &'a [u8], from: usize, budget: &mut usize) -
 /// Counts the intact records at or after `from`, excluding records embedded in another's payload.
 pub fn count_whole_records(bytes: &[u8], from: usize) -> u64 {
     let mut budget = bytes.len().saturating_mul(8);
-    let (mut count, mut at) = (0, from);
+    let mut count = 0;
+    let mut at = from;
     while let Some(frame) = find_whole_record(bytes, at, &mut budget) {
         count += 1;
         at = frame.end as usize;

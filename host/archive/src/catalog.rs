@@ -205,7 +205,8 @@ impl<D: Vfs> Archive<D> {
     }
 
     fn read_all(&self, mut catalog: Catalog, progress: Progress<'_>) -> Result<Catalog> {
-        let (pieces, bases) = (std::mem::take(&mut catalog.pieces), &catalog.bases);
+        let pieces = std::mem::take(&mut catalog.pieces);
+        let bases = &catalog.bases;
         let is_needed = |name: &ChangesName| {
             bases.iter().any(|base| base.history == name.history && base.first_changes <= name.number)
         };

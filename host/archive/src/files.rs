@@ -44,7 +44,8 @@ pub fn read_file(fs: &impl Vfs, path: &str, most: u64) -> Result<Vec<u8>> {
 
 /// Creates or replaces a file atomically and durably.
 pub fn write_file(fs: &impl Vfs, dir: &str, name: &str, bytes: &[u8]) -> Result<()> {
-    let (path, new) = (join(dir, name), join(dir, &format!("{name}.tmp")));
+    let path = join(dir, name);
+    let new = join(dir, &format!("{name}.tmp"));
     // Remove a temporary file left by a crash. If the removal fails, the creation below reports the error.
     let _ = fs.unlink(&new);
     let written = fs
@@ -100,7 +101,9 @@ pub fn read_ahead<K: Copy + Send, T: Send, E>(
     mut take: impl FnMut(K, T) -> std::result::Result<(), E>,
 ) -> std::result::Result<(), E> {
     std::thread::scope(|scope| {
-        let (mut items, mut running, read) = (items.fuse(), VecDeque::new(), &read);
+        let mut items = items.fuse();
+        let mut running = VecDeque::new();
+        let read = &read;
         loop {
             let more = items.by_ref().take(READS_AHEAD - running.len());
             running.extend(more.map(|item| (item, scope.spawn(move || read(item)))));

@@ -253,7 +253,8 @@ impl<D: Vfs> Archive<D> {
 
     /// Reads the description of a base, and fails unless a listing has all its pieces.
     pub(crate) fn read_whole_base(&self, name: BaseName) -> Result<(Base, Vec<u8>)> {
-        let ((base, manifest), stored) = (self.read_base(name)?, self.piece_names()?);
+        let (base, manifest) = self.read_base(name)?;
+        let stored = self.piece_names()?;
         let lost =
             base.pieces().find(|name| !stored.contains(*name)).map(|name| join(&self.pieces_dir(), name));
         lost.map_or(Ok((base, manifest)), |path| Err(missing("find", path)))
@@ -270,8 +271,8 @@ impl<D: Vfs> Archive<D> {
 
     pub(crate) fn read<H: DeserializeOwned>(&self, dir: &str, name: &str) -> Result<(H, Vec<u8>)> {
         let path = join(dir, name);
-        let (bytes, damaged) =
-            (read_file(&self.fs, &path, FILE_BYTES_MAX)?, |what| Error::corrupt(&path, 0, what));
+        let bytes = read_file(&self.fs, &path, FILE_BYTES_MAX)?;
+        let damaged = |what| Error::corrupt(&path, 0, what);
         if is_encrypted(&bytes) {
             return Err(Error::Unsupported { what: ENCRYPTED.to_owned(), file: path });
         }
@@ -279,7 +280,8 @@ impl<D: Vfs> Archive<D> {
             bytes.split_last_chunk().filter(|(checked, crc)| crc32c(checked).to_le_bytes() == **crc);
         let mut lines =
             checked.ok_or_else(|| damaged("the checksum does not match"))?.0.splitn(2, |byte| *byte == b'\n');
-        let (json, packed) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+        let json = lines.next().unwrap_or_default();
+        let packed = lines.next().unwrap_or_default();
         let envelope: Envelope<serde::de::IgnoredAny> =
             serde_json::from_slice(json).map_err(|_| damaged("the header is invalid"))?;
         if !(Format::First as u64..=Format::KeptValues as u64).contains(&envelope.format) {

@@ -250,13 +250,15 @@ impl Plan {
 pub fn trusted_now_ms(bases_ms: impl Iterator<Item = u64>, now_ms: u64) -> u64 {
     const DAY_MS: u64 = 86_400_000;
     let times = Vec::from_iter(bases_ms.chain([now_ms]));
-    let (mut trusted, mut end) = (now_ms, now_ms);
+    let mut trusted = now_ms;
+    let mut end = now_ms;
     for pair in times.windows(2).rev().filter(|pair| pair[1].saturating_sub(pair[0]) > 2 * DAY_MS) {
         // Weekly or monthly backups are all jumps, and must be pruned too.
         if end.abs_diff(pair[1]) >= DAY_MS || (trusted < now_ms && pair[1] - pair[0] < 100 * DAY_MS) {
             break;
         }
-        (trusted, end) = (trusted.saturating_sub(pair[1] - pair[0]), pair[0]);
+        trusted = trusted.saturating_sub(pair[1] - pair[0]);
+        end = pair[0];
     }
     trusted
 }

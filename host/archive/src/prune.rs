@@ -53,8 +53,8 @@ impl Prune {
         is_dry_run: bool,
     ) -> Result<Self> {
         let bases = archive.base_names()?;
-        let (mut plan, stage) =
-            (plan_of(&bases, &[]), if bases.is_empty() { Stage::Done } else { Stage::Choose });
+        let mut plan = plan_of(&bases, &[]);
+        let stage = if bases.is_empty() { Stage::Done } else { Stage::Choose };
         // A base from a clock that was ahead, or had stepped back, counts as old as the next one.
         let mut high_ms = 0;
         let misdated = Vec::from_iter((0..bases.len()).filter(|index| {

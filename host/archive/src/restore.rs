@@ -81,7 +81,8 @@ fn check_target(fs: &impl Vfs, dir: &str) -> Result<()> {
 
 /// Step a. It also removes the files of an earlier attempt.
 fn prepare_target(fs: &impl Vfs, dir: &str) -> Result<()> {
-    let (marker, files) = (join(dir, MARKER), files_below(fs, dir, "")?);
+    let marker = join(dir, MARKER);
+    let files = files_below(fs, dir, "")?;
     if !files.iter().any(|path| path == MARKER) {
         fs.create(&marker).map_err(|e| Error::io("create", &marker, e))?;
     }
@@ -137,7 +138,8 @@ fn set_expiry<V: Vfs>(db: &Db<V>, op: &Op<'_>) -> Result<()> {
 
 /// Applies those of the operations after `since` that the database lacks, up to the seq `until`.
 fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, (since, ops): (u64, &[u8]), until: u64) -> Result<()> {
-    let (mut batch, applied) = (WriteBatch::new(), db.published_seq().0);
+    let mut batch = WriteBatch::new();
+    let applied = db.published_seq().0;
     let invalid = |what| Error::corrupt(name.file(), 0, what);
     if since > applied && applied < until {
         return Err(invalid("it does not continue the files before it"));
@@ -184,7 +186,8 @@ impl<D: Vfs> Archive<D> {
         }
         // Also check before locking, to leave no lock file among other people's files.
         check_target(fs, dir).and_then(|()| create_dir(fs, dir))?;
-        let (_lock, staging) = (lock(fs, dir)?, join(dir, STAGING_DIR));
+        let _lock = lock(fs, dir)?;
+        let staging = join(dir, STAGING_DIR);
         check_target(fs, dir)?;
         let options = Options {
             work_dir: staging.clone().into(),
@@ -195,7 +198,8 @@ impl<D: Vfs> Archive<D> {
             ..options.clone()
         };
         catalog.plan.clone().try_routes(at, |route| {
-            let (name, part) = (catalog.bases[route.base], Part::Base(route.base));
+            let name = catalog.bases[route.base];
+            let part = Part::Base(route.base);
             let (base, manifest) = self.read_whole_base(name).map_err(of_part(part))?;
             prepare_target(fs, dir)?;
             let total = catalog.changes[route.changes.clone()]
@@ -234,7 +238,8 @@ impl<D: Vfs> Archive<D> {
             pieces,
             |(file, index)| self.read_piece(base.database, &file.pieces[index]),
             |(file, index), piece| {
-                let (piece, path) = (piece.map_err(of_part(part))?, join(dir, &file.path));
+                let piece = piece.map_err(of_part(part))?;
+                let path = join(dir, &file.path);
                 let failed = |error| Error::io("write", &path, error);
                 let (opened, at) = unfinished
                     .take()
@@ -272,7 +277,8 @@ impl<D: Vfs> Archive<D> {
         advance_families(db, header.families.get(mark.families).ok_or_else(incomplete)?)?;
         let mut writer = None;
         read_ahead(route.changes, read, |index, file| -> Attempt<()> {
-            let ((name, bytes), (header, ops)) = (catalog.changes[index], file?);
+            let (name, bytes) = catalog.changes[index];
+            let (header, ops) = file?;
             if writer.is_none() && base.previous_file.is_some_and(|id| id != header.writers.0) {
                 let error = Error::corrupt(
                     catalog.bases[route.base].file(),

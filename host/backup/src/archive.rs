@@ -46,7 +46,8 @@ pub struct Point {
 impl Point {
     /// The state of `backup` itself, without later changes.
     pub const fn of(backup: Backup) -> Self {
-        let (at, offset) = (backup.timestamp, ClockOffset(backup.clock_offset_ms));
+        let at = backup.timestamp;
+        let offset = ClockOffset(backup.clock_offset_ms);
         Self { backup, at, offset, segments: Vec::new() }
     }
 
@@ -117,7 +118,8 @@ impl<V: Vfs> Backups<V> {
     /// include co-located Redis rows.
     pub(super) fn replay(&self, point: &Point, mut visit: impl FnMut(Change) -> Result<()>) -> Result<bool> {
         let Backup { cluster, timestamp, .. } = point.backup;
-        let (mut end, mut colocated) = (None, false);
+        let mut end = None;
+        let mut colocated = false;
         read_ahead(
             point.segments.iter(),
             |name| self.segment(*name),

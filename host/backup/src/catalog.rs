@@ -136,7 +136,8 @@ impl<V: Vfs> Backups<V> {
     }
 
     fn add_backups(&self, catalog: &mut Catalog) -> Result<()> {
-        let (numbers, names) = (self.numbers()?, HashSet::<String>::from_iter(self.names()?));
+        let numbers = self.numbers()?;
+        let names = HashSet::<String>::from_iter(self.names()?);
         for number in numbers {
             let backup = match self.read(number) {
                 Err(error) if is_damage(&error) => {
@@ -175,7 +176,8 @@ impl<V: Vfs> Backups<V> {
     /// earlier one.
     #[doc(hidden)]
     pub fn verify_all(&self, progress: Progress<'_>) -> Result<Catalog> {
-        let (mut catalog, mut rows) = (self.catalog()?, 0);
+        let mut catalog = self.catalog()?;
+        let mut rows = 0;
         let count = &mut || {
             rows += 1;
             progress(rows);
@@ -196,7 +198,8 @@ impl<V: Vfs> Backups<V> {
             is_read &= backup.since.is_some();
         }
         let cluster = catalog.backups.iter().flatten().last().map_or(0, |backup| backup.cluster);
-        let (mut end, names) = (None, catalog.segments.iter().zip(&catalog.plan.changes));
+        let mut end = None;
+        let names = catalog.segments.iter().zip(&catalog.plan.changes);
         let names = Vec::from_iter(names.filter(|(_, file)| !file.is_damaged).map(|(name, _)| *name));
         read_ahead(
             names.into_iter(),

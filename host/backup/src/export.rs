@@ -49,7 +49,8 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
     }
     let (at, _hold) = pin(client, Some(at))?;
     check_not_restoring(client, at)?;
-    let (files, partial) = (StdFs::private(), format!("{}.nokv-export", dir.display()));
+    let files = StdFs::private();
+    let partial = format!("{}.nokv-export", dir.display());
     create_dir(&files, &partial)?;
     // Taking the lock fails if another export to this directory is still running.
     let stale = lock(&files, &partial)?;
@@ -152,7 +153,8 @@ impl Export<'_, '_> {
             Some(row) => redis::decode_spaces(&row).map_err(|m| Error::malformed("the row spaces", 0, m))?,
             None => std::array::from_fn(|space| space as u8),
         };
-        let (key, value) = (KeyRef::new(cf, SYSTEM_SPACES), redis::packed::encode_spaces(&spaces, true));
+        let key = KeyRef::new(cf, SYSTEM_SPACES);
+        let value = redis::packed::encode_spaces(&spaces, true);
         let op = Op { kind: Kind::Put, key, version: Version::MAX, meta: 0, expires_at: 0, value: &value };
         self.batch.push(&op)?;
         self.apply()
@@ -200,7 +202,9 @@ impl Export<'_, '_> {
         self.has_packed |= is_optimized(&key, value.meta, &value.value);
         let target = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
         let Some(key) = target.filter(|_| !is_server_metadata(&key)) else { return Ok(()) };
-        let (meta, expires_at, value) = (value.meta as u8, value.expires_at, &value.value[..]);
+        let meta = value.meta as u8;
+        let expires_at = value.expires_at;
+        let value = &value.value[..];
         self.batch.push(&Op { kind: Kind::Put, key, version: Version::MAX, meta, expires_at, value })?;
         self.keys += 1;
         (self.progress)(self.keys);

@@ -78,7 +78,8 @@ impl<V: Vfs> Backups<V> {
         is_full: bool,
         progress: Progress<'_>,
     ) -> Result<Follower<'a, V, N>> {
-        let (cluster, dir) = (client.cluster(), self.changes_dir());
+        let cluster = client.cluster();
+        let dir = self.changes_dir();
         create_dir(&self.fs, &dir)?;
         // Check before taking the lock, which on an object store would stop the rightful follower.
         let stored = self.tail()?.and_then(|tail| tail.segment);
@@ -212,14 +213,17 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
     }
 
     fn store(&mut self) -> Result<()> {
-        let (backups, client, segment) = (&self.backups, self.client, &mut self.segment);
+        let backups = &self.backups;
+        let client = self.client;
+        let segment = &mut self.segment;
         let cluster = client.cluster();
         // The fence precedes the first co-located row, so its latest state covers all changes read so far.
         segment.colocated = segment.colocated || has_fence(client, 0)?;
         write_file(&backups.fs, &backups.changes_dir(), &segment.name.file(), &segment.encode())?;
         // ORDER: the cluster may collect changes only once they are durable here.
         self.pin = cluster.pin_snapshot(segment.to.timestamp());
-        (self.stored_bytes, self.stored_at) = (segment.bytes(), segment.to.timestamp());
+        self.stored_bytes = segment.bytes();
+        self.stored_at = segment.to.timestamp();
         if segment.bytes() > 0 {
             self.changed_at = self.stored_at;
         }

@@ -60,7 +60,8 @@ pub fn promote(options: &Options, progress: Progress<'_>) -> Result<()> {
 /// The same as for [`promote`].
 pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> Result<()> {
     let dir = &*options.work_dir.to_string_lossy();
-    let (old, tries) = (join(dir, EMBEDDED_DIR), join(dir, NEW_DIR));
+    let old = join(dir, EMBEDDED_DIR);
+    let tries = join(dir, NEW_DIR);
     let read_current = || read_file(fs, &join(dir, CURRENT), 1 << 16);
     // Check for a database first, so that no lock file is created in an unrelated directory.
     read_current()?;
@@ -124,7 +125,9 @@ fn build<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<(
 }
 
 fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()> {
-    let (mut batch, mut row, mut keys) = (WriteBatch::new(), Vec::new(), 0);
+    let mut batch = WriteBatch::new();
+    let mut row = Vec::new();
+    let mut keys = 0;
     let mut version: u32 = 0;
     for (name, cf) in source.cfs() {
         // Include expired keys, because other Redis rows may refer to them.
@@ -177,7 +180,8 @@ fn list(fs: &impl Vfs, dir: &str) -> nokv_db::Result<Vec<DirEntry>> {
 /// Moves the chosen files, and all files below the chosen directories, durably.
 fn move_files(fs: &impl Vfs, from: &str, to: &str, is_chosen: fn(&str) -> bool) -> nokv_db::Result<()> {
     for entry in list(fs, from)?.iter().filter(|entry| is_chosen(&entry.name)) {
-        let (from, to) = (join(from, &entry.name), join(to, &entry.name));
+        let from = join(from, &entry.name);
+        let to = join(to, &entry.name);
         if entry.is_dir {
             create_dir(fs, &to)?;
             move_files(fs, &from, &to, |_| true)?;

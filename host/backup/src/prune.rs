@@ -36,7 +36,8 @@ impl<V: Vfs> Backups<V> {
                 _ => break (index, backup.number),
             }
         };
-        let (mut files, mut segments) = (list(&self.fs, &self.dir)?, list(&self.fs, &self.changes_dir())?);
+        let mut files = list(&self.fs, &self.dir)?;
+        let mut segments = list(&self.fs, &self.changes_dir())?;
         files.retain(|file| number_of(&file.name).is_some_and(|number| number < kept));
         files.sort_by_key(|file| {
             (!file.name.ends_with(".manifest"), std::cmp::Reverse(number_of(&file.name)))

@@ -53,7 +53,8 @@ pub fn is_being_restored(client: &Client<impl BlockingNet>) -> nokv_client::Resu
 
 /// Ends an unfinished restore, and keeps what it has written. Returns whether there was one.
 pub fn abandon_restore(client: &Client<impl BlockingNet>) -> Result<bool> {
-    let (mut txn, mut was_restoring) = (client.wait(client.cluster().begin())?, false);
+    let mut txn = client.wait(client.cluster().begin())?;
+    let mut was_restoring = false;
     for key in [RESTORE_MARK, SYSTEM.key(SharedRow::RESTORING)?] {
         if client.wait(txn.get(key.clone()))?.is_some() {
             txn.delete(key);
@@ -181,7 +182,8 @@ fn announce(client: &Client<impl BlockingNet>, version: u64) -> Result<()> {
 }
 
 fn next_batch<V: Vfs>(content: &mut Content<'_, V>, shift: ClockOffset) -> Result<Vec<Mutation>> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while bytes < BATCH_BYTES
         && let Some((key, value)) = content.next()?
     {
@@ -205,7 +207,9 @@ fn bytes_of(mutation: &Mutation) -> usize {
 
 /// Divides mutations of distinct keys into batches.
 fn batches_of(mutations: BTreeMap<Bytes, Mutation>) -> Vec<Vec<Mutation>> {
-    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for mutation in mutations.into_values() {
         bytes += bytes_of(&mutation);
         batch.push(mutation);
@@ -279,7 +283,8 @@ impl<V: Vfs> Backups<V> {
     }
 
     fn verify_point(&self, point: &Point, verified: Progress<'_>) -> Result<Verified> {
-        let (backup, mut changes) = (&point.backup, 0);
+        let backup = &point.backup;
+        let mut changes = 0;
         let mut users = Users::default();
         let mut version = self.verify_rows(backup, verified, |key, value| users.note(key, value))?;
         let has_colocated_changes = self.replay(point, |change| {
@@ -311,7 +316,8 @@ impl<V: Vfs> Backups<V> {
         let mark = client.wait(client.cluster().get(RESTORE_MARK))?.unwrap_or_default().value;
         let (point, Verified { users, version, is_colocated, changes }) =
             self.find_point(wanted, &mark, verified)?;
-        let (backup, restoring) = (&point.backup, SYSTEM.key(SharedRow::RESTORING)?);
+        let backup = &point.backup;
+        let restoring = SYSTEM.key(SharedRow::RESTORING)?;
         if version > 0 {
             client.wait(client.cluster().await_version(version)).map_err(with_version_cap)?;
         }
@@ -322,7 +328,8 @@ impl<V: Vfs> Backups<V> {
         let (run, shift) = claim(client, &point, users)?;
         // ORDER: no data before the gateways know the users, and refuse clients.
         announce(client, run)?;
-        let (mut content, mut rows) = (self.content(backup)?, 0);
+        let mut content = self.content(backup)?;
+        let mut rows = 0;
         while rows < backup.keys {
             let mut batches =
                 (0..BATCHES).map(|_| next_batch(&mut content, shift)).collect::<Result<Vec<_>>>()?;
@@ -332,7 +339,8 @@ impl<V: Vfs> Backups<V> {
             written(rows);
         }
         // Concurrent batches must not share a key, so only the last change of each key is kept.
-        let (mut newest, mut bytes) = (BTreeMap::new(), 0);
+        let mut newest = BTreeMap::new();
+        let mut bytes = 0;
         self.replay(&point, |Change { key, deleted, value, meta, expires_at, .. }| {
             rows += 1;
             // The feed has the marker if the source was restored while it was followed.

@@ -107,7 +107,8 @@ impl Segment {
 
     /// Decodes the changes. `path` is for errors.
     pub(super) fn changes(&self, path: &str) -> Result<Vec<Change>> {
-        let (mut rest, mut changes) = (&self.changes[..], Vec::new());
+        let mut rest = &self.changes[..];
+        let mut changes = Vec::new();
         while !rest.is_empty() {
             changes.push(next_change(&mut rest).ok_or_else(|| Error::corrupt(path, 0, "a stored change"))?);
         }
@@ -116,7 +117,8 @@ impl Segment {
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let &Self { name, cluster, colocated, format, .. } = self;
-        let (from, to) = (self.from.to_string(), self.to.to_string());
+        let from = self.from.to_string();
+        let to = self.to.to_string();
         let header = Header { format, name, cluster, from, to, colocated };
         let mut bytes = serde_json::to_vec(&header).expect("numbers and strings are JSON");
         bytes.push(b'\n');
@@ -130,7 +132,8 @@ impl Segment {
         let checked = bytes.split_last_chunk().filter(|(body, crc)| crc32c(body).to_le_bytes() == **crc);
         let (body, _) = checked.ok_or_else(|| damaged("the checksum of the stored changes"))?;
         let mut lines = body.splitn(2, |byte| *byte == b'\n');
-        let (json, changes) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default().to_vec());
+        let json = lines.next().unwrap_or_default();
+        let changes = lines.next().unwrap_or_default().to_vec();
         let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
         if json["format"] != FORMAT && json["format"] != FORMAT_PACKED {
             let what = format!("change feed format {}", json["format"]);
@@ -148,7 +151,8 @@ fn next_change(rest: &mut &[u8]) -> Option<Change> {
     let commit = u64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?);
     let meta = u32::from(*rest.split_off_first()?);
     let mut length = || Some(u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?) as usize);
-    let (key_bytes, row_bytes) = (length()?, length()?);
+    let key_bytes = length()?;
+    let row_bytes = length()?;
     let change = Change {
         key: Bytes::copy_from_slice(rest.split_off(..key_bytes)?),
         commit,

@@ -61,8 +61,8 @@ pub(super) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
     } else if let Some((number, _, plain)) =
         SYSTEM.strip(&key).and_then(|name| CollectionRef::Build(name).homed(&value))
     {
-        (key, value.value) =
-            (replaced(&key, 1 + SYSTEM_BUILDING.len(), (number ^ COLOCATED).to_be_bytes()), plain);
+        key = replaced(&key, 1 + SYSTEM_BUILDING.len(), (number ^ COLOCATED).to_be_bytes());
+        value.value = plain;
     }
     Some(Pair { key, value: Some(value) })
 }

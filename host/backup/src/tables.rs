@@ -123,7 +123,8 @@ impl<V: Vfs> Reader<'_, V> {
         while self.key().is_none()
             && let Some(index) = self.rest.next()
         {
-            let (fs, path) = (&self.backups.fs, self.backups.table_path(self.backup.number, index));
+            let fs = &self.backups.fs;
+            let path = self.backups.table_path(self.backup.number, index);
             let meta = Table::read_meta(fs, &path)?;
             if id_of(&meta) != self.backup.tables[index] {
                 return Err(Error::corrupt(path, 0, "the table that the backup's manifest names"));
@@ -175,7 +176,8 @@ impl<V: Vfs> Content<'_, V> {
             let heads = self.readers.iter().filter_map(|reader| Some((reader.key()?, reader)));
             // Among equal keys, `min_by_key` returns the first, which is from the newest backup.
             let Some((key, newest)) = heads.min_by_key(|(key, _)| *key) else { break };
-            let (key, value) = (Bytes::copy_from_slice(key), newest.value()?);
+            let key = Bytes::copy_from_slice(key);
+            let value = newest.value()?;
             for reader in self.readers.iter_mut().filter(|reader| reader.key() == Some(&key[..])) {
                 reader.advance()?;
             }
@@ -225,7 +227,8 @@ impl<V: Vfs> Backups<V> {
         progress: Progress<'_>,
         mut each: impl FnMut(&Bytes, &Value),
     ) -> Result<u32> {
-        let (mut content, mut version) = (self.content(backup)?, 0_u32);
+        let mut content = self.content(backup)?;
+        let mut version = 0_u32;
         while let Some((key, value)) = content.next()? {
             version = version.max(required_version(&key, value.meta, &value.value));
             each(&key, &value);

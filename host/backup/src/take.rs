@@ -110,7 +110,8 @@ impl<V: Vfs> Backups<V> {
         let (at, _pin, last) = this.admit(client, given, is_full)?;
         let chain = last.as_ref().map_or(Ok(Vec::new()), |last| this.chain(last))?;
         let layers: usize = chain.iter().map(|backup| backup.layers.len() + 1).sum();
-        let (cluster, base) = (client.cluster().id(), last.filter(|_| layers < CHAIN_MAX));
+        let cluster = client.cluster().id();
+        let base = last.filter(|_| layers < CHAIN_MAX);
         let number = this.numbers()?.last().map_or(1, |last| last + 1);
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
         let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
@@ -160,8 +161,10 @@ impl<V: Vfs> Backups<V> {
         mut before: Content<'_, V>,
         progress: Progress<'_>,
     ) -> Result<Backup> {
-        let (at, since) = (backup.timestamp, backup.since.unwrap_or_default());
-        let (mut tables, mut keys) = (Writer::new(self, backup).resumable(), 0);
+        let at = backup.timestamp;
+        let since = backup.since.unwrap_or_default();
+        let mut tables = Writer::new(self, backup).resumable();
+        let mut keys = 0;
         let mut old = before.next()?;
         scan(client, at, Span { values_above: since, ..Span::default() }, |Pair { key, value }| {
             let value = value.unwrap_or_default();

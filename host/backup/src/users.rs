@@ -84,7 +84,8 @@ impl Users {
         {
             self.kept.remove(&b"default"[..]);
         }
-        let (mut has_default, mut skipped) = (false, BTreeSet::new());
+        let mut has_default = false;
+        let mut skipped = BTreeSet::new();
         for (key, value) in self.rows {
             match shared_row(&key) {
                 Some(SharedRow::User(name)) if self.kept.contains(name) => {

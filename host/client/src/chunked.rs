@@ -33,7 +33,8 @@ impl Chunks {
         let StoredValue::ChunkedString { rows, len } = StoredValue::collection(kind, head)? else {
             return None;
         };
-        let (name, prefix) = (default_key(key)?, collection_prefix(0, rows.collection));
+        let name = default_key(key)?;
+        let prefix = collection_prefix(0, rows.collection);
         let Some((home, _)) = attached::split_home(&value.value) else {
             return Some(Self { len, span: front::ELEMENTS.span(&prefix, b"", None) });
         };
@@ -70,7 +71,8 @@ impl<N: Net> Cluster<N> {
     #[doc(hidden)]
     pub async fn joined(&self, at: u64, key: &[u8], value: Value) -> Result<Value> {
         let Some(chunks) = Chunks::of(key, &value) else { return Ok(value) };
-        let (mut string, mut rest) = (chunks.zeroed()?, Some(chunks.span.clone()));
+        let mut string = chunks.zeroed()?;
+        let mut rest = Some(chunks.span.clone());
         while let Some(span) = rest {
             let page = self.scan(at, &span, 0).await?;
             for pair in page.pairs {

@@ -57,7 +57,8 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
         hot: &Arc<HotRings>,
         options: &Options,
     ) -> Result<Arc<Self>> {
-        let (engine, listener) = (engine.clone(), options.listener.clone());
+        let engine = engine.clone();
+        let listener = options.listener.clone();
         let workers =
             Arc::new(Self { engine, signals: signals.clone(), listener, stop: AtomicBool::new(false) });
         let mut jobs = vec![
@@ -100,7 +101,8 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
         role: Role,
         mut step: impl FnMut(&Self, &mut Retry) -> Option<Instant> + Send + 'static,
     ) -> (Role, Run) {
-        let (workers, mut retry): (_, Retry) = (self.clone(), None);
+        let workers = self.clone();
+        let mut retry: Retry = None;
         let run = move || {
             while !workers.stop.load(Ordering::Acquire) && !workers.engine.has_panicked() {
                 if let Some(backoff) = retry
@@ -158,7 +160,8 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
     /// Runs the steps of automatic value-log GC. The first GC job also selects segments to collect, every `interval` and
     /// whenever the value log has grown substantially.
     fn gc_job(self: &Arc<Self>, interval: Option<Duration>) -> (Role, Run) {
-        let (mut next, mut looked) = (interval.map(after), now());
+        let mut next = interval.map(after);
+        let mut looked = now();
         self.job(Role::Gc, move |workers, retry| {
             let engine = &*workers.engine;
             if let Some(work) = engine.next_collection() {
@@ -212,7 +215,8 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
     }
 
     fn watchdog_job(self: &Arc<Self>, interval: Duration) -> (Role, Run) {
-        let (mut next, mut warned) = (after(interval), false);
+        let mut next = after(interval);
+        let mut warned = false;
         self.job(Role::Periodic, move |workers, _| {
             if now() < next {
                 return Some(next);
@@ -227,7 +231,8 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
     /// Maintains the hot-key trackers every `interval`, and soon after a flush or compaction, which moves hot keys to
     /// uncached blocks.
     fn hot_job(self: &Arc<Self>, interval: Duration, hot: Arc<HotRings>) -> (Role, Run) {
-        let (mut last, mut seen) = (now(), self.engine.view().id);
+        let mut last = now();
+        let mut seen = self.engine.view().id;
         self.job(Role::Periodic, move |workers, _| {
             let view = workers.engine.view().id;
             let next = last + if view == seen { interval } else { interval.min(HOT_STEP_PAUSE) };
@@ -235,7 +240,8 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
                 return Some(next);
             }
             hot.step(&workers.engine);
-            (last, seen) = (now(), view);
+            last = now();
+            seen = view;
             None
         })
     }

@@ -56,7 +56,8 @@ pub(crate) fn join<V: Vfs, I: MemIndex>(
         chunks.next()?;
     }
     // A missing chunk reads as zeros, unless a repair may have lost it and no Redis server has started since.
-    let (lower, upper) = (KeyRef::new(cf, &prefix), KeyRef::new(cf, &end));
+    let lower = KeyRef::new(cf, &prefix);
+    let upper = KeyRef::new(cf, &end);
     if stored < string.len()
         && let Some(losses) = engine.repair_losses()?
         && losses.iter().any(|lost| lost.first.as_ref() < upper && lower <= lost.last.as_ref())
@@ -82,7 +83,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         key: &[u8],
         version: Version,
     ) -> Result<Option<Entry>> {
-        let (lower, upper) = (Some(key.to_vec()), Some([key, &[0]].concat()));
+        let lower = Some(key.to_vec());
+        let upper = Some([key, &[0]].concat());
         let mut iter =
             self.iter_from(mode, IterOptions { lower, upper, ..IterOptions::default() })?.up_to(version);
         iter.rewind()?;

@@ -211,11 +211,13 @@ mod tests {
 
     #[test]
     fn who_comes_during_a_sync_shares_the_next() {
-        let (log, group) = (Log::default(), GroupSync::default());
+        let log = Log::default();
+        let group = GroupSync::default();
         let (began, begun) = mpsc::channel();
         let (go_on, may_go_on) = mpsc::channel();
         std::thread::scope(|scope| {
-            let (log, group) = (&log, &group);
+            let log = &log;
+            let group = &group;
             scope.spawn(move || {
                 log.write(group, || {
                     began.send(()).unwrap();
@@ -241,7 +243,8 @@ mod tests {
 
     #[test]
     fn a_panic_in_a_sync_holds_up_nobody() {
-        let (log, group) = (Log::default(), GroupSync::default());
+        let log = Log::default();
+        let group = GroupSync::default();
         let panics = std::panic::AssertUnwindSafe(|| log.write(&group, || panic!("in a sync")));
         assert!(std::panic::catch_unwind(panics).is_err());
         log.write(&group, || {});

@@ -39,7 +39,8 @@ impl IterOptions {
     /// Removes the prefix and the bounds, and returns their intersection as an inclusive lower and an exclusive upper
     /// bound.
     pub(crate) fn take_bounds(&mut self) -> (Vec<u8>, Option<Vec<u8>>) {
-        let (mut lower, mut upper) = (self.lower.take().unwrap_or_default(), self.upper.take());
+        let mut lower = self.lower.take().unwrap_or_default();
+        let mut upper = self.upper.take();
         if let Some(prefix) = self.prefix.take() {
             if let Some(end) = nokv_core::engine::prefix_end(&prefix) {
                 upper = Some(upper.map_or(end.clone(), |u| u.min(end)));

@@ -37,7 +37,8 @@ pub(crate) struct Debt(Mutex<Option<Instant>>);
 impl Debt {
     /// Adds a delay. Returns false if the debt is too large for that.
     pub(crate) fn try_add(&self, delay_ns: u64) -> bool {
-        let (mut paid_at, now) = (self.0.lock(), now());
+        let mut paid_at = self.0.lock();
+        let now = now();
         let from = paid_at.map_or(now, |at| at.max(now));
         let is_allowed = from < now + DEBT_MAX;
         if is_allowed {

@@ -109,7 +109,8 @@ struct Shared {
 
 impl Shared {
     fn spawn(self: &Arc<Self>, state: &mut State, role: Option<Role>) -> io::Result<()> {
-        let (shared, id) = (self.clone(), state.next_id);
+        let shared = self.clone();
+        let id = state.next_id;
         let builder = thread::Builder::new().name(role.map_or("nokv-timer", Role::thread_name).to_string());
         let handle = builder.spawn(move || match role {
             Some(role) => shared.run_worker(role, id),
@@ -217,7 +218,8 @@ impl Shared {
         let mut until = None;
         while let Some(job) = state.jobs.get_mut(&id).filter(|job| !job.is_stopped) {
             if let (Some(until), Status::Running { is_woken: false, .. }) = (until, &job.status) {
-                (job.run, job.status) = (Some(run), Status::Sleeping { until });
+                job.run = Some(run);
+                job.status = Status::Sleeping { until };
                 state.timers.insert((until, id));
                 self.set_alarm(&mut state, until);
                 self.job_returned.notify_all();
@@ -244,7 +246,8 @@ fn scheduling() -> Option<String> {
     let read = |name| {
         Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/thread-self/{name}")).ok()?).into_owned())
     };
-    let (stat, status) = (read("stat")?, read("status")?);
+    let stat = read("stat")?;
+    let status = read("status")?;
     // The fields after the name, which is the second in proc_pid_stat(5).
     let field = |number: usize| stat.rsplit_once(") ")?.1.split(' ').nth(number - 3);
     Some(
@@ -370,7 +373,8 @@ impl Jobs {
 
     /// Drops the jobs, and waits for those that run on other threads.
     pub(crate) fn stop(&self) {
-        let (mut dropped, mut state) = (Vec::new(), self.shared.state.lock());
+        let mut dropped = Vec::new();
+        let mut state = self.shared.state.lock();
         for id in self.ids.clone() {
             match state.jobs.get_mut(&id) {
                 Some(job) if job.run.is_none() => job.is_stopped = true,
@@ -395,7 +399,8 @@ mod tests {
 
     #[test]
     fn blocked_jobs_each_get_a_thread_and_idle_ones_share_one() {
-        let (pool, barrier) = (Arc::new(Pool::default()), Arc::new(Barrier::new(9)));
+        let pool = Arc::new(Pool::default());
+        let barrier = Arc::new(Barrier::new(9));
         let job = |_| -> (Role, Run) {
             let barrier = barrier.clone();
             let run = move || {

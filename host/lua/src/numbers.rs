@@ -106,7 +106,9 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
     let (digits, exponent) = parts(text, 16, b'p')?;
     let (is_negative, power) = signed(text.get(digits + 1..digits + exponent).unwrap_or_default());
     let power = power.iter().fold(0, |power, digit| (power * 10 + i64::from(digit - b'0')).min(1 << 40));
-    let (mut bits, mut power, mut is_fraction) = (0u64, if is_negative { -power } else { power }, false);
+    let mut bits = 0u64;
+    let mut power = if is_negative { -power } else { power };
+    let mut is_fraction = false;
     for digit in &text[..digits] {
         match char::from(*digit).to_digit(16) {
             None => is_fraction = true,

@@ -199,11 +199,14 @@ impl Table {
                 *count += 1;
             }
         }
-        let (mut size, mut used, mut sum) = (0, 0, 0);
+        let mut size = 0;
+        let mut used = 0;
+        let mut sum = 0;
         for (bits, count) in counts.into_iter().enumerate() {
             sum += count;
             if count > 0 && sum > (1 << bits) / 2 {
-                (size, used) = (1 << bits, sum);
+                size = 1 << bits;
+                used = sum;
             }
         }
         let visited = self.slots();
@@ -265,7 +268,8 @@ impl Table {
     fn border_after(&self, mut present: usize) -> usize {
         let mut absent = present + 1;
         while self.has(absent) {
-            (present, absent) = (absent, 2 * absent);
+            present = absent;
+            absent *= 2;
             if absent > i32::MAX as usize - 2 {
                 return (1..=self.slots()).take_while(|index| self.has(*index)).count();
             }
@@ -328,7 +332,9 @@ mod tests {
 
     #[test]
     fn random_changes_match_a_map() {
-        let (mut table, mut model, mut state) = (Table::default(), [false; 300], 1u32);
+        let mut table = Table::default();
+        let mut model = [false; 300];
+        let mut state = 1u32;
         let key = |at: usize| if at < 200 { at as f64 + 1.0 } else { at as f64 + 0.5 };
         for turn in 0..50_000 {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

@@ -98,7 +98,8 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
         if self.db.is_closed() {
             return None;
         }
-        let (hot, families) = (self.db.hot_report(), self.db.cfs());
+        let hot = self.db.hot_report();
+        let families = self.db.cfs();
         let mut stats = serde_json::to_value(self.db.stats_with(hot.clone())).ok()?;
         for (list, ring) in [
             ("/hot/read_keys", hot.read),

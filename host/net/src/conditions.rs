@@ -78,7 +78,9 @@ pub struct Condition {
 impl Condition {
     /// Creates a condition.
     pub fn new(name: &str, severity: Severity, cause: impl Into<String>, action: &str) -> Self {
-        let (name, cause, action) = (name.to_owned(), cause.into(), action.to_owned());
+        let name = name.to_owned();
+        let cause = cause.into();
+        let action = action.to_owned();
         Self { name, severity, cause, action, subject: String::new(), is_measured: false, is_logged: true }
     }
 

@@ -5,8 +5,8 @@
 pub fn raise_descriptor_limit(wanted: u64) -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    let (current, better) =
-        (limit.current.unwrap_or(u64::MAX), wanted.min(limit.maximum.unwrap_or(u64::MAX)));
+    let current = limit.current.unwrap_or(u64::MAX);
+    let better = wanted.min(limit.maximum.unwrap_or(u64::MAX));
     let raise = || setrlimit(Resource::Nofile, Rlimit { current: Some(better), ..limit }).is_ok();
     if better > current && raise() { better } else { current }
 }

@@ -86,7 +86,8 @@ impl Joining {
         let client = Client::with_credentials(&seeds.addresses, options, credentials)
             .map_err(|error| seeds.refused(error))?;
         let ended = seeds.refused("the node has stopped");
-        let ((stop, stopped), (report, started)) = (oneshot::channel(), mpsc::channel());
+        let (stop, stopped) = oneshot::channel();
+        let (report, started) = mpsc::channel();
         let run = move || {
             let joiner = Joiner { seeds, own, client: &client };
             let until_stopped = async {
@@ -132,7 +133,8 @@ struct Joiner<'a> {
 impl Joiner<'_> {
     /// Tries to join until the node is a member. Sends the result of the node's start to `report`.
     async fn run(&self, report: Report) {
-        let (mut report, mut logged) = (Some(report), String::new());
+        let mut report = Some(report);
+        let mut logged = String::new();
         let end = Instant::now() + JOIN_TIMEOUT;
         loop {
             let is_starting = report.is_some();
@@ -277,7 +279,8 @@ impl Joiner<'_> {
     }
 
     async fn await_admission(&self, id: u64) -> Result<(), NodeError> {
-        let (cluster, end) = (self.client.cluster(), Instant::now() + JOIN_TIMEOUT);
+        let cluster = self.client.cluster();
+        let end = Instant::now() + JOIN_TIMEOUT;
         let joined = loop {
             match self.own_status().await?.cluster {
                 0 if Instant::now() >= end => {

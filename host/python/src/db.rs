@@ -182,7 +182,8 @@ impl Db {
 
     fn _open(&self, path: &Bound<'_, PyAny>, options: &Bound<'_, PyDict>) -> PyResult<()> {
         let _unused = lock(&self.fallback).take();
-        let (path, parsed) = (arguments::path(path)?, arguments::options(options)?);
+        let path = arguments::path(path)?;
+        let parsed = arguments::options(options)?;
         let access = if parsed.read_only { Access::ReadOnly } else { Access::ReadWrite };
         let engine = open::engine(options.py(), &path, parsed)?;
         let opened = Opened {
@@ -243,7 +244,8 @@ impl Db {
     /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires after that time.
     #[pyo3(signature = (key, value, *, ttl = None))]
     fn set(&self, py: Python<'_>, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
-        let (key, value) = (&*key, &*value);
+        let key = &*key;
+        let value = &*value;
         self.write_one(py, |db, batch| match ttl {
             None => batch.put(CfId::DEFAULT, key, value),
             Some(Ttl(expiry)) => batch.put_expiring(CfId::DEFAULT, key, value, db.expires_at(expiry)),
@@ -263,7 +265,8 @@ impl Db {
 
     /// Delete the keys from `start` up to, but not including, `stop` in one write.
     fn delete_range(&self, py: Python<'_>, start: Start<'_>, stop: Stop<'_>) -> PyResult<()> {
-        let (start, stop) = (&*start, &*stop);
+        let start = &*start;
+        let stop = &*stop;
         if start >= stop {
             return self.check();
         }
@@ -284,7 +287,8 @@ impl Db {
     /// Free the space of all overwritten, deleted and expired data now. Ctrl-C stops it.
     fn compact(&self, py: Python<'_>) -> PyResult<()> {
         // An exception drops `waiting`, which cancels the compaction.
-        let (engine, waiting) = (self.engine()?, std::sync::Arc::new(()));
+        let engine = self.engine()?;
+        let waiting = std::sync::Arc::new(());
         let caller = std::sync::Arc::downgrade(&waiting);
         wait::on_thread(py, move || engine.compact_until(|| caller.strong_count() == 0))?
             .map(drop)
@@ -293,7 +297,8 @@ impl Db {
 
     /// Write a consistent copy of the database into `path`, a missing or empty directory.
     fn checkpoint(&self, py: Python<'_>, path: &Bound<'_, PyAny>) -> PyResult<()> {
-        let (path, engine) = (arguments::path(path)?, self.engine()?);
+        let path = arguments::path(path)?;
+        let engine = self.engine()?;
         let call = move || engine.checkpoint(&path).map(drop);
         match self.access()? {
             Access::ReadWrite => wait::on_thread(py, call)?,

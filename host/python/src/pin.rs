@@ -29,7 +29,8 @@ pub struct Permit(());
 impl Permit {
     fn take() -> Option<Self> {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 2;
-        let (taken, permit) = (PERMITS.fetch_add(1, Ordering::Relaxed), Self(()));
+        let taken = PERMITS.fetch_add(1, Ordering::Relaxed);
+        let permit = Self(());
         (taken < limit).then_some(permit)
     }
 }
@@ -79,7 +80,8 @@ impl Pinner<'_> {
 
     /// Pins `CURRENT` and the manifests. Returns their paths, sizes and first bytes, which identify their version.
     fn manifest(&mut self) -> Result<Vec<(String, u64, Vec<u8>)>> {
-        let (entries, mut version) = (self.list(self.dir)?, Vec::new());
+        let entries = self.list(self.dir)?;
+        let mut version = Vec::new();
         for entry in &entries {
             let path = join(self.dir, &entry.name);
             if !entry.is_dir
@@ -99,7 +101,8 @@ impl Pinner<'_> {
     /// Opens the WAL segments, oldest first.
     fn wal(&mut self) -> Result<Vec<(String, File)>> {
         let dir = join(self.dir, "wal");
-        let (entries, mut segments) = (self.list(&dir)?, Vec::new());
+        let entries = self.list(&dir)?;
+        let mut segments = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir && entry.name.ends_with(".wal")) {
             let path = join(&dir, &entry.name);
             segments.extend(self.open(&path)?.map(|file| (path, file)));
@@ -163,7 +166,8 @@ fn freeze_segment(file: &File) -> IoResult<Frozen> {
         Err(_) => HEADER_BYTES as u64,
     };
     let mut buffer = vec![0; SCAN_BYTES];
-    let (mut start, mut read) = (at, 0);
+    let mut start = at;
+    let mut read = 0;
     while at < frozen.size {
         if at - start >= read as u64 {
             (start, read) = (at, file.read_at(&mut buffer, at)?);

@@ -179,7 +179,8 @@ impl Scan {
     #[inline]
     fn chunk(&mut self, py: Python<'_>) -> PyResult<&mut Chunk> {
         self.db.get().check()?;
-        let (access, reader) = (self.db.get().access()?, self.reader()?);
+        let access = self.db.get().access()?;
+        let reader = self.reader()?;
         if reader.chunk.rows.is_empty() && reader.source.is_some() {
             // `list(scan)` runs no bytecode, so Python itself would not notice Ctrl-C.
             py.check_signals()?;
@@ -227,7 +228,9 @@ impl Scan {
     /// End the iteration.
     fn close(&mut self) {
         if let Ok(reader) = self.reader() {
-            (reader.source, reader.chunk, reader.failure) = (None, Chunk::default(), None);
+            reader.source = None;
+            reader.chunk = Chunk::default();
+            reader.failure = None;
         }
     }
 

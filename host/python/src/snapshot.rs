@@ -36,7 +36,8 @@ impl Snapshot {
     }
 
     fn __getitem__<'py>(&self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        let (snapshot, key) = (self.snapshot()?, &*key);
+        let snapshot = self.snapshot()?;
+        let key = &*key;
         let entry = self.db.get().run(py, |db| db.get_at(&snapshot, CfId::DEFAULT, key, Version::MAX))?;
         or_key_error(py, entry.map(|entry| entry.value), key)
     }

@@ -38,7 +38,9 @@ impl Transaction {
     }
 
     fn __getitem__<'py>(&mut self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        let (access, transaction, key) = (self.db.get().access()?, self.open()?, &*key);
+        let access = self.db.get().access()?;
+        let transaction = self.open()?;
+        let key = &*key;
         or_key_error(py, access.detach(py, || transaction.get(CfId::DEFAULT, key)).map_err(raise)?, key)
     }
 

@@ -56,7 +56,8 @@ pub fn decode(mut stored: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Encodes the first [`STORED_MAX`] distinct, valid prefixes.
 pub fn encode<'a>(prefixes: impl Iterator<Item = &'a [u8]>) -> Bytes {
-    let (mut stored, mut count) = (Vec::<u8>::new(), 0);
+    let mut stored = Vec::<u8>::new();
+    let mut count = 0;
     for prefix in prefixes.filter(|prefix| (1..=PREFIX_BYTES_MAX).contains(&prefix.len())) {
         if count < STORED_MAX && decode(&stored).all(|known| known != prefix) {
             stored.push(prefix.len() as u8);
@@ -113,7 +114,8 @@ impl Detector {
         if low == high {
             return;
         }
-        let (low, high) = (attached::owner(low), attached::owner(high));
+        let low = attached::owner(low);
+        let high = attached::owner(high);
         let prefix = common_prefix(low, high);
         if low == high || prefix.is_empty() {
             return;

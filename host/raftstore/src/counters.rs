@@ -88,7 +88,8 @@ pub(crate) fn recount<V: Vfs, I: MemIndex>(
     for (lower, upper) in Selection::ALL_KEYS.ranges(&region.start, &region.end) {
         let options =
             IterOptions { lower: Some(lower), upper: Some(upper), no_cache: true, ..Default::default() };
-        let (cf, mut other_rows) = (options.cf, 0);
+        let cf = options.cf;
+        let mut other_rows = 0;
         let mut iter = db.iter_at_version(Some(&snapshot), options, Version::MAX)?;
         iter.rewind()?;
         while let (Some(key), Some(Version(version)), Some(meta)) = (iter.key(), iter.version(), iter.meta())
@@ -105,7 +106,8 @@ pub(crate) fn recount<V: Vfs, I: MemIndex>(
                 }
                 continue;
             };
-            (other_rows, found.newest) = (0, found.newest.max(version));
+            other_rows = 0;
+            found.newest = found.newest.max(version);
             if Tombstones(&state.tombstones).deleted_at(key, version, 0).is_none() {
                 // Of a string, only the length matters.
                 let len = iter.value_len()? as usize;

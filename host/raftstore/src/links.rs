@@ -26,7 +26,8 @@ const LENGTH_BYTES: usize = 2;
 
 /// Encodes a link. Keys beyond [`SECONDARIES_BYTES_MAX`] are replaced by one empty key.
 pub(crate) fn encode(commit: u64, keys: &[Bytes]) -> Vec<u8> {
-    let (mut row, mut is_cut) = (Vec::new(), false);
+    let mut row = Vec::new();
+    let mut is_cut = false;
     encode_outcome(Some(commit), &mut row);
     for key in keys {
         let fits = row.len() + LENGTH_BYTES + key.len() <= STATUS_BYTES + SECONDARIES_BYTES_MAX;
@@ -52,7 +53,8 @@ pub(crate) fn encode(commit: u64, keys: &[Bytes]) -> Vec<u8> {
 pub fn decode(row: &[u8]) -> Result<(u64, Vec<&[u8]>)> {
     let parse = || {
         let (status, mut rest) = row.split_at_checked(STATUS_BYTES)?;
-        let (commit, mut keys) = (decode_outcome(status).ok()??, Vec::new());
+        let commit = decode_outcome(status).ok()??;
+        let mut keys = Vec::new();
         while !rest.is_empty() {
             let (length, tail) = rest.split_first_chunk()?;
             let (key, tail) = tail.split_at_checked(u16::from_le_bytes(*length).into())?;

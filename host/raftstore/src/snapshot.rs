@@ -55,7 +55,8 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
     /// Returns the engine's error if reading the replica's state fails.
     pub fn new(db: &Db<V, I>, peer: u64) -> Result<Option<Self>> {
         let snapshot = db.snapshot()?;
-        let (state, applied) = (rows::state_at(db, &snapshot, peer)?, rows::applied_at(db, &snapshot, peer)?);
+        let state = rows::state_at(db, &snapshot, peer)?;
+        let applied = rows::applied_at(db, &snapshot, peer)?;
         let Some(head) = state
             .zip(applied)
             .map(|(state, applied)| SnapshotHead { state: Some(state), applied: Some(applied) })
@@ -102,7 +103,8 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
         }
         for key in [rows::COUNTERS_WANTED, region.id].map(rows::counters_key) {
             if let Some(row) = self.db.get_at(&self.snapshot, rows::FAMILY, &key, Version::MAX)? {
-                let (key, value) = (key.to_vec().into(), row.value.into_vec().into());
+                let key = key.to_vec().into();
+                let value = row.value.into_vec().into();
                 let entry = SnapshotEntry {
                     family: FAMILIES.len() as u32,
                     key,
@@ -158,8 +160,10 @@ impl<V: Vfs> Receive<V> {
     /// # Errors
     /// [`Error::Io`] if the file cannot be created.
     pub fn new<I: MemIndex>(db: &Db<V, I>, peer: u64, file: u64) -> Result<Self> {
-        let (fs, dir) = (db.engine().fs().clone(), db.engine().dir().to_owned());
-        let (folder, path) = (folder(db), path(db, peer, file));
+        let fs = db.engine().fs().clone();
+        let dir = db.engine().dir().to_owned();
+        let folder = folder(db);
+        let path = path(db, peer, file);
         let part = format!("{path}.part");
         fs.create_dir_all(&folder).map_err(|e| Error::io("create", &folder, e))?;
         let _ = fs.unlink(&part);
@@ -277,7 +281,8 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
     /// fails.
     pub fn run(&self) -> Result<(PeerState, AppliedState)> {
         let peer = self.old.peer.as_ref().map_or(0, |peer| peer.id);
-        let (fs, path) = (self.db.engine().fs().clone(), path(&self.db, peer, self.file));
+        let fs = self.db.engine().fs().clone();
+        let path = path(&self.db, peer, self.file);
         let file = fs.open(&path, OpenMode::Read).map_err(|e| Error::io("open", &path, e))?;
         let end = file.size().map_err(|e| Error::io("size", &path, e))?;
         let frames = || Frames { file: &file, path: &path, at: 0, end };
@@ -378,7 +383,8 @@ fn push(batch: &mut WriteBatch, entry: &SnapshotEntry) -> Option<Result<()>> {
     let is_counters =
         entry.family as usize == FAMILIES.len() && entry.key.first() == rows::counters_key(0).first();
     let cf = if is_counters { rows::FAMILY } else { *FAMILIES.get(entry.family as usize)? };
-    let (key, meta) = (KeyRef::new(cf, &entry.key), u8::try_from(entry.meta).ok()?);
+    let key = KeyRef::new(cf, &entry.key);
+    let meta = u8::try_from(entry.meta).ok()?;
     let version = Version(entry.version);
     Some(batch.push(&Op { kind: Kind::Put, key, version, meta, expires_at: NEVER, value: &entry.value }))
 }
@@ -411,7 +417,8 @@ pub fn sweep_unused<V: Vfs, I: MemIndex>(db: &Db<V, I>, busy: &[u64], before: &[
 /// # Errors
 /// [`Error::Io`] if a file cannot be removed.
 pub fn sweep<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<()> {
-    let (fs, folder) = (db.engine().fs(), folder(db));
+    let fs = db.engine().fs();
+    let folder = folder(db);
     let Ok(names) = fs.list(&folder) else { return Ok(()) };
     for entry in names {
         let path = join(&folder, &entry.name);

@@ -88,7 +88,8 @@ impl Server for ServerHost<'_> {
         session: &mut Session,
         in_exec: bool,
     ) -> Answer<Reply> {
-        let (command, state) = (self.state.table.entry(spec).command, &mut *self.state);
+        let command = self.state.table.entry(spec).command;
+        let state = &mut *self.state;
         let of_script = session.in_script.then(|| state.script_client(self.client, db, session.protocol));
         let client = of_script.as_ref().unwrap_or(self.client);
         // An earlier `SELECT` in this transaction reaches the client only at the commit, so apply it temporarily.
@@ -97,7 +98,8 @@ impl Server for ServerHost<'_> {
             (command.handler)(&mut Call { args, command, db, keys, state, client, in_exec, ready: None });
         if let Some(own_db) = own_db {
             client.borrow_mut().db = own_db;
-            (session.protocol, session.settings) = (client.borrow().protocol, state.data_settings());
+            session.protocol = client.borrow().protocol;
+            session.settings = state.data_settings();
         }
         result
     }

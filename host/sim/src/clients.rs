@@ -102,7 +102,8 @@ impl Net for SimNet {
         let (sender, receiver) = oneshot::channel();
         let _timer = {
             let mut shared = self.shared();
-            let (at, count) = (shared.now.saturating_add(ms.max(1)), shared.count);
+            let at = shared.now.saturating_add(ms.max(1));
+            let count = shared.count;
             shared.count += 1;
             shared.timers.insert((at, count), sender);
             Timer(self, (at, count))

@@ -151,8 +151,8 @@ impl Node {
         // Not the shared `TestDb`: `World::store` publicly returns a store on `MemFs`.
         let db: Db<MemFs, BuiltinIndex> = Db::open_on(self.fs.clone(), options)?;
         db.client_keys();
-        let (address, zone) =
-            (self.address(), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
+        let address = self.address();
+        let zone = world.zones.get(self.id as usize - 1).cloned().unwrap_or_default();
         let options = StoreOptions {
             id: if self.is_unnamed { 0 } else { self.id },
             address,
@@ -226,8 +226,12 @@ impl Node {
         self.store = None;
         self.fs = fs;
         self.inbox.clear();
-        (self.written, self.is_in_turn, self.has_timer, self.is_terminated) = (None, false, false, false);
-        (self.paused, self.frozen_since) = (false, None);
+        self.written = None;
+        self.is_in_turn = false;
+        self.has_timer = false;
+        self.is_terminated = false;
+        self.paused = false;
+        self.frozen_since = None;
     }
 
     /// Kills the store process. Written data survives, synced or not.
@@ -238,7 +242,9 @@ impl Node {
     /// Schedules a power failure after `changes` more disk operations, which may be in the middle of a step of the
     /// store.
     pub(crate) fn power_cut_within(&mut self, changes: u64, seed: u64) {
-        let (fs, crash, left) = (self.fs.clone(), self.crash.clone(), AtomicU64::new(changes));
+        let fs = self.fs.clone();
+        let crash = self.crash.clone();
+        let left = AtomicU64::new(changes);
         self.fs.set_call_hook(Box::new(move |_, _, _| {
             if left.fetch_sub(1, Ordering::Relaxed) == 1 {
                 crash.get_or_init(|| fs.crash_clone(seed, CrashMode::Posix, CrashImage::Random));

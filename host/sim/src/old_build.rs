@@ -17,7 +17,8 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
         }
     }
     batch.beat.iter_mut().for_each(|beat| (beat.settings, beat.stopping) = (None, false));
-    (batch.log_offset, batch.echoed_log_offset) = (0, 0);
+    batch.log_offset = 0;
+    batch.echoed_log_offset = 0;
     batch.beat.iter_mut().for_each(|beat| (beat.heard, beat.links, beat.lacks_links) = Default::default());
     if level >= 4 {
         return;
@@ -26,7 +27,8 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
     if level >= 3 {
         return;
     }
-    (batch.from_mark, batch.to_mark) = (None, None);
+    batch.from_mark = None;
+    batch.to_mark = None;
     batch.messages.iter_mut().flat_map(|message| &mut message.message).for_each(|raft| raft.everywhere = 0);
     if level >= 2 {
         return batch.beat.iter_mut().for_each(|beat| (beat.brief, beat.knows_all) = (false, false));
@@ -55,9 +57,13 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
 
 /// Clears the fields and commands of a client request that builds below cluster version 5 do not know.
 pub(crate) fn strip_request(request: &mut Request) {
-    (request.shared_version, request.under_version, request.lease) = (None, None, 0);
-    (request.with_details, request.uses_reserve) = (false, false);
-    (request.take_timestamps, request.run_at) = (0, 0);
+    request.shared_version = None;
+    request.under_version = None;
+    request.lease = 0;
+    request.with_details = false;
+    request.uses_reserve = false;
+    request.take_timestamps = 0;
+    request.run_at = 0;
     match &mut request.command {
         Some(Command::Scan(scan)) => scan.locks_of = 0,
         Some(

@@ -31,7 +31,8 @@ fn rows(
     count: usize,
 ) -> Result<Vec<Row>, String> {
     let read = || {
-        let (snapshot, mut rows) = (db.snapshot()?, Vec::new());
+        let snapshot = db.snapshot()?;
+        let mut rows = Vec::new();
         for family in families {
             for row in db.versions(&snapshot, *family, start, (!end.is_empty()).then_some(end))?.take(count) {
                 let row = row?;
@@ -63,7 +64,9 @@ pub(crate) fn describe(world: &World) -> String {
     let mut lines = String::new();
     for store in world.running() {
         for group in store.groups() {
-            let (raft, region, id) = (group.raft(), group.region(), store.info().id);
+            let raft = group.raft();
+            let region = group.region();
+            let id = store.info().id;
             let Region { id: number, start, end, version, members_version, .. } = region;
             let range = format!("{}..{}", start.escape_ascii(), end.escape_ascii());
             lines += &format!(
@@ -97,7 +100,8 @@ pub(crate) fn compare(world: &World) -> Result<(), String> {
             };
             let state = export.head().state.as_ref().filter(|state| state.installing == 0);
             let Some(region) = state.and_then(|state| state.region.as_ref()) else { continue };
-            let (id, index) = (store.info().id, export.head().applied.unwrap_or_default().index);
+            let id = store.info().id;
+            let index = export.head().applied.unwrap_or_default().index;
             if let Some(wrong) =
                 check_counters(store.db(), group.peer()).map_err(|error| error.to_string())?
             {
@@ -112,7 +116,9 @@ pub(crate) fn compare(world: &World) -> Result<(), String> {
                 continue;
             };
             if let Some(at) = (0..=rows.len()).find(|at| rows.get(*at) != theirs.get(*at)) {
-                let (region, row, their) = (region.id, shown(rows.get(at)), shown(theirs.get(at)));
+                let region = region.id;
+                let row = shown(rows.get(at));
+                let their = shown(theirs.get(at));
                 return Err(format!(
                     "region {region} at {index}: store {id} has ({row}), store {other} ({their})"
                 ));
@@ -182,7 +188,8 @@ pub(crate) fn leftovers(world: &World, is_swept: bool) -> Result<Option<String>,
     }
     let families: &[CfId] = if is_swept { &[CfId::WRITE, CfId::LOCK] } else { &[CfId::LOCK] };
     for store in world.running() {
-        let (id, db) = (store.info().id, store.db());
+        let id = store.info().id;
+        let db = store.db();
         if let Some(row) = rows(db, families, (&[0], &[]), 1)?.pop().or(stray_row(store)?) {
             return Ok(Some(format!("store {id} still has {}", shown(Some(&row)))));
         }

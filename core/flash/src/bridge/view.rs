@@ -30,7 +30,8 @@ fn file(name: String, len: usize) -> DirEntry {
 /// Folds the bytes of the segment.
 fn fold_log<T: Default>(files: &Files, name: &str, fold: fn(&mut T, &[u8])) -> IoResult<T> {
     with_enough_ram(files, &|limits| {
-        let (store, mut folded) = (open_on_volume(files, name, limits)?, T::default());
+        let store = open_on_volume(files, name, limits)?;
+        let mut folded = T::default();
         encode_log(&mut pairs(&*store, &[], None), &mut |bytes| fold(&mut folded, bytes))?;
         Ok(folded)
     })

@@ -133,7 +133,8 @@ impl BlockHeader {
             (self.journal_floor, 4),
             (self.is_importing.into(), 1),
         ];
-        let (mut bytes, mut at) = ([ERASED; CHUNK_BYTES], 0);
+        let mut bytes = [ERASED; CHUNK_BYTES];
+        let mut at = 0;
         for (field, len) in fields {
             bytes[at..at + len].copy_from_slice(&field.to_le_bytes()[..len]);
             at += len;

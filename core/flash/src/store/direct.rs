@@ -123,8 +123,8 @@ impl<F: NorFlash> FlashStore<F> {
             Ok(limits) => limits,
             Err(error) => return Err(Refused { error, chip: None, driver }),
         };
-        let (mut chip, mut pool) =
-            (Chip::new(driver, geometry, mode == Mode::MountMultiwrite), Pool::new(geometry.blocks));
+        let mut chip = Chip::new(driver, geometry, mode == Mode::MountMultiwrite);
+        let mut pool = Pool::new(geometry.blocks);
         let mut mount = || {
             if mode == Mode::Format {
                 erase_chip(&mut chip)?;

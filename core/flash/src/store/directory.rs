@@ -82,7 +82,8 @@ impl Shared<Volume> {
         }
         // ORDER: the files are stable before the store is erased.
         self.change(&mut Volume::commit)?;
-        let (id, blocks) = (store_id(name), self.lock().pool.blocks());
+        let id = store_id(name);
+        let blocks = self.lock().pool.blocks();
         for block in blocks {
             self.change(&mut |Volume { chip, pool, .. }| {
                 let mut header = read_header(chip, block)?;

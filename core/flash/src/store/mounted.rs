@@ -111,7 +111,8 @@ impl Mounted {
 
     /// Removes the files of an incomplete export, and the journal if nothing else needs it.
     pub fn abort_export(&mut self) -> Result<()> {
-        let (volume, name) = (&self.tree.flash.device, &self.name);
+        let volume = &self.tree.flash.device;
+        let name = &self.name;
         if !volume.lock().has_files() {
             return Ok(());
         }
@@ -142,7 +143,8 @@ impl Volume {
                 }
             }
             self.journal.header.blocks().iter().for_each(|block| self.pool.set(*block, AVOIDED));
-            (self.entries, self.journal) = (Vec::new(), Journal::default());
+            self.entries = Vec::new();
+            self.journal = Journal::default();
             self.journal.header.generation = self.pool.journal_floor;
         }
         is_unused
@@ -178,7 +180,8 @@ impl ImportTarget for Mounted {
 
     fn import(&mut self, source: &Source<'_>) -> Result<()> {
         let Some(low) = self.import_position()? else { return Ok(()) };
-        let (cause, buffers) = (Cell::new(None), self.tree.buffers);
+        let cause = Cell::new(None);
+        let buffers = self.tree.buffers;
         let checked: &super::pack::Source<'_> = &|start, visit| {
             let mut fits = true;
             let visited = source(start, &mut |key, value| {

@@ -99,13 +99,15 @@ impl<D: Device> Tree<D> {
 
     /// Fills the list of leaves, frees all other blocks of the store but those of its log, and gives that log's first block.
     fn load(&mut self) -> Outcome<Option<u16>> {
-        let (geometry, report) =
-            (self.flash.geometry, self.flash.device.with(|_, pool| (pool.corrected, pool.weak)));
+        let geometry = self.flash.geometry;
+        let report = self.flash.device.with(|_, pool| (pool.corrected, pool.weak));
         let found = self.flash.device.with(|_, pool| pool.count(STORE));
         let leaves_max = self.quota_blocks().max(found);
         let list_bytes = leaves_max * size_of::<Leaf>() + 2 * geometry.blocks;
         self.buffers = Buffers::new(self.limits, list_bytes, geometry.block_bytes);
-        let (mut is_garbage, mut candidates, mut logs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut is_garbage = Vec::new();
+        let mut candidates = Vec::new();
+        let mut logs = Vec::new();
         let load_bytes = list_bytes + geometry.blocks + found * size_of::<Candidate>() + 2048;
         if load_bytes.max(list_bytes + 4 * self.buffers.frame_bytes) > self.limits.heap_bytes {
             return Err(Fault::NoMemory);
@@ -171,7 +173,8 @@ impl<D: Device> Tree<D> {
         let Some(bounds) = intact(self.bounds(head))? else { return Ok(()) };
         let high = bounds.high.as_deref();
         let prefix = core::array::from_fn(|at| high.map_or(0xff, |high| high.get(at).copied().unwrap_or(0)));
-        let (mut from, mut to) = (0, candidates.len());
+        let mut from = 0;
+        let mut to = candidates.len();
         while from < to {
             let middle = from.midpoint(to);
             let (other_prefix, other) = candidates[middle];
@@ -196,7 +199,8 @@ impl<D: Device> Tree<D> {
 
     /// Goes down the key space. A complete leaf counts unless a newer one covers the end of its range.
     fn choose_leaves(&mut self, candidates: Vec<Candidate>) -> Outcome<()> {
-        let (mut above, mut newest) = (None::<(Vec<u8>, u32)>, 0);
+        let mut above = None::<(Vec<u8>, u32)>;
+        let mut newest = 0;
         for (_, head) in candidates.into_iter().rev() {
             let Some((header, bounds)) = intact(self.flash.header(head))?.zip(intact(self.bounds(head))?)
             else {
@@ -214,7 +218,8 @@ impl<D: Device> Tree<D> {
                 hidden.tail = Tail::Closed;
             }
             if header.seq > newest {
-                (newest, self.is_importing) = (header.seq, header.is_importing);
+                newest = header.seq;
+                self.is_importing = header.is_importing;
             }
             let segment = Segment { head, blocks: 0, end: 0 };
             self.leaves.push(Leaf { segment, live: UNMEASURED, tail: Tail::Blank, is_left_alone: false });
@@ -227,7 +232,8 @@ impl<D: Device> Tree<D> {
     fn settle(&mut self, log: Option<u16>) -> Outcome<()> {
         for leaf in &mut self.leaves {
             let (segment, tail, _) = self.flash.inspect(leaf.segment.head, self.buffers.frame_bytes)?;
-            (leaf.segment, leaf.tail) = (segment, leaf.tail.max(tail));
+            leaf.segment = segment;
+            leaf.tail = leaf.tail.max(tail);
         }
         let log = log.map(|head| self.flash.inspect(head, self.log_frame_bytes())).transpose()?;
         self.log = log.map(|(segment, ..)| segment);
@@ -286,7 +292,8 @@ impl<D: Device> Tree<D> {
         let ops = Ops { encoded, order: &order };
         self.is_replaying = true;
         self.apply(ops, self.blocks_needed(ops)?)?;
-        (self.is_half_done, self.is_replaying) = (false, false);
+        self.is_half_done = false;
+        self.is_replaying = false;
         self.append_to_log(&[])
     }
 }

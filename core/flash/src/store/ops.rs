@@ -20,7 +20,8 @@ pub(super) struct Ops<'a> {
 impl<'a> Ops<'a> {
     /// The `order` of a batch.
     pub fn sort(encoded: &'a [u8]) -> Outcome<Vec<u32>> {
-        let (mut order, mut all) = (Vec::new(), batch::Ops::new(encoded));
+        let mut order = Vec::new();
+        let mut all = batch::Ops::new(encoded);
         reserve(&mut order, batch::Ops::new(encoded).count(), usize::MAX)?;
         while let (at, Some(op)) = (all.offset() as u32, all.next()) {
             let key = op.map_err(|_| Fault::Damaged(0))?.key.user_key;
@@ -82,8 +83,11 @@ pub(super) const fn bounds_len(low: usize, high: usize) -> usize {
 /// Takes an op off `reader`: the shared length, the rest of the key, and the value. `None` if it is malformed.
 pub(super) fn parse<'a>(reader: &mut Reader<'a>) -> Option<(usize, Op<'a>)> {
     let mut number = || reader.varint_u32("").ok().map(|number| number as usize);
-    let (shared, rest, tag) = (number()?, number()?, number()?);
-    let (rest, value) = (reader.take(rest, "").ok()?, reader.take(tag.saturating_sub(1), "").ok()?);
+    let shared = number()?;
+    let rest = number()?;
+    let tag = number()?;
+    let rest = reader.take(rest, "").ok()?;
+    let value = reader.take(tag.saturating_sub(1), "").ok()?;
     Some((shared, (rest, (tag > 0).then_some(value))))
 }
 

@@ -87,7 +87,8 @@ impl<D: Device> Tree<D> {
         end: Option<&[u8]>,
         shape: Shape,
     ) -> Outcome<Cut> {
-        let (layout, mut framer) = (self.flash.layout, Framer::new(self.buffers.key_bytes)?);
+        let layout = self.flash.layout;
+        let mut framer = Framer::new(self.buffers.key_bytes)?;
         let high_min =
             if shape.is_join { self.find(low)?.1.or(end.map(copy).transpose()?) } else { Some(Vec::new()) };
         let high_bytes = end.map_or(0, <[u8]>::len).max(high_min.as_ref().map_or(0, Vec::len));
@@ -95,11 +96,14 @@ impl<D: Device> Tree<D> {
         let size = |bytes, key: &[u8]| {
             layout.marked(FRAME_BYTES + bounds_len(low.len(), high_bytes.max(key.len() + 1)) + bytes)
         };
-        let (mut bytes, mut data_bytes, mut high) = (0, 0, None);
+        let mut bytes = 0;
+        let mut data_bytes = 0;
+        let mut high = None;
         source(low, &mut |key, value| {
             let len = framer.peek(key, value).1;
             let more = bytes + len + if framer.body_bytes == 0 { FRAME_BYTES } else { 0 };
-            let (now, then) = (size(bytes, &framer.key), size(more, key));
+            let now = size(bytes, &framer.key);
+            let then = size(more, key);
             let capacity = now.next_multiple_of(layout.data_bytes);
             let is_full = (shape.cuts > 0 && now >= shape.bytes)
                 || (then > capacity && now >= capacity / 8 * shape.eighths);
@@ -108,7 +112,8 @@ impl<D: Device> Tree<D> {
                 return false;
             }
             framer.push(key, len);
-            (bytes, data_bytes) = (more, data_bytes + key.len() + value.len());
+            bytes = more;
+            data_bytes = data_bytes + key.len() + value.len();
             true
         })?;
         let high = high.or(end.map(copy)).transpose()?;
@@ -124,12 +129,15 @@ impl<D: Device> Tree<D> {
 
     /// The blocks that [`Tree::rewrite`] would write.
     pub(super) fn count_blocks(&self, range: &Range, ops: Ops<'_>, mut shape: Shape) -> Outcome<usize> {
-        let (mut low, end, mut blocks) = (copy(&range.low)?, range.high.as_deref(), 0);
+        let mut low = copy(&range.low)?;
+        let end = range.high.as_deref();
+        let mut blocks = 0;
         loop {
             let cut = self.cut(&|start, visit| self.each(start, end, ops, visit), &low, end, shape)?;
             blocks += self.flash.layout.blocks_for(self.flash.layout.marked(cut.bytes));
             let Some(high) = cut.high.filter(|high| Some(&high[..]) != end) else { return Ok(blocks) };
-            (low, shape.cuts) = (high, shape.cuts.saturating_sub(1));
+            low = high;
+            shape.cuts = shape.cuts.saturating_sub(1);
         }
     }
 
@@ -141,7 +149,8 @@ impl<D: Device> Tree<D> {
         mut shape: Shape,
         prefer: Prefer,
     ) -> Outcome<()> {
-        let (mut low, end) = (copy(&range.low)?, range.high.as_deref());
+        let mut low = copy(&range.low)?;
+        let end = range.high.as_deref();
         loop {
             let source: &Source<'_> = &|start, visit| self.each(start, end, ops, visit);
             let cut = self.cut(source, &low, end, shape)?;
@@ -151,7 +160,8 @@ impl<D: Device> Tree<D> {
             self.is_half_done |= !ops.order.is_empty();
             self.install(segment, &low, cut.high.as_deref())?;
             let Some(high) = cut.high.filter(|high| Some(&high[..]) != end) else { return Ok(()) };
-            (low, shape.cuts) = (high, shape.cuts.saturating_sub(1));
+            low = high;
+            shape.cuts = shape.cuts.saturating_sub(1);
         }
     }
 
@@ -167,7 +177,8 @@ impl<D: Device> Tree<D> {
     }
 
     fn write_leaf(&self, source: &Source<'_>, low: &[u8], cut: &Cut, prefer: Prefer) -> Outcome<Segment> {
-        let (mut framer, mut body) = (Framer::new(self.buffers.key_bytes)?, Vec::new());
+        let mut framer = Framer::new(self.buffers.key_bytes)?;
+        let mut body = Vec::new();
         reserve(&mut body, BODY_BYTES, BODY_BYTES)?;
         self.write_segment(Kind::Leaf, cut.bytes, 0, prefer, &mut |writer| {
             let high = cut.high.as_deref();
@@ -210,7 +221,8 @@ impl<D: Device> Tree<D> {
         prefer: Prefer,
         fill: &mut dyn FnMut(&mut Writer<'_, D>) -> Outcome<()>,
     ) -> Outcome<Segment> {
-        let (flash, end) = (&self.flash, self.flash.layout.marked(base_bytes));
+        let flash = &self.flash;
+        let end = self.flash.layout.marked(base_bytes);
         let header = BlockHeader {
             kind,
             seq: self.seq.checked_add(1).ok_or(Fault::NoSpace)?,

@@ -72,7 +72,8 @@ impl Page {
                 }
             }
         }
-        let (end, mut to) = (self.bytes.len(), at);
+        let end = self.bytes.len();
+        let mut to = at;
         self.bytes.resize(end + len, 0);
         self.bytes.copy_within(at..end, at + len);
         for part in [&(key.len() as u16).to_le_bytes()[..], &(value.len() as u32).to_le_bytes(), key, value] {

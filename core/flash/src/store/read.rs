@@ -16,7 +16,8 @@ type Replay<'a> = dyn FnMut(Outcome<Op<'_>>, bool) -> Outcome<bool> + 'a;
 impl<D: Device> Tree<D> {
     /// The range that a leaf was written for.
     pub(super) fn bounds(&self, head: u16) -> Outcome<Range> {
-        let (mut body, damaged) = (Vec::new(), self.flash.damaged(head, 0));
+        let mut body = Vec::new();
+        let damaged = self.flash.damaged(head, 0);
         let bytes_max = 2 * self.buffers.key_bytes + 16;
         let (_, true) = self.flash.frame(head, 0, usize::MAX, &mut body, bytes_max)? else {
             return Err(damaged);
@@ -42,12 +43,15 @@ impl<D: Device> Tree<D> {
 
     /// The first leaf that ends after `key`, with its bounds.
     pub(super) fn search(&self, key: &[u8]) -> Outcome<(usize, Option<Range>)> {
-        let (mut from, mut to, mut found) = (0, self.leaves.len(), None);
+        let mut from = 0;
+        let mut to = self.leaves.len();
+        let mut found = None;
         while from < to {
             let middle = from.midpoint(to);
             let bounds = self.bounds(self.leaves[middle].segment.head)?;
             if bounds.high.as_deref().is_none_or(|high| key < high) {
-                (to, found) = (middle, Some(bounds));
+                to = middle;
+                found = Some(bounds);
             } else {
                 from = middle + 1;
             }
@@ -65,19 +69,25 @@ impl<D: Device> Tree<D> {
 
     /// Replays a leaf from its oldest operation to its newest.
     fn replay(&self, leaf: Leaf, replay: &mut Replay<'_>) -> Outcome<()> {
-        let (flash, head, end) = (&self.flash, leaf.segment.head, leaf.segment.end as usize);
+        let flash = &self.flash;
+        let head = leaf.segment.head;
+        let end = leaf.segment.end as usize;
         let base_bytes = flash.header(head)?.base_bytes as usize;
-        let (mut body, mut key, mut at) = (Vec::new(), Vec::new(), 0);
+        let mut body = Vec::new();
+        let mut key = Vec::new();
+        let mut at = 0;
         reserve(&mut key, self.buffers.key_bytes, usize::MAX)?;
         while at < end {
-            let (is_base, damaged) = (at < base_bytes, flash.damaged(head, at));
+            let is_base = at < base_bytes;
+            let damaged = flash.damaged(head, at);
             let limit = if is_base { base_bytes } else { end };
             let (mut len, is_intact) = match flash.frame(head, at, limit, &mut body, self.buffers.frame_bytes)
             {
                 Err(Fault::Damaged(_)) => (limit - at, false),
                 other => other?,
             };
-            let (mut reader, mut goes_on) = (Reader::new(&body), is_intact || replay(Err(damaged), is_base)?);
+            let mut reader = Reader::new(&body);
+            let mut goes_on = is_intact || replay(Err(damaged), is_base)?;
             key.clear();
             // The first frame has the bounds.
             while is_intact && at > 0 && !reader.is_empty() && (goes_on || !is_base) {
@@ -132,7 +142,8 @@ impl<D: Device> Tree<D> {
             Some(end) if high.as_deref().is_none_or(|high| end < high) => Some(copy(end)?),
             _ => high,
         };
-        let (mut page, mut damage) = (Page::new(self.buffers.page_bytes, limit)?, Ok(()));
+        let mut page = Page::new(self.buffers.page_bytes, limit)?;
+        let mut damage = Ok(());
         self.replay(self.leaves[index], &mut |op, is_base| {
             let op = match op {
                 Err(damaged) if is_base => {
@@ -171,7 +182,8 @@ impl<D: Device> Tree<D> {
     ) -> Outcome<()> {
         let mut next = Some(copy(start)?);
         while let Some(start) = next {
-            let (page, mut at) = (self.page(&start, end, ops)?, 0);
+            let page = self.page(&start, end, ops)?;
+            let mut at = 0;
             while let Some((key, value, len)) = entry(&page.bytes[at..]) {
                 if !visit(key, value) {
                     return Ok(());
@@ -190,7 +202,8 @@ impl<D: Device> Tree<D> {
                 cursor.at += len;
                 return pair.inspect_err(|_| *cursor = Cursor::default());
             }
-            (cursor.page, cursor.at) = (Vec::new(), 0);
+            cursor.page = Vec::new();
+            cursor.at = 0;
             let end = cursor.end.as_deref();
             let Some(start) = cursor.next.take().filter(|start| end.is_none_or(|end| &start[..] < end))
             else {
@@ -198,7 +211,8 @@ impl<D: Device> Tree<D> {
             };
             self.check_readable()?;
             let page = self.page(&start, end, Ops::default())?;
-            (cursor.page, cursor.next) = (page.bytes, page.limit);
+            cursor.page = page.bytes;
+            cursor.next = page.limit;
         }
     }
 }

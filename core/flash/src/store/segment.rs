@@ -117,7 +117,8 @@ impl<D: Device> Flash<D> {
             return Ok(head);
         }
         let first = self.header(head)?;
-        let (mut block, mut header) = (head, first);
+        let mut block = head;
+        let mut header = first;
         for _ in 0..index {
             block = header.next;
             header = self.header(block)?;
@@ -141,7 +142,8 @@ impl<D: Device> Flash<D> {
             if !self.device.with(|chip, _| chip.try_read(block, offset, piece))? {
                 return Ok(false);
             }
-            (at, buf) = (at + piece.len(), rest);
+            at += piece.len();
+            buf = rest;
         }
         Ok(true)
     }
@@ -199,7 +201,9 @@ impl<D: Device> Flash<D> {
 
     /// Checks a frame without a buffer for it.
     fn is_intact(&self, head: u16, at: usize, len: usize) -> Outcome<bool> {
-        let (mut piece, mut stored, mut crc) = ([0; 64], [0; 4], self.address(head, at));
+        let mut piece = [0; 64];
+        let mut stored = [0; 4];
+        let mut crc = self.address(head, at);
         for done in (0..len).step_by(piece.len()) {
             let piece = &mut piece[..(len - done).min(64)];
             if !self.read(head, at + FRAME_HEAD_BYTES + done, piece)? {
@@ -213,7 +217,9 @@ impl<D: Device> Flash<D> {
 
     /// Was the base completed? Erases one that was not, since its mark may not read as blank later.
     pub fn is_complete(&self, head: u16, header: &BlockHeader, frame_bytes_max: usize) -> Outcome<bool> {
-        let (end, mut at, mut body) = (header.base_bytes as usize, 0, Vec::new());
+        let end = header.base_bytes as usize;
+        let mut at = 0;
+        let mut body = Vec::new();
         match self.mark(head, end.next_multiple_of(self.layout.unit))? {
             Mark::Whole => return Ok(true),
             Mark::Blank => {
@@ -234,9 +240,12 @@ impl<D: Device> Flash<D> {
 
     /// Finds the end of a complete segment. Also gives the position of its last appended frame, or 0.
     pub fn inspect(&self, head: u16, frame_bytes_max: usize) -> Outcome<(Segment, Tail, usize)> {
-        let ((header, is_flipped), layout) = (self.read_header(head)?, self.layout);
+        let (header, is_flipped) = self.read_header(head)?;
+        let layout = self.layout;
         let capacity = usize::from(header.segment_blocks) * layout.data_bytes;
-        let (mut at, mut last, mut tail) = (layout.marked(header.base_bytes as usize), 0, Tail::Blank);
+        let mut at = layout.marked(header.base_bytes as usize);
+        let mut last = 0;
+        let mut tail = Tail::Blank;
         if is_flipped {
             self.device.with(|chip, pool| pool.corrected = Some(chip.address(head, 0)));
         }
@@ -255,7 +264,8 @@ impl<D: Device> Flash<D> {
                 }
                 _ => break,
             }
-            (last, at) = (at, next);
+            last = at;
+            at = next;
         }
         if !self.is_blank(head, at, capacity.min(at + 16))? {
             tail = if self.has_mark(head, at, capacity)? { Tail::Lost } else { Tail::Closed };
@@ -295,7 +305,8 @@ impl<D: Device> Flash<D> {
         for (index, &block) in blocks.iter().enumerate() {
             header.next = blocks[(index + 1) % count];
             self.device.with(|chip, pool| {
-                (header.erases, header.erases_min) = (pool.erase_count(block), pool.wear_min);
+                header.erases = pool.erase_count(block);
+                header.erases_min = pool.wear_min;
                 header.journal_floor = pool.journal_floor;
                 chip.program(block, 0, &header.encode(self.geometry, block)[..self.layout.data_at])
             })?;
@@ -306,7 +317,8 @@ impl<D: Device> Flash<D> {
 
     /// Frees a segment whose successor is durable. The marks keep it from standing in for that one after damage.
     pub fn retire(&self, segment: Segment) -> Outcome<()> {
-        let (at, unit) = (self.layout.retired_at(), self.layout.unit);
+        let at = self.layout.retired_at();
+        let unit = self.layout.unit;
         let mut mark = [ERASED; CHUNK_BYTES];
         mark[..MARK.len()].copy_from_slice(&MARK);
         for index in (0..segment.blocks.into()).rev() {
@@ -357,7 +369,8 @@ impl<D: Device> Writer<'_, D> {
             let limit = CHUNK_BYTES.min(data_bytes - self.at % data_bytes);
             let (piece, rest) = bytes.split_at(bytes.len().min(limit - self.len));
             self.chunk[self.len..][..piece.len()].copy_from_slice(piece);
-            (self.len, bytes) = (self.len + piece.len(), rest);
+            self.len += piece.len();
+            bytes = rest;
             if self.len == limit {
                 self.flush();
             }
@@ -369,7 +382,8 @@ impl<D: Device> Writer<'_, D> {
     }
 
     fn flush(&mut self) {
-        let (flash, len) = (self.flash, self.len.next_multiple_of(self.flash.layout.unit));
+        let flash = self.flash;
+        let len = self.len.next_multiple_of(self.flash.layout.unit);
         self.chunk[self.len..len].fill(ERASED);
         if self.at + len > self.end {
             self.outcome = self.outcome.and(Err(flash.damaged(self.head, self.at)));
@@ -379,7 +393,8 @@ impl<D: Device> Writer<'_, D> {
                 Ok(flash.device.with(|chip, _| chip.program(block, offset, &self.chunk[..len]))?)
             });
         }
-        (self.at, self.len) = (self.at + len, 0);
+        self.at += len;
+        self.len = 0;
     }
 
     /// Makes the frames durable. They must fill the range: their source may have read differently than when it was measured.

@@ -163,7 +163,8 @@ impl<D: Device> Tree<D> {
         let pairs = self.leaves.len().saturating_sub(1);
         for _ in 0..PROBES.min(pairs) {
             let first = self.probe % pairs;
-            let (mut last, mut sum) = (first, self.live(first)?);
+            let mut last = first;
+            let mut sum = self.live(first)?;
             while last < pairs && (last == first || sum == 0) && last - first < EMPTY_LEAVES_MAX {
                 last += 1;
                 sum += self.live(last)?;
@@ -182,7 +183,9 @@ impl<D: Device> Tree<D> {
         for count in 1..=JOIN_LEAVES_MAX.min(self.leaves.len()) {
             let starts = self.leaves.len() - count + 1;
             for step in 0..starts {
-                let (first, mut live, mut blocks) = ((self.probe + step) % starts, 0, 0);
+                let first = (self.probe + step) % starts;
+                let mut live = 0;
+                let mut blocks = 0;
                 for index in first..first + count {
                     blocks += usize::from(self.leaves[index].segment.blocks);
                     live += if count == 1 && blocks == 1 { 1 } else { self.live(index)? };

@@ -65,7 +65,8 @@ impl<D: Device> Tree<D> {
             return Err(Fault::NoMemory);
         }
         let order = Ops::sort(encoded)?;
-        let (ops, leaves) = (Ops { encoded, order: &order }, self.leaves.len());
+        let ops = Ops { encoded, order: &order };
+        let leaves = self.leaves.len();
         match self.first_group(ops)? {
             None => return Ok(()),
             Some((index, group, rest)) if rest.order.is_empty() && self.append(index, group)? => {
@@ -100,8 +101,10 @@ impl<D: Device> Tree<D> {
 
     /// The length of the body, if `ops` can be appended to a leaf.
     fn appendable(&self, index: usize, ops: Ops<'_>) -> Outcome<Option<usize>> {
-        let (leaf, len) = (self.leaves[index], ops.iter().map(|op| stored_len(0, op)).sum::<usize>());
-        let (at, bytes) = (leaf.segment.end as usize, self.flash.layout.marked(len + FRAME_BYTES));
+        let leaf = self.leaves[index];
+        let len = ops.iter().map(|op| stored_len(0, op)).sum::<usize>();
+        let at = leaf.segment.end as usize;
+        let bytes = self.flash.layout.marked(len + FRAME_BYTES);
         let fits = leaf.tail == Tail::Blank
             && (ops.order.len() == 1 || len <= GROUP_BYTES_MAX)
             && bytes <= self.flash.room(leaf.segment)
@@ -113,13 +116,16 @@ impl<D: Device> Tree<D> {
     fn append(&mut self, index: usize, ops: Ops<'_>) -> Outcome<bool> {
         let Some(len) = self.appendable(index, ops)? else { return Ok(false) };
         let leaf = &mut self.leaves[index];
-        let (at, bytes) = (leaf.segment.end as usize, self.flash.layout.marked(len + FRAME_BYTES));
+        let at = leaf.segment.end as usize;
+        let bytes = self.flash.layout.marked(len + FRAME_BYTES);
         let mut writer = self.flash.writer(leaf.segment.head, at, at + bytes);
         writer.begin_frame(len);
         ops.iter().for_each(|op| store(0, op, &mut |bytes| writer.put(bytes)));
         writer.end_frame();
         writer.commit().inspect_err(|fault| self.failure = Some(*fault))?;
-        (leaf.segment.end, leaf.live, leaf.is_left_alone) = ((at + bytes) as u32, UNMEASURED, false);
+        leaf.segment.end = (at + bytes) as u32;
+        leaf.live = UNMEASURED;
+        leaf.is_left_alone = false;
         self.append_bytes = self.append_bytes.max(bytes);
         if ops.iter().any(|(_, value)| value.is_none()) {
             self.probe = index.saturating_sub(2);
@@ -129,9 +135,12 @@ impl<D: Device> Tree<D> {
 
     /// A split is planned if one leaf would have less than `room`, or less than a quarter of a block.
     pub(super) fn plan(&self, index: usize, ops: Ops<'_>, room: usize) -> Outcome<Plan> {
-        let (range, layout) = (self.range(index)?, self.flash.layout);
-        let (whole, blocks) = (self.measure(&range, ops)?, usize::from(self.leaves[index].segment.blocks));
-        let (bytes, comfortable) = (layout.marked(whole.bytes), layout.data_bytes / 4 * 3);
+        let range = self.range(index)?;
+        let layout = self.flash.layout;
+        let whole = self.measure(&range, ops)?;
+        let blocks = usize::from(self.leaves[index].segment.blocks);
+        let bytes = layout.marked(whole.bytes);
+        let comfortable = layout.data_bytes / 4 * 3;
         if bytes <= comfortable && bytes + room <= layout.data_bytes {
             return Ok(Plan { range, bytes, split: None, must_split: false });
         }
@@ -151,7 +160,9 @@ impl<D: Device> Tree<D> {
 
     /// The blocks that `ops` cannot do without.
     pub(super) fn blocks_needed(&self, mut ops: Ops<'_>) -> Outcome<usize> {
-        let (mut needed, is_logged, data_bytes) = (0, ops.order.len() > 1, self.flash.layout.data_bytes);
+        let mut needed = 0;
+        let is_logged = ops.order.len() > 1;
+        let data_bytes = self.flash.layout.data_bytes;
         while let Some((index, group, rest)) = self.first_group(ops)? {
             let segment = self.leaves[index].segment;
             match self.appendable(index, group)? {
@@ -209,7 +220,8 @@ impl<D: Device> Tree<D> {
     }
 
     pub(super) fn append_to_log(&mut self, body: &[u8]) -> Outcome<()> {
-        let (bytes, room) = (self.flash.layout.marked(body.len() + FRAME_BYTES), self.room_after(body));
+        let bytes = self.flash.layout.marked(body.len() + FRAME_BYTES);
+        let room = self.room_after(body);
         if let Some(log) = &mut self.log
             && !self.is_log_sealed
             && let (at, true) = (log.end as usize, bytes + room <= self.flash.room(*log))
@@ -225,7 +237,8 @@ impl<D: Device> Tree<D> {
 
     /// Starts a new log with one frame.
     pub(super) fn replace_log(&mut self, body: &[u8], prefer: Prefer) -> Outcome<()> {
-        let (bytes, room) = (body.len() + FRAME_BYTES, self.room_after(body));
+        let bytes = body.len() + FRAME_BYTES;
+        let room = self.room_after(body);
         let log = self.write_segment(Kind::Log, bytes, room, prefer, &mut |writer| {
             put_frame(writer, body);
             Ok(())

@@ -49,7 +49,8 @@ pub(crate) struct AtClose<'a, T> {
 impl<'a, T: TableInfo> AtClose<'a, T> {
     pub(crate) fn pick(&self) -> Option<Choice> {
         // `garbage` accounts for values instead.
-        let (opts, busy) = (&PickOptions { value_weight: 0, ..*self.options }, &BusySet::new());
+        let opts = &PickOptions { value_weight: 0, ..*self.options };
+        let busy = &BusySet::new();
         let picker = Picker::new(self.version, busy, opts);
         let fits = |choice: &Choice| self.cost(choice) <= self.budget;
         (self
@@ -85,12 +86,15 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
 
     /// Estimates the bytes that compacting a table to the bottom would free. Assumes that each key replaces an older one.
     fn garbage(&self, source: &Source<'a, T>, found: u64) -> u64 {
-        let (table, meta, older) = (source.table, source.table.meta(), self.older(source));
+        let table = source.table;
+        let meta = source.table.meta();
+        let older = self.older(source);
         if older.is_empty() && meta.id >= self.first_new {
             return 0;
         }
         let of_older = |measure: fn(&T) -> u64| sum(older.iter().copied().map(measure));
-        let (keys, older_bytes) = (meta.props.entries(), of_older(stored_bytes));
+        let keys = meta.props.entries();
+        let older_bytes = of_older(stored_bytes);
         // The replaced entries may be of the average size, of the size of the new ones, or large values.
         let mut replaced = share(older_bytes, keys, of_older(|t| t.meta().props.entries()))
             .max(stored_bytes(table).min(older_bytes));

@@ -244,7 +244,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let below = || self.version.levels()[usize::from(target)].overlapping(target, &range);
         let limit =
             sum(below().map(|table| table.meta().file_bytes)).min(self.opts.base_bytes) / LEVEL0_OVERLAP_MAX;
-        let (bytes, values) = (self.scores.level_bytes[0], self.scores.value_bytes[0]);
+        let bytes = self.scores.level_bytes[0];
+        let values = self.scores.value_bytes[0];
         if bytes > limit || bytes.saturating_add(values) > sum(below().map(stored_bytes)) / LEVEL0_OVERLAP_MAX
         {
             return None;
@@ -455,7 +456,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     }
 
     fn rewrite(&self, level_set: LevelSet, meta: &TableMeta, reason: Reason) -> Option<Choice> {
-        let (smallest, largest) = (meta.props.smallest.as_ref(), meta.props.largest.as_ref());
+        let smallest = meta.props.smallest.as_ref();
+        let largest = meta.props.largest.as_ref();
         if !self.busy.allows_move(level_set, level_set, smallest, largest) {
             return None;
         }

@@ -48,11 +48,13 @@ impl<'a, T: TableInfo> Picker<'a, T> {
                 if stays { garbage(tables[&input.id]).own() } else { garbage(tables[&input.id]).total() }
             };
             let metas: Vec<_> = inputs.iter().map(|input| tables[&input.id].meta()).collect();
-            let (gain, cost) = (sum(inputs.iter().map(gain)), self.cost(&metas, *to));
+            let gain = sum(inputs.iter().map(gain));
+            let cost = self.cost(&metas, *to);
             pays(gain, cost) && cost.saturating_sub(gain) <= self.output_bytes_max
         };
         self.version.sources().find_map(|source| {
-            let (meta, mut found) = (source.table.meta(), garbage(source.table));
+            let meta = source.table.meta();
+            let mut found = garbage(source.table);
             let is_sorted = source.level > 0 && !source.ingest;
             // Without deletes, a rewrite may drop nothing: a purge stays while an expiring value needs it.
             let has_deletes = meta.props.deletes + meta.props.range_deletes > 0;
@@ -95,7 +97,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     /// Even a few clustered tombstones slow scans. Compacts once scans have skipped as many entries as the compaction
     /// would read.
     fn skip_reason(&self, source: &Source<'a, T>, pressure: &Pressure) -> Option<Reason> {
-        let (meta, steps) = (source.table.meta(), source.table.skipped());
+        let meta = source.table.meta();
+        let steps = source.table.skipped();
         let has_deletes = meta.props.deletes + meta.props.range_deletes > 0;
         let has_expired = (1..=pressure.now_ms).contains(&meta.props.expiry_min);
         if steps < SKIPPED_MIN || !(has_deletes || has_expired) || !self.is_settled(source.table, pressure) {
@@ -109,7 +112,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     /// Takes a table down once scans have spent as much on seeks in it as its compaction would cost. A range that is
     /// scanned often thus becomes one sorted run, for at most twice the cost of the best choice.
     fn seek_reason(&self, source: &Source<'a, T>) -> Option<Reason> {
-        let (meta, seeks) = (source.table.meta(), source.table.extra_seeks());
+        let meta = source.table.meta();
+        let seeks = source.table.extra_seeks();
         if seeks < EXTRA_SEEKS_MIN || self.busy.holds(meta.id) {
             return None;
         }

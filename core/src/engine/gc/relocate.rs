@@ -50,7 +50,9 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
         is_gc_step: bool,
         is_cancelled: &'e dyn Fn() -> bool,
     ) -> Self {
-        let (view, mut table_bytes, mut live) = (engine.view(), 0u64, BTreeMap::<SegmentId, u64>::new());
+        let view = engine.view();
+        let mut table_bytes = 0u64;
+        let mut live = BTreeMap::<SegmentId, u64>::new();
         for source in
             inputs.iter().filter(|_| !candidates.is_empty()).filter_map(|input| view.tables.find(input.id))
         {
@@ -90,7 +92,8 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
 
 impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
     fn relocate(&mut self, key: KeyRef<'_>, version: Version, ptr: &ValuePtr) -> Result<Option<ValuePtr>> {
-        let (engine, from) = (self.engine, (ptr.bucket, ptr.segment));
+        let engine = self.engine;
+        let from = (ptr.bucket, ptr.segment);
         if !self.victims.contains(&from) {
             return Ok(None);
         }
@@ -123,7 +126,8 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
             read => read?,
         };
         self.uninstalled.get_or_insert_with(|| Uninstalled::new(engine));
-        let (bytes, hot) = (value.bytes.len() as u64, ptr.bucket < engine.options.value_log_hot_buckets);
+        let bytes = value.bytes.len() as u64;
+        let hot = ptr.bucket < engine.options.value_log_hot_buckets;
         engine.signals.collection_io(bytes);
         let moved = self
             .appender

@@ -102,7 +102,8 @@ impl<V: Vfs, I: MemIndex> ValueReuse<'_, V, I> {
             && ValuePtr::decode(&hit.value)
                 .is_ok_and(|ptr| !self.victims.contains(&(ptr.bucket, ptr.segment)));
         if !is_reusable {
-            let (bytes, count) = (batch.bytes() as u64, batch.len() as u64);
+            let bytes = batch.bytes() as u64;
+            let count = batch.len() as u64;
             if bytes > COPIED_BYTES_MAX {
                 return Err(Error::BatchTooLarge { bytes, count, limit: COPIED_BYTES_MAX });
             }

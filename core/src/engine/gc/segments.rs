@@ -109,7 +109,8 @@ impl<'e, V: Vfs, I: MemIndex> Segments<'e, V, I> {
     pub(crate) fn push_edits(&self, install: &Install<V>, durable: &[SegmentInfo], edits: &mut Vec<Edit>) {
         let state = install.manifest.state();
         for s in self.without_removed(install, durable) {
-            let (bucket, segment) = (s.bucket, s.segment);
+            let bucket = s.bucket;
+            let segment = s.segment;
             let known = state.vlog_segments.get(&(bucket, segment));
             // Collected before a crash. An open that truncates a torn tail skips cleanup; the next open deletes it.
             if known.is_none() && state.vlog_heads.get(&bucket).is_some_and(|head| segment <= *head) {

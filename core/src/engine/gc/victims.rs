@@ -118,7 +118,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if view.active.has_range_deletes() {
             return log_bytes;
         }
-        let (mut bytes, mut pointers) = (0u64, 0u64);
+        let mut bytes = 0u64;
+        let mut pointers = 0u64;
         for table in view.tables.tables() {
             bytes = bytes.saturating_add(table.value_bytes());
             pointers = pointers.saturating_add(table.meta().props.pointers);

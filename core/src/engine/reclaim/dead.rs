@@ -48,7 +48,8 @@ impl<V: Vfs> DeadTables<V> {
         let mut dead = Self { tables: BTreeMap::new(), dropped: Seq::ZERO, is_incomplete: false };
         let mut without_values = Vec::new();
         for source in tables.sources() {
-            let (table, props) = (source.table, &source.table.meta().props);
+            let table = source.table;
+            let props = &source.table.meta().props;
             if props.range_deletes > 0 {
                 dead.add_covered(tables, table, busy, oldest);
             }
@@ -85,7 +86,8 @@ impl<V: Vfs> DeadTables<V> {
 
     fn add_covered(&mut self, tables: &Tables<V>, above: &Table<V>, busy: &BusySet, oldest: Seq) {
         for Source { table, .. } in tables.sources_in(range_of(above.meta())) {
-            let (props, theirs) = (&table.meta().props, &above.meta().props);
+            let props = &table.meta().props;
+            let theirs = &above.meta().props;
             if props.seq_max >= theirs.seq_max
                 || props.smallest < theirs.smallest
                 || props.largest >= theirs.largest
@@ -112,7 +114,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             table.range_set()?;
         }
         let mut install = self.install.lock();
-        let (horizon, view) = (self.snapshots.horizon(&self.publisher), self.view());
+        let horizon = self.snapshots.horizon(&self.publisher);
+        let view = self.view();
         let oldest = horizon.seqs.first().copied().unwrap_or_default();
         let dead = DeadTables::find(&view.tables, &install.busy, &self.families(), oldest, horizon.cut_ms);
         if dead.tables.is_empty() {
@@ -120,7 +123,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         // ORDER: before the view changes, as in a merge, so that conflict checks know of the lost tombstones.
         self.watermarks.note_dropped(dead.dropped);
-        let (removed, mut edits) = (dead.tables.keys().copied().collect::<Vec<_>>(), Vec::new());
+        let removed = dead.tables.keys().copied().collect::<Vec<_>>();
+        let mut edits = Vec::new();
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
         let next =
             self.record_tree(&mut install, TreeChange { removed: &removed, added: Vec::new() }, edits, true)?;

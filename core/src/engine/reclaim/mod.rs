@@ -183,15 +183,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Whether the active memtable hides enough in the tables to pay for its flush. Looks up each sampled write once.
     pub(super) fn memtable_hides_much(&self, view: &View<V, I>) -> Result<bool> {
-        let (tables, sample) = (&*view.tables, view.active.sample());
+        let tables = &*view.tables;
+        let sample = view.active.sample();
         let full = (self.options.memtable_bytes as u64).min(self.space_share());
         let cost = (view.active.memory_bytes() as u64).max(full / FLUSH_SHARE);
         let needed = (cost / 100).saturating_mul(self.gain_percent()).max(1);
         if sum(tables.tables().map(stored_bytes)) < needed || self.leaves_garbage_to_writers() {
             return Ok(false);
         }
-        let (sampler, largest) =
-            (Sampler { tables, source: None, counts_overwrites: false }, EntryBytes::max_of(tables, 0).mean);
+        let sampler = Sampler { tables, source: None, counts_overwrites: false };
+        let largest = EntryBytes::max_of(tables, 0).mean;
         let (writes, since) = sample.take(self.published());
         let new_ranges: Vec<_> = view.active.with_ranges(|ranges| {
             ranges

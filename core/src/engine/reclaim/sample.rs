@@ -60,7 +60,8 @@ fn bytes_before<V: Vfs>(
     end: Option<&[u8]>,
     seq: Seq,
 ) -> Result<u64> {
-    let (mut cursor, mut bytes) = (table.cursor(UNCACHED), 0u64);
+    let mut cursor = table.cursor(UNCACHED);
+    let mut bytes = 0u64;
     for (block, weight) in strata(table.blocks_in(start, end)?, RANGE_BLOCKS) {
         cursor.visit_block(block, &mut |key, entry| {
             if entry.seq < seq
@@ -104,7 +105,8 @@ impl<V: Vfs> Sampler<'_, V> {
 
     /// The bytes that `write` hides, times its weight.
     pub(super) fn hidden_by_write(&self, write: &SampledWrite) -> Result<u64> {
-        let (key, mut old) = (write.key.as_ref(), 0u64);
+        let key = write.key.as_ref();
+        let mut old = 0u64;
         'tables: for Source { table, .. } in self.tables.sources_for_key(key).filter(|s| self.is_older(s)) {
             let mut cursor = table.cursor(UNCACHED);
             cursor.seek(key)?;
@@ -130,7 +132,8 @@ impl<V: Vfs> Sampler<'_, V> {
 
     /// The bytes that range deletes hide.
     pub(super) fn hidden_by_ranges(&self, ranges: &[Fragment]) -> Result<u64> {
-        let (mut sampled, mut bytes) = (strata(0..ranges.len(), RANGES).peekable(), 0u64);
+        let mut sampled = strata(0..ranges.len(), RANGES).peekable();
+        let mut bytes = 0u64;
         for (n, range) in ranges.iter().enumerate() {
             let weight = sampled.next_if(|(at, _)| *at == n).map(|(_, weight)| weight);
             bytes = bytes.saturating_add(self.hidden_by_range(range, weight)?);
@@ -140,8 +143,10 @@ impl<V: Vfs> Sampler<'_, V> {
 
     /// Tables that are only partly covered count `weight` times, or not at all.
     fn hidden_by_range(&self, range: &Fragment, weight: Option<u64>) -> Result<u64> {
-        let (seq, end) = (range.seqs.first().copied().unwrap_or_default(), KeyRef::new(range.cf, &range.end));
-        let (mut start, mut bytes) = (KeyRef::new(range.cf, &range.start), 0u64);
+        let seq = range.seqs.first().copied().unwrap_or_default();
+        let end = KeyRef::new(range.cf, &range.end);
+        let mut start = KeyRef::new(range.cf, &range.start);
+        let mut bytes = 0u64;
         for Source { table, .. } in self.tables.sources_in(start..=end).filter(|s| self.is_older(s)) {
             let props = &table.meta().props;
             if props.seq_max < seq && table.lies_in(start, Some(&range.end)) {
@@ -167,10 +172,15 @@ pub(super) fn survey<V: Vfs>(
     entry_bytes_max: u64,
     counts_overwrites: bool,
 ) -> Result<Survey> {
-    let (table, sampler) = (source.table, Sampler { tables, source: Some(source), counts_overwrites });
-    let (mut expiries, mut deletes, mut puts) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut cursor, mut hidden) = (table.cursor(UNCACHED), 0u64);
-    let (mut dropped, mut previous) = (0u64, None);
+    let table = source.table;
+    let sampler = Sampler { tables, source: Some(source), counts_overwrites };
+    let mut expiries = Vec::new();
+    let mut deletes = Vec::new();
+    let mut puts = Vec::new();
+    let mut cursor = table.cursor(UNCACHED);
+    let mut hidden = 0u64;
+    let mut dropped = 0u64;
+    let mut previous = None;
     let version_min = tables.tables().map(|table| table.meta().props.version_min).min();
     strata(0..table.blocks()?, TABLE_BLOCKS).try_for_each(|(block, _)| table.start_read(block..block + 1))?;
     for (block, weight) in strata(0..table.blocks()?, TABLE_BLOCKS) {

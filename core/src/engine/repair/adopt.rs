@@ -31,7 +31,8 @@ impl<V: Vfs> Survey<'_, V> {
     /// Reads and verifies a table that no manifest lists.
     fn read_unlisted(&self, id: TableId) -> Result<TableMeta> {
         let mut meta = TableMeta { id, ..Table::<V>::read_meta(self.fs, &table_path(self.dir, id))? };
-        let (db_id, seq) = (self.plan.work.state.db_id, meta.props.seq_max);
+        let db_id = self.plan.work.state.db_id;
+        let seq = meta.props.seq_max;
         let is_own = [db_id, repair_mark(db_id)]
             .map(|high| u128::from(high) << 64 | u128::from(id.0))
             .contains(&meta.props.uid);
@@ -100,7 +101,9 @@ impl<V: Vfs> Survey<'_, V> {
     pub(super) fn adopt_tables(&mut self, confirmed: Seq) -> Result<()> {
         let state = &self.plan.work.state;
         let newest = state.tables().map(|(_, _, meta)| meta.props.seq_max).max().unwrap_or_default();
-        let (flushed, next_id, mark) = (state.flushed_seq, state.next_file_id, repair_mark(state.db_id));
+        let flushed = state.flushed_seq;
+        let next_id = state.next_file_id;
+        let mark = repair_mark(state.db_id);
         // The output of a long compaction has a low number and old seqs, and may have replaced listed tables.
         let misses_tables = self.misses_tables()?;
         let mut adopted: Vec<Arc<TableMeta>> = Vec::new();
@@ -174,7 +177,8 @@ impl<V: Vfs> Survey<'_, V> {
             return Ok(tables.len());
         };
         // The newest logged seqs without a gap, and the logged seqs that no table can hold.
-        let (mut logged, mut missing) = (0..0, Vec::new());
+        let mut logged = 0..0;
+        let mut missing = Vec::new();
         let segments: BTreeSet<_> =
             list_segments(self.fs, self.dir)?.into_iter().map(|(b, s, _)| (b, s)).collect();
         read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, op, seq| {
@@ -192,7 +196,8 @@ impl<V: Vfs> Survey<'_, V> {
             Ok(())
         })?;
         // Where the list can be cut, with the last seq before the cut.
-        let (mut cuts, mut before) = (Vec::new(), listed);
+        let mut cuts = Vec::new();
+        let mut before = listed;
         for (at, meta) in tables.iter().enumerate() {
             if before < meta.props.seq_min
                 && logged.contains(&meta.props.seq_min.0)

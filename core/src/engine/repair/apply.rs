@@ -58,7 +58,8 @@ pub(super) struct Repair<'a, V: Vfs> {
 
 impl<V: Vfs> Repair<'_, V> {
     fn run(mut self, work: Work) -> Result<()> {
-        let (fs, dir) = (self.fs, self.dir);
+        let fs = self.fs;
+        let dir = self.dir;
         let mut state = work.state;
         let highest = tables_of(fs, dir)?.last().map_or(0, |(id, _)| id.0);
         self.next_table = state.next_file_id.max(highest.saturating_add(1));
@@ -183,7 +184,8 @@ impl<V: Vfs> Repair<'_, V> {
                 return Ok(());
             }
             if op.kind == Kind::RangeDelete {
-                let (start, end) = (op.key.user_key.to_vec(), op.value.to_vec());
+                let start = op.key.user_key.to_vec();
+                let end = op.value.to_vec();
                 if start < end {
                     ranges.push(RangeDelete { cf: op.key.cf, start, end, seq });
                 }
@@ -263,7 +265,8 @@ impl<V: Vfs> Repair<'_, V> {
 
     /// Replaces a segment by a copy with a right header.
     fn write_header(&self, db_id: u64, at: (u16, u32)) -> Result<()> {
-        let (fs, path) = (self.fs, self.values.path(at));
+        let fs = self.fs;
+        let path = self.values.path(at);
         let temporary = format!("{path}.tmp");
         match fs.unlink(&temporary) {
             Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io("unlink", &temporary, e)),

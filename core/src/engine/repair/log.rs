@@ -73,7 +73,10 @@ pub(super) fn read_log<V: Vfs>(
     let report = replay_read_only(fs, &wal_dir, config, from, &mut visit);
     taken?;
     match report {
-        Ok(report) => (log.durable_mark, log.cut) = (report.durable_mark, report.cut),
+        Ok(report) => {
+            log.durable_mark = report.durable_mark;
+            log.cut = report.cut;
+        }
         Err(error @ Error::Corrupt { .. }) => log.corruption = Some(error),
         Err(Error::Io { source, file, .. }) if source.kind == IoErrorKind::NotFound => {
             log.corruption = Some(Error::corrupt(file, 0, "the log is missing"));
@@ -86,7 +89,8 @@ pub(super) fn read_log<V: Vfs>(
 /// All operations of a batch, or none, and how many typed records it has.
 fn decode<'a>(record: &BatchLogRecord<'a>) -> Result<(Vec<Op<'a>>, u64)> {
     let malformed = |m| Error::malformed(alloc::format!("log record {}", record.start), 0, m);
-    let (mut ops, mut typed) = (Vec::new(), 0);
+    let mut ops = Vec::new();
+    let mut typed = 0;
     for section in record.sections() {
         let section = section.map_err(malformed)?;
         if section.kind == SECTION_BATCH {

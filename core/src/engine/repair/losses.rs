@@ -104,7 +104,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// I/O errors.
     pub fn forget_repair_losses(&self) -> Result<()> {
-        let (fs, path) = (self.fs(), join(self.dir(), FILE_NAME));
+        let fs = self.fs();
+        let path = join(self.dir(), FILE_NAME);
         match fs.unlink(&path) {
             Ok(()) => sync_parent(fs, &path).map(drop),
             Err(e) if e.kind == IoErrorKind::NotFound => Ok(()),

@@ -28,7 +28,8 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 fn groups_of(state: &ManifestState) -> Vec<Vec<Arc<TableMeta>>> {
     let mut tables: Vec<_> = state.tables().map(|(_, _, meta)| meta).collect();
     tables.sort_by_key(|meta| &meta.props.smallest);
-    let (mut groups, mut end) = (Vec::<Vec<_>>::new(), None);
+    let mut groups = Vec::<Vec<_>>::new();
+    let mut end = None;
     for meta in tables {
         match groups.last_mut().filter(|_| Some(&meta.props.smallest) <= end) {
             Some(group) => group.push(meta.clone()),
@@ -101,7 +102,8 @@ impl<V: Vfs> Repair<'_, V> {
         let deletes = tables.iter().map(|table| table.range_deletes()).collect::<Result<Vec<_>>>()?;
         let deletes = RangeSet::of(deletes.iter().flat_map(|deletes| deletes.iter()));
         let newest = group.iter().map(|meta| meta.props.seq_max).max().unwrap_or_default();
-        let (mut inputs, mut outputs) = (MergeCursor::new(runs_of(tables)), Vec::new());
+        let mut inputs = MergeCursor::new(runs_of(tables));
+        let mut outputs = Vec::new();
         inputs.seek_first()?;
         while inputs.valid() {
             let (id, mut output) = self.create(db_id, (Seq::ZERO, newest))?;

@@ -77,7 +77,8 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         rebuilt,
     };
     // Missing files mean that the torn tail lost more than the last, unfinished edit.
-    let (confirmed, recorded) = (survey.confirmed_seq()?, survey.plan.work.state.flushed_seq);
+    let confirmed = survey.confirmed_seq()?;
+    let recorded = survey.plan.work.state.flushed_seq;
     let floor = survey.plan.work.state.wal_floor;
     let has_released_log = floor != 0 && survey.whole_log()?.is_some_and(|log| log.floor > floor);
     let cut =
@@ -147,7 +148,8 @@ fn id_of_log<V: Vfs>(fs: &V, dir: &str) -> Result<Option<u64>> {
 fn id_of_tables<V: Vfs>(fs: &V, dir: &str) -> Result<Option<u64>> {
     for (id, _) in tables_of(fs, dir)? {
         if let Ok(meta) = Table::<V>::read_meta(fs, &table_path(dir, id)) {
-            let (high, low) = ((meta.props.uid >> 64) as u64, meta.props.uid as u64);
+            let high = (meta.props.uid >> 64) as u64;
+            let low = meta.props.uid as u64;
             if low == id.0 && high != 0 {
                 return Ok(Some(high));
             }
@@ -245,7 +247,8 @@ impl<V: Vfs> Survey<'_, V> {
 
     /// Plans a merge if the tables are in no valid order, as a repair by version 0.4.0 or earlier could leave them.
     fn check_order(&mut self) -> Result<()> {
-        let (dir, state) = (join(self.dir, TABLE_DIR), &self.plan.work.state);
+        let dir = join(self.dir, TABLE_DIR);
+        let state = &self.plan.work.state;
         let why = if self.plan.work.merges {
             "their order is lost".to_string()
         } else {
@@ -286,7 +289,8 @@ impl<V: Vfs> Survey<'_, V> {
             tables.iter().try_for_each(|meta| self.note_families(meta))?;
         }
         for Named { id, name, source } in self.families.name(&mut self.plan.work.state, salvaged) {
-            let (path, what) = (join(self.dir, "CURRENT"), format!("name column family {} {name}", id.0));
+            let path = join(self.dir, "CURRENT");
+            let what = format!("name column family {} {name}", id.0);
             match source {
                 Some(source) => self.step(path, format!("{what}: {source}"), ""),
                 None => self.step(path, what, "its name"),
@@ -384,7 +388,8 @@ impl<V: Vfs> Survey<'_, V> {
     fn drop_missing(&mut self, path: String, meta: &TableMeta) {
         let lost = format!("all of its {}", content(&meta.props));
         self.step(path, "leave it out: it is missing", lost);
-        let (first, last) = (meta.props.smallest.clone(), meta.props.largest.clone());
+        let first = meta.props.smallest.clone();
+        let last = meta.props.largest.clone();
         self.plan.work.losses.add(LostRange { first, last });
     }
 
@@ -397,7 +402,8 @@ impl<V: Vfs> Survey<'_, V> {
         cause: &Error,
     ) -> Result<()> {
         let mut lost = LostKeys::default();
-        let (values, losses) = (&mut self.values, &mut self.plan.work.losses);
+        let values = &mut self.values;
+        let losses = &mut self.plan.work.losses;
         let salvaged = salvage(self.fs, &path, meta, &mut |key, entry: &EntryRef<'_>| {
             if values.is_lost(key, entry)? {
                 lost.add(key, losses);
@@ -465,7 +471,8 @@ fn content(props: &TableProps) -> String {
         0 => String::new(),
         n => format!(" and {n} range deletes"),
     };
-    let (from, to) = (key_text(&props.smallest), key_text(&props.largest));
+    let from = key_text(&props.smallest);
+    let to = key_text(&props.largest);
     format!("{} entries{ranges}, keys {from} to {to}", props.entries())
 }
 

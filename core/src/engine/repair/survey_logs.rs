@@ -26,8 +26,12 @@ impl<V: Vfs> Survey<'_, V> {
             return Ok(());
         }
         let state = &self.plan.work.state;
-        let (db_id, flushed, mut last) = (state.db_id, state.flushed_seq, state.last_seq);
-        let (values, families, losses) = (&mut self.values, &mut self.families, &mut self.plan.work.losses);
+        let db_id = state.db_id;
+        let flushed = state.flushed_seq;
+        let mut last = state.last_seq;
+        let values = &mut self.values;
+        let families = &mut self.families;
+        let losses = &mut self.plan.work.losses;
         let mut lost = LostKeys::default();
         let mut first_lost = None;
         let log = read_log(self.fs, self.dir, db_id, &bounds, &mut |start, op, seq| {

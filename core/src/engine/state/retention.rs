@@ -46,7 +46,8 @@ impl Retention {
 
     pub(crate) fn note_free_bytes(&self, bytes: u64, is_reviewed: bool) {
         let mut wishes = self.0.lock();
-        (wishes.free_bytes, wishes.is_reviewed) = (bytes, is_reviewed);
+        wishes.free_bytes = bytes;
+        wishes.is_reviewed = is_reviewed;
     }
 
     pub(crate) fn release_before(&self, first_segment: u32) {
@@ -68,7 +69,8 @@ impl Retention {
 
     /// The first segment that is retained, if any.
     pub(super) fn floor<V: Vfs>(&self, log: &BatchLog<V>) -> Option<u32> {
-        let (bytes, mut newer) = (Some(self.bytes()).filter(|bytes| *bytes > 0)?, 0);
+        let bytes = Some(self.bytes()).filter(|bytes| *bytes > 0)?;
+        let mut newer = 0;
         let retained = log.segments().into_iter().rev().take_while(|segment| {
             newer += segment.end;
             newer - segment.end < bytes

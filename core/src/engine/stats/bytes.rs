@@ -67,7 +67,8 @@ pub struct SegmentStats {
 
 /// Which share of a table has expired at `now_ms`.
 fn expired_share(meta: &TableMeta, now_ms: u64) -> f64 {
-    let (first, last) = (meta.props.expiry_min, meta.props.expiry_max);
+    let first = meta.props.expiry_min;
+    let last = meta.props.expiry_max;
     if last == 0 || first > now_ms {
         0.0
     } else if last <= now_ms {
@@ -192,7 +193,8 @@ mod tests {
 
     fn expiring(first: u64, last: u64) -> TableMeta {
         let mut meta = TableMeta::default();
-        (meta.props.expiry_min, meta.props.expiry_max) = (first, last);
+        meta.props.expiry_min = first;
+        meta.props.expiry_max = last;
         meta
     }
 
@@ -208,7 +210,8 @@ mod tests {
     #[test]
     fn dead_bytes_are_the_share_of_deletes() {
         let mut meta = TableMeta { file_bytes: 1000, ..expiring(1, 1) };
-        (meta.props.puts, meta.props.deletes) = (3, 1);
+        meta.props.puts = 3;
+        meta.props.deletes = 1;
         let mut level = LevelStats::default();
         level.add(&meta, 0);
         assert_eq!((level.dead_bytes, level.expired_bytes, level.entries), (250, 0, 4));

@@ -386,7 +386,8 @@ impl Tally<'_> {
     pub(crate) fn op(&mut self, cf: CfId) {
         if cf != self.cf {
             self.count();
-            (self.cf, self.ops) = (cf, 0);
+            self.cf = cf;
+            self.ops = 0;
         }
         self.ops += 1;
     }

@@ -141,7 +141,8 @@ mod tests {
         let values = histogram.values();
         assert_eq!((values.count, values.max_ns), (1000, 977_000));
         for per_mille in [1, 10, 500, 900, 990, 999, 1000] {
-            let (exact, reported) = (per_mille * 977, values.quantile_ns(per_mille));
+            let exact = per_mille * 977;
+            let reported = values.quantile_ns(per_mille);
             assert!(
                 reported >= exact && reported <= exact + exact / 8,
                 "{per_mille}: {reported} for {exact}"

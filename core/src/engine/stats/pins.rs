@@ -151,7 +151,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Each write since a snapshot hides at most one entry that is kept for it.
     fn snapshot_pins(&self, current: &View<V, I>) -> Vec<PinStats> {
-        let (mut entries, mut bytes) = (0u64, 0u64);
+        let mut entries = 0u64;
+        let mut bytes = 0u64;
         for table in current.tables.tables() {
             let props = &table.meta().props;
             entries += props.entries();

@@ -219,7 +219,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         let mut install = self.install.lock();
         let state = install.manifest.state();
-        let (recorded, floor) = (state.wal_floor, self.wal.log_floor(state, self.flush_floor(None)));
+        let recorded = state.wal_floor;
+        let floor = self.wal.log_floor(state, self.flush_floor(None));
         let decision = self.decide_for(floor);
         let Some(below) = decision.remove_below else { return Ok(decision) };
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.

@@ -62,7 +62,8 @@ pub(in crate::store) fn connect(
 
 /// Opening the files converts the raw store. A wrapper that could not read the result must fail before that.
 fn check_reads_plain_files(fs: &impl Vfs, dir: &str) -> Result<()> {
-    let (path, mut bytes) = (join(dir, current::NAME), [0; 256]);
+    let path = join(dir, current::NAME);
+    let mut bytes = [0; 256];
     match fs.open(&path, OpenMode::Read).and_then(|file| file.read_at(&mut bytes, 0)) {
         // The store is open, which the lock reports.
         Err(error) if error.kind == IoErrorKind::NotFound => Ok(()),
@@ -73,7 +74,8 @@ fn check_reads_plain_files(fs: &impl Vfs, dir: &str) -> Result<()> {
 impl Client {
     /// The reply, or `None` if a frame was changed on its way.
     fn exchange(&self, request: &[u8]) -> Result<Option<Vec<u8>>> {
-        let (mut sent, mut reply) = (0, Vec::new());
+        let mut sent = 0;
+        let mut reply = Vec::new();
         loop {
             let piece = &request[sent..request.len().min(sent + DATA_BYTES_MAX)];
             let first = if sent == 0 { FIRST } else { 0 };

@@ -57,13 +57,17 @@ impl Server {
     pub fn answer(&mut self, file: &mut Vec<u8>, buf: &mut [u8], offset: u64) -> bool {
         let is_call = offset == wire::CALL_AT && (!self.needs_hello || file == wire::HELLO);
         let Some((flags, data)) = wire::parse_frame(0, buf).filter(|_| is_call) else { return false };
-        (self.needs_hello, *file) = (false, Vec::new());
+        self.needs_hello = false;
+        *file = Vec::new();
         if flags & FIRST != 0 {
-            (self.request, self.reply, self.replied_bytes) = (Vec::new(), Vec::new(), 0);
+            self.request = Vec::new();
+            self.reply = Vec::new();
+            self.replied_bytes = 0;
         }
         self.request.extend_from_slice(data);
         if flags & LAST != 0 {
-            (self.reply, self.replied_bytes) = (wire::encode_reply(self.execute()), 0);
+            self.reply = wire::encode_reply(self.execute());
+            self.replied_bytes = 0;
         }
         let rest = &self.reply[self.replied_bytes..];
         let flags = if (1..=DATA_BYTES_MAX).contains(&rest.len()) { LAST } else { 0 };

@@ -27,7 +27,8 @@ pub const STATUS: u8 = 5;
 
 pub fn frame(seed: u32, flags: u8, data: &[u8]) -> [u8; FRAME_BYTES] {
     let mut frame = [0; FRAME_BYTES];
-    (frame[0], frame[1]) = (flags, data.len() as u8);
+    frame[0] = flags;
+    frame[1] = data.len() as u8;
     frame[2..][..data.len()].copy_from_slice(data);
     let (body, crc) = frame.split_at_mut(FRAME_BYTES - 4);
     crc.copy_from_slice(&extend(seed, body).to_le_bytes());
@@ -71,7 +72,8 @@ pub fn decode_reply(mut reply: Vec<u8>) -> Result<Vec<u8>> {
         return Ok(reply);
     }
     let ([tag, number @ ..], text) = reply.split_first_chunk::<9>().ok_or_else(garbled)?;
-    let (number, text) = (u64::from_le_bytes(*number), String::from_utf8_lossy(text).into_owned());
+    let number = u64::from_le_bytes(*number);
+    let text = String::from_utf8_lossy(text).into_owned();
     Err(match tag {
         1 => Error::io("write", "flash", IoError::new(IoErrorKind::NoSpace)),
         2 => Error::io("access", text, IoError { kind: IoErrorKind::Other, code: number as i32 }),

@@ -41,8 +41,9 @@ impl super::work::Input for Ascending<'_, '_> {
 
 /// Writes `pairs` as the tables of a new database. It is incomplete until this returns.
 pub fn write_database<V: Vfs>(fs: &V, dir: &str, limits: store::Limits, pairs: &mut Pairs<'_>) -> Result<()> {
-    let (files, limits, mut manifest) =
-        (Files { fs: fs.clone(), dir: dir.into() }, Limits::new(limits), Manifest::new(None));
+    let files = Files { fs: fs.clone(), dir: dir.into() };
+    let limits = Limits::new(limits);
+    let mut manifest = Manifest::new(None);
     for dir in [WAL_DIR, TABLE_DIR].map(|name| files.path(name)) {
         fs.create_dir_all(&dir).at("create directory", &dir)?;
     }
@@ -70,7 +71,8 @@ pub fn log_name() -> String {
 /// Gives `put` the bytes of a first WAL segment that sets `pairs`.
 pub fn encode_log(pairs: &mut Pairs<'_>, put: &mut dyn FnMut(&[u8])) -> Result<()> {
     put(&HEADER.to_bytes());
-    let (mut at, mut last_seq) = (Position::start_of(1), Seq::ZERO);
+    let mut at = Position::start_of(1);
+    let mut last_seq = Seq::ZERO;
     for number in 1.. {
         let mut batch = Batch::new();
         while batch.encoded.len() < RECORD_BYTES

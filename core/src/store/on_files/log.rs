@@ -48,7 +48,9 @@ impl<V: Vfs> Log<V> {
 
     /// Fills `memtable` with what no table holds, and gives the last seq. Writes nothing.
     pub fn replay(files: &Files<V>, manifest: &Manifest<V>, memtable: &mut Memtable) -> Result<(Self, Seq)> {
-        let (dir, tree, db_id) = (files.path(WAL_DIR), &manifest.tree, manifest.db_id());
+        let dir = files.path(WAL_DIR);
+        let tree = &manifest.tree;
+        let db_id = manifest.db_id();
         let mut last_seq = tree.last_seq;
         if tree.wal_floor == 0 {
             if list_or_empty(&files.fs, &dir)?.iter().any(|entry| entry.size > HEADER_BYTES as u64) {

@@ -89,7 +89,10 @@ impl Tree {
                 self.engine_tables.retain(|other| other != id);
             }
             Edit::WalFloor { segment } => self.wal_floor = *segment,
-            Edit::FlushedSeq { seq } => (self.flushed_seq, self.last_seq) = (*seq, self.last_seq.max(*seq)),
+            Edit::FlushedSeq { seq } => {
+                self.flushed_seq = *seq;
+                self.last_seq = self.last_seq.max(*seq);
+            }
             Edit::LastSeq { seq } => self.last_seq = self.last_seq.max(*seq),
             Edit::NextFileId { id } => self.next_table = self.next_table.max(*id),
             Edit::CreateFamily { id, .. } if *id <= CfId::WRITE => {}
@@ -178,7 +181,8 @@ impl<V: Vfs> Manifest<V> {
     }
 
     fn read(&mut self, files: &Files<V>, is_shared: bool) -> Result<()> {
-        let (path, db_id) = (self.path(files), self.db_id());
+        let path = self.path(files);
+        let db_id = self.db_id();
         let mut frames = Frames::with_window(&files.fs, &path, WINDOW_BYTES)?;
         let len = frames.len();
         if let Some(clean) = &self.current.clean {
@@ -201,7 +205,8 @@ impl<V: Vfs> Manifest<V> {
         if self.tree.next_table.max(self.current.manifest) > NUMBER_MAX {
             return Err(Error::corrupt(path, 0, "file numbers are exhausted"));
         }
-        (self.bytes, self.next_group) = (end.whole_bytes, end.next_group);
+        self.bytes = end.whole_bytes;
+        self.next_group = end.next_group;
         if !end.torn && !is_shared {
             self.file = Some(files.fs.open(&path, OpenMode::ReadWrite).at("open", &path)?);
         }
@@ -283,7 +288,9 @@ impl<V: Vfs> Manifest<V> {
         files.sync_dir(&files.dir)?;
         self.write_current(files, number)?;
         self.file = Some(file);
-        (self.bytes, self.first_bytes, self.next_group) = (frame.len() as u64, frame.len() as u64, 1);
+        self.bytes = frame.len() as u64;
+        self.first_bytes = frame.len() as u64;
+        self.next_group = 1;
         Ok(())
     }
 

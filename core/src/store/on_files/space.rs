@@ -11,7 +11,8 @@ use crate::vfs::Vfs;
 impl<V: Vfs> FileStore<V> {
     /// Would the reserve still be free after a batch of `bytes`?
     pub(super) fn has_space(&self, bytes: usize, adds_data: bool) -> Result<bool> {
-        let (tree, unit) = (&self.manifest.tree, self.files.fs.allocation_bytes().max(1));
+        let tree = &self.manifest.tree;
+        let unit = self.files.fs.allocation_bytes().max(1);
         let memtable = (self.memtable.bytes() + bytes) as u64;
         // The log record; then the table, its last unit and a new log segment.
         let flush = bytes as u64 + memtable + 2 * unit;

@@ -124,7 +124,8 @@ impl Cache {
     }
 
     pub fn clear(&mut self) {
-        (self.tables, self.bytes) = (Vec::new(), 0);
+        self.tables = Vec::new();
+        self.bytes = 0;
     }
 
     /// Looks `key` up in the table `id`.

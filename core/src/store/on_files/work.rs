@@ -135,7 +135,8 @@ impl<V: Vfs> FileStore<V> {
         let log = self.log.create_next(&self.files)?;
         edits.extend([Edit::WalFloor { segment: log.segment() }, Edit::FlushedSeq { seq: self.last_seq }]);
         self.manifest.commit(&self.files, &edits)?;
-        (self.log, self.memtable) = (log, Memtable::default());
+        self.log = log;
+        self.memtable = Memtable::default();
         self.sweep()
     }
 
@@ -157,7 +158,8 @@ impl<V: Vfs> FileStore<V> {
 
     fn merge_into_base(&mut self) -> Result<()> {
         self.cache.get_mut().clear();
-        let (runs, table_bytes) = (&self.manifest.tree.runs, self.limits.table_bytes);
+        let runs = &self.manifest.tree.runs;
+        let table_bytes = self.limits.table_bytes;
         let added_bytes = if runs.iter().any(|run| run.has_values) { bytes_of(runs) } else { 0 };
         let mut merge = Merge::new(&self.files, &[], runs, &[])?;
         while let Some((key, _)) = merge.current() {

@@ -249,7 +249,8 @@ impl<V: Vfs> BatchLog<V> {
     ) -> Result<Appended> {
         let first_body =
             if state.free_bytes() >= PART_FREE_BYTES_MIN { part_body(state.free_bytes()) } else { 0 };
-        let (mut segments, mut uncovered) = (0, body_len.saturating_sub(first_body));
+        let mut segments = 0;
+        let mut uncovered = body_len.saturating_sub(first_body);
         // ORDER: reserve all space before storing the first part, so that a full disk leaves no partial batch.
         while uncovered > 0 {
             segments += 1;
@@ -266,7 +267,8 @@ impl<V: Vfs> BatchLog<V> {
             .zip(&heads)
             .flat_map(|(section, head)| core::iter::once(&head[..]).chain(section.parts.iter().copied()));
         let mut piece: &[u8] = &[];
-        let (mut left, mut part) = (body_len, 0);
+        let mut left = body_len;
+        let mut part = 0;
         let mut start = None;
         loop {
             let mut free_bytes =

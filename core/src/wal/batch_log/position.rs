@@ -44,7 +44,8 @@ impl<V: Vfs> BatchLog<V> {
     /// [`Error::Corrupt`] if no valid batch starts there; I/O errors.
     pub(crate) fn body_at(&self, at: Position) -> Result<Vec<u8>> {
         let mut body = Vec::new();
-        let (mut position, mut part) = (at, 0);
+        let mut position = at;
+        let mut part = 0;
         loop {
             let path = self.segment_path(position.segment);
             let mut frames = Frames::open(&self.tail.fs, &path)?;
@@ -71,7 +72,8 @@ impl<V: Vfs> BatchLog<V> {
         visit: &mut dyn FnMut(Position, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let path = self.segment_path(from.segment);
-        let (mut frames, mut at) = (Frames::open(&self.tail.fs, &path)?, from);
+        let mut frames = Frames::open(&self.tail.fs, &path)?;
+        let mut at = from;
         while at.offset <= last {
             let (is_whole, chunk, end) = self.part_at(&mut frames, &path, at, 0)?;
             if is_whole {

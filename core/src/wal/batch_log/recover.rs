@@ -409,7 +409,8 @@ fn walk<V: Vfs>(
             "the first segment of the log is missing",
         ));
     }
-    let (mut segments, mut cut_bytes) = (Vec::new(), 0u64);
+    let mut segments = Vec::new();
+    let mut cut_bytes = 0u64;
     let mut last_number = None;
     for found in live {
         if found.file_bytes < HEADER_BYTES as u64 {

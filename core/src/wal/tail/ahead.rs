@@ -26,7 +26,8 @@ impl<V: Vfs> Tail<V> {
 
     /// Makes the successor of segment `number`, which has `previous` bytes. The caller holds `next`.
     fn make_after(&self, number: u32, previous: u64, first_log_index: u64) -> Result<Segment<V>> {
-        let (number, mut bytes) = (next_number(number)?, self.bytes_after(previous));
+        let number = next_number(number)?;
+        let mut bytes = self.bytes_after(previous);
         loop {
             match self.make_segment(number, bytes, first_log_index) {
                 // The free space is unknown, or another file has just taken it.

@@ -216,7 +216,8 @@ impl Group {
         let read = if_known(read, &reader, GROUP_ROW)?;
         let pending = reader.u64(GROUP_ROW)?;
         let lowest = Id::read(&mut reader, GROUP_ROW)?;
-        let (consumers, next_consumer) = (reader.u64(GROUP_ROW)?, reader.u64(GROUP_ROW)?);
+        let consumers = reader.u64(GROUP_ROW)?;
+        let next_consumer = reader.u64(GROUP_ROW)?;
         reader.finish(GROUP_ROW)?;
         Ok(Self { number, last, read, pending, lowest, consumers, next_consumer })
     }
@@ -252,8 +253,9 @@ impl Consumer {
     /// [`Malformed`] for a wrong length or number.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        let (number, seen, active) =
-            (reader.u64(CONSUMER_ROW)?, reader.u64(CONSUMER_ROW)?, reader.u64(CONSUMER_ROW)?);
+        let number = reader.u64(CONSUMER_ROW)?;
+        let seen = reader.u64(CONSUMER_ROW)?;
+        let active = reader.u64(CONSUMER_ROW)?;
         let active = if_known(active, &reader, CONSUMER_ROW)?;
         let pending = reader.u64(CONSUMER_ROW)?;
         reader.finish(CONSUMER_ROW)?;
@@ -290,7 +292,8 @@ impl<'p> Pending<'p> {
     /// [`Malformed`] if it is too short.
     pub fn decode(bytes: &'p [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        let (delivered, deliveries) = (reader.u64(PENDING_ROW)?, reader.u64(PENDING_ROW)?);
+        let delivered = reader.u64(PENDING_ROW)?;
+        let deliveries = reader.u64(PENDING_ROW)?;
         Ok(Self { delivered, deliveries, consumer: reader.take(reader.remaining(), PENDING_ROW)? })
     }
 }

@@ -331,7 +331,8 @@ impl<V: Vfs> Claim<V> {
         self.is_requested &= wait == Wait::ForQuiet;
         let now_ms = self.now_ms();
         let holder_id = self.holder.as_ref().and_then(|holder| holder.replication_ids.first());
-        let unrecorded = standing.replication_ids.first().filter(|id| standing.is_linked && holder_id != Some(id));
+        let unrecorded =
+            standing.replication_ids.first().filter(|id| standing.is_linked && holder_id != Some(id));
         if self.unrecorded_id.as_ref().map(|(id, _)| id) != unrecorded {
             self.unrecorded_id = unrecorded.map(|id| (id.clone(), now_ms));
         }

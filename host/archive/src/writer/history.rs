@@ -329,7 +329,8 @@ impl History {
 
     fn build<D: Vfs, V: Vfs>(&mut self, target: &Target<D, V>, timeline: &Timeline) -> Result<()> {
         let until = timeline.0.lock().waiting.back().map_or(self.seq, |state| state.seq);
-        let (mut bodies, mut seq) = (Vec::<WriteBatch>::new(), self.seq);
+        let mut bodies = Vec::<WriteBatch>::new();
+        let mut seq = self.seq;
         while bodies.len() < target.window.files
             && bodies.last().is_none_or(|last| seq < until && last.bytes() >= FILE_BYTES)
         {

@@ -270,9 +270,11 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     /// Takes one base, reads back all pieces that it shares, and prunes. Returns the time of the base.
     pub fn take_base(&mut self, progress: Progress<'_>) -> Result<u64> {
-        let (history, db) = (self.next_history(), self.target.db.clone());
+        let history = self.next_history();
+        let db = self.target.db.clone();
         present(&db)?.ok_or(Error::Busy(LOADING))?;
-        let (pinned, unix_ms) = (pin(&db)?, db.engine().wall_ms());
+        let pinned = pin(&db)?;
+        let unix_ms = db.engine().wall_ms();
         let name = BaseName { history, first_changes: 0, unix_ms };
         let mut upload = Upload::new(name, &db, pinned, self.target.archive.piece_names()?, None);
         while upload.step(&mut self.target)? {
@@ -355,7 +357,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             self.pruned_ms.map_or(!self.is_base_due(now), |ms| now.abs_diff(ms) >= interval_ms);
         match self.job {
             Some(Job::Prune(_)) if is_urgent && self.base_failure.is_none() => {
-                (self.job, self.pruned_ms) = (None, Some(0))
+                self.job = None;
+                self.pruned_ms = Some(0);
             }
             Some(_) => self.step_job()?,
             None if is_prune_due && !is_urgent => self.begin_prune(),
@@ -406,8 +409,9 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     }
 
     fn begin_base(&mut self) -> Result<()> {
-        let (db, timeline, stored) =
-            (self.target.db.clone(), self.timeline.clone(), self.target.archive.piece_names()?);
+        let db = self.target.db.clone();
+        let timeline = self.timeline.clone();
+        let stored = self.target.archive.piece_names()?;
         let gap = match &self.history {
             Some(history) => history.end(&timeline),
             None => self.restorable_ms.map(|_| self.suspension().unwrap_or(NO_POSITION)),
@@ -442,8 +446,10 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let name = BaseName { history: history.id, first_changes: history.files, unix_ms };
         let mut upload = Upload::new(name, &db, pinned, stored, self.known.as_ref());
         upload.base.previous_file = Some(history.last_writer);
-        (self.base_bytes, self.recorded_ms) = (upload.base.bytes(), unix_ms);
-        (self.history, self.job) = (Some(history), Some(Job::Base(Box::new(upload))));
+        self.base_bytes = upload.base.bytes();
+        self.recorded_ms = unix_ms;
+        self.history = Some(history);
+        self.job = Some(Job::Base(Box::new(upload)));
         Ok(())
     }
 
@@ -458,8 +464,9 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     /// Returns whether more steps follow.
     fn step_base(&mut self, upload: &mut Upload<V>) -> Result<bool> {
-        let (has_more, now, name) =
-            (upload.step(&mut self.target)?, self.target.db.engine().wall_ms(), upload.name);
+        let has_more = upload.step(&mut self.target)?;
+        let now = self.target.db.engine().wall_ms();
+        let name = upload.name;
         // ORDER: a base shows no state that the stored changes lack, so they alone decide who may continue the history.
         if !has_more && self.store_changes(Some(name.unix_ms))? {
             return Ok(true);
@@ -482,9 +489,12 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         history.bytes_since_base -= self.covered_bytes;
         history.save(&self.target.db, &mut self.timeline.0.lock());
         records::save(&self.target.db, DESTINATION_FILE, &self.target.destination);
-        (self.known, self.base_failure, self.loss) = (Some(upload.known_files()), None, None);
+        self.known = Some(upload.known_files());
+        self.base_failure = None;
+        self.loss = None;
         // Files may have gone during the upload.
-        (self.restorable_ms, self.checked_ms) = (Some(name.unix_ms), 0);
+        self.restorable_ms = Some(name.unix_ms);
+        self.checked_ms = 0;
         self.pruned_ms.get_or_insert(0);
         Ok(false)
     }
@@ -533,7 +543,8 @@ fn is_missing(error: &Error) -> bool {
 fn pin<V: Vfs>(db: &Db<V>) -> Result<nokv_core::engine::PinnedFiles<V>> {
     // A family that is dropped after the flush would make a state that the database never had.
     loop {
-        let (families, pinned) = (db.engine().families(), db.flush().and_then(|()| db.engine().pin_files())?);
+        let families = db.engine().families();
+        let pinned = db.flush().and_then(|()| db.engine().pin_files())?;
         if Arc::ptr_eq(&families, &db.engine().families()) {
             return Ok(pinned);
         }

@@ -30,7 +30,8 @@ impl ClockSteps {
 
     /// Returns the wall time without a recent step ahead.
     pub(super) fn watch<V: Vfs>(&mut self, db: &Db<V>) -> u64 {
-        let (offset_ms, steady_ms) = (clock_offset_ms(db), db.engine().monotonic_ns() / 1_000_000);
+        let offset_ms = clock_offset_ms(db);
+        let steady_ms = db.engine().monotonic_ns() / 1_000_000;
         let before = std::mem::replace(&mut self.offset_ms, offset_ms);
         self.last.take_if(|(_, at, _)| steady_ms - *at > DOUBT_MS);
         if before.abs_diff(offset_ms) > STEP_AHEAD_MS_MAX {

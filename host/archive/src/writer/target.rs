@@ -27,7 +27,8 @@ impl<D: Vfs, V: Vfs> Target<D, V> {
             .into_iter()
             .try_for_each(|dir| create_dir(&archive.fs, dir))?;
         let (fs, anchor) = archive.fs.anchor(dir).map_err(|e| Error::io("open", dir, e))?;
-        let (_lock, archive) = (lock(&fs, dir)?, Archive::new(fs, dir));
+        let _lock = lock(&fs, dir)?;
+        let archive = Archive::new(fs, dir);
         Ok(Self { archive, db, destination, window: Window::new(1), written_bytes: 0, _lock, anchor })
     }
 

@@ -85,7 +85,8 @@ pub(super) fn clock_offset_ms<V: Vfs>(db: &Db<V>) -> i64 {
 /// The database's last write and its families; `None` while it holds a part of a Redis dump.
 pub(super) fn present<V: Vfs>(db: &Db<V>) -> Result<Option<(u64, Families)>> {
     let (families, snapshot) = loop {
-        let (families, snapshot) = (db.engine().families(), db.snapshot()?);
+        let families = db.engine().families();
+        let snapshot = db.snapshot()?;
         if Arc::ptr_eq(&families, &db.engine().families()) {
             break (families, snapshot);
         }
@@ -174,7 +175,8 @@ impl State {
 impl States {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut notes = backup_notes::parse(bytes).take_while(|(_, payload)| !payload.is_empty());
-        let ((stored, seen_ms), (sent, history)) = (notes.next()?, notes.next()?);
+        let (stored, seen_ms) = notes.next()?;
+        let (sent, history) = notes.next()?;
         let position = Some(Position { seqs: (stored, sent), history: history.to_vec() });
         let mut all = Self { position, seen_ms: serde_json::from_slice(seen_ms).ok()?, ..Self::default() };
         for (seq, note) in notes {
@@ -191,12 +193,16 @@ impl States {
         let Some(position) = self.position.as_ref().filter(|_| self.end.is_none()) else {
             return self.drop_notes(db, None);
         };
-        let (mut bytes, mut previous) = (Vec::new(), None);
+        let mut bytes = Vec::new();
+        let mut previous = None;
         backup_notes::append(&mut bytes, position.seqs.0, &to_json(&self.seen_ms));
         backup_notes::append(&mut bytes, position.seqs.1, &position.history);
         self.waiting.iter().for_each(|state| state.encode(previous.replace(state), &mut bytes));
         match write_file(db.engine().fs(), db.engine().dir(), NOTES_FILE, &bytes) {
-            Ok(()) => (self.noted_bytes, self.unsynced_ms) = (Some(bytes.len() as u64), None),
+            Ok(()) => {
+                self.noted_bytes = Some(bytes.len() as u64);
+                self.unsynced_ms = None;
+            }
             Err(error) => self.drop_notes(db, Some(error)),
         }
     }
@@ -225,7 +231,8 @@ impl States {
     }
 
     fn try_sample<V: Vfs>(&mut self, db: &Db<V>) -> std::result::Result<(), &'static str> {
-        let (engine, mut new) = (db.engine(), None);
+        let engine = db.engine();
+        let mut new = None;
         let has_family = |id, name: &Option<String>| engine.families().is_live(CfId(id)) == name.is_some();
         let is_same = |last: &State| {
             last.seq == engine.published().0
@@ -236,7 +243,8 @@ impl States {
             new = Some(present(db).map_err(|_| "the database cannot be read")?.ok_or(LOADING)?);
         }
         // ORDER: the time is read last, so that a restore never has a write from after its moment.
-        let (now, offset_ms) = (engine.wall_ms(), clock_offset_ms(db));
+        let now = engine.wall_ms();
+        let offset_ms = clock_offset_ms(db);
         let step_ms = self.offset_ms.replace(offset_ms).map_or(0, |before| before.abs_diff(offset_ms));
         if now + STEP_BACK_MS_MAX < self.seen_ms || step_ms > STEP_AHEAD_MS_MAX {
             return Err("the clock has stepped");

@@ -114,7 +114,9 @@ impl<V: Vfs> Upload<V> {
             if !self.reads_back(target, &name)? {
                 tracing::warn!(piece = name, "a stored piece of the backup is damaged; checking all");
                 self.base.files.iter_mut().for_each(|file| file.pieces.clear());
-                (self.checks_all, self.file, self.sample) = (true, 0, None);
+                self.checks_all = true;
+                self.file = 0;
+                self.sample = None;
             }
         }
         Ok(true)
@@ -156,11 +158,10 @@ impl<V: Vfs> Upload<V> {
 
     /// The file is not kept open, or a slow destination could keep its space from being freed.
     fn read_piece(&self, db: &Db<V>) -> Result<Vec<u8>> {
-        let (engine, file) = (db.engine(), &self.base.files[self.file]);
-        let (path, mut piece) = (
-            join(engine.dir(), &file.path),
-            vec![0; (file.bytes - done_bytes(file)).min(FILE_BYTES as u64) as usize],
-        );
+        let engine = db.engine();
+        let file = &self.base.files[self.file];
+        let path = join(engine.dir(), &file.path);
+        let mut piece = vec![0; (file.bytes - done_bytes(file)).min(FILE_BYTES as u64) as usize];
         let read = engine
             .fs()
             .open(&path, OpenMode::Read)

@@ -112,7 +112,9 @@ impl Audit<'_> {
                 continue;
             }
             let value = (lock.kind == MutationKind::Put).then(|| lock.value.into());
-            let (key, primary, start) = (key.into(), lock.primary.into(), lock.start);
+            let key = key.into();
+            let primary = lock.primary.into();
+            let start = lock.start;
             self.losses.locks.push(UndecidedLock { key, value, primary, start, is_committed: false });
         }
         Ok(())
@@ -125,8 +127,10 @@ impl Audit<'_> {
             if ![links::AT_PRIMARY, links::AT_SECONDARY].contains(&row.meta) {
                 continue;
             }
-            let (start, (commit, others)) = (row.version.0, links::decode(&row.value)?);
-            let (mut present, mut missing) = (vec![&row.key[..]], Vec::new());
+            let start = row.version.0;
+            let (commit, others) = links::decode(&row.value)?;
+            let mut present = vec![&row.key[..]];
+            let mut missing = Vec::new();
             for &other in others.iter().filter(|other| !other.is_empty()) {
                 let is_there = match row.meta {
                     links::AT_PRIMARY => self.survivors.has_write(other, start, commit)?,

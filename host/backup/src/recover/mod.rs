@@ -178,7 +178,8 @@ impl<V: Vfs> Backups<V> {
             }
         }
         let mut backup = tables.finish()?;
-        (backup.keys, backup.timestamp) = (backup.changes, timestamp);
+        backup.keys = backup.changes;
+        backup.timestamp = timestamp;
         backup.clock_offset_ms = survivors.clock_offset().0;
         if is_colocated {
             backup.format = backup.format.max(FORMAT_COLOCATED);

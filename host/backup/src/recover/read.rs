@@ -67,7 +67,8 @@ impl Survivors {
 
 /// Opens an iterator over the newest rows of a column family in `range`.
 pub(super) fn cursor(db: &Db<Overlay>, cf: CfId, range: &KeyRange, reverse: bool) -> Result<Cursor> {
-    let (lower, upper) = (Some(range.start.to_vec()), range.upper().map(<[u8]>::to_vec));
+    let lower = Some(range.start.to_vec());
+    let upper = range.upper().map(<[u8]>::to_vec);
     db.iter(IterOptions { cf, lower, upper, reverse, no_cache: true, ..IterOptions::default() })
 }
 
@@ -93,7 +94,8 @@ impl Pairs<'_> {
                 (Some(key), None) => (key, Ordering::Less),
                 (None, locked) => (locked.unwrap_or_default(), Ordering::Greater),
             };
-            let (key, mut value) = (Bytes::copy_from_slice(key), None);
+            let key = Bytes::copy_from_slice(key);
+            let mut value = None;
             if order.is_ge() {
                 if let Some(row) = locks.value()? {
                     value = self.survivors.committed(decode_lock(&row)?)?;

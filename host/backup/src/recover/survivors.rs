@@ -114,11 +114,15 @@ impl Survivors {
             let term: &mut u64 = last_terms.entry(group.region().id).or_default();
             *term = group.raft().last_term().max(*term);
         }
-        let (mut replicas, mut newest_control, mut window) = (Vec::new(), None, TimeWindow::default());
+        let mut replicas = Vec::new();
+        let mut newest_control = None;
+        let mut window = TimeWindow::default();
         for store in &mut stores {
             store.apply_uncommitted(|region| last_terms.get(&region).copied().unwrap_or_default())?;
             for group in store.groups() {
-                let (region, state, last) = (group.region(), group.state(), group.applied_position());
+                let region = group.region();
+                let state = group.state();
+                let last = group.applied_position();
                 if region.id != control::REGION {
                     replicas.push(Replica {
                         db: store.db().clone(),

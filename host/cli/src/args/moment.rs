@@ -128,7 +128,8 @@ pub(crate) fn period(text: &str) -> Result<Duration, String> {
 
 /// A period with its unit spelled out, because `6m` is easily taken for months.
 fn in_words(ms: u64) -> String {
-    let (seconds, units) = (ms / 1000, [(86_400, "day"), (3600, "hour"), (60, "minute")]);
+    let seconds = ms / 1000;
+    let units = [(86_400, "day"), (3600, "hour"), (60, "minute")];
     let fits = |(size, _): &(u64, &str)| seconds.is_multiple_of(*size) || seconds >= 10 * size;
     let (size, unit) = units.into_iter().find(fits).unwrap_or((1, "second"));
     crate::output::plural(seconds / size, unit)

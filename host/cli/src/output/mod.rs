@@ -187,7 +187,9 @@ pub fn wal_record(
             write!(out, ",\"first_seq\":{},\"part\":{},\"sections\":[", own.first_seq.0, own.part)?;
             for (i, section) in own.sections.iter().enumerate() {
                 let comma = if i == 0 { "" } else { "," };
-                let (kind, group, bytes) = (section.kind_name(), section.group, section.bytes);
+                let kind = section.kind_name();
+                let group = section.group;
+                let bytes = section.bytes;
                 write!(out, "{comma}{{\"kind\":\"{kind}\",\"group\":{group},\"bytes\":{bytes}}}")?;
             }
             write!(out, "]")?;

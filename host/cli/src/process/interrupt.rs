@@ -43,7 +43,8 @@ fn install(flags: &Flags, code: i32) -> std::io::Result<()> {
 fn install(flags: &Flags, code: i32) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let mut events = runtime.block_on(async { tokio::signal::windows::ctrl_c() })?;
-    let (came, is_final) = (Arc::clone(&flags.came), Arc::clone(&flags.is_final));
+    let came = Arc::clone(&flags.came);
+    let is_final = Arc::clone(&flags.is_final);
     let listen = move || {
         while runtime.block_on(events.recv()).is_some() {
             if is_final.swap(true, Ordering::SeqCst) {

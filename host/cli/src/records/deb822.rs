@@ -39,7 +39,8 @@ impl<R: BufRead> Reader<R> {
     fn collect(&mut self) -> Result<Option<u64>, ReadError> {
         self.stanza.clear();
         self.stanza.shrink_to(1 << 20);
-        let (mut first, mut has_text) = (None, false);
+        let mut first = None;
+        let mut has_text = false;
         loop {
             let start = self.stanza.len();
             if !self.lines.append(&mut self.stanza)? {

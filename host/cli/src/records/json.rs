@@ -45,7 +45,9 @@ const NEXT: &str = "write an array of JSON objects, or check --format";
 impl<R: BufRead> Reader<R> {
     /// Creates a reader of key/value objects or, if `field` names the key field, of arbitrary objects.
     pub fn new(input: R, field: Option<&str>) -> Self {
-        let (text, key, value) = (Vec::new(), Vec::new(), Vec::new());
+        let text = Vec::new();
+        let key = Vec::new();
+        let value = Vec::new();
         Self {
             input,
             field: field.map(str::to_owned),
@@ -110,8 +112,12 @@ impl<R: BufRead> Reader<R> {
         self.text.clear();
         self.text.shrink_to(1 << 20);
         // White space counts against the limit, although it is not kept.
-        let (first, mut depth, mut left) = (self.line, 0u64, self.bytes_max);
-        let (mut in_string, mut escaped, mut gap) = (false, false, false);
+        let first = self.line;
+        let mut depth = 0u64;
+        let mut left = self.bytes_max;
+        let mut in_string = false;
+        let mut escaped = false;
+        let mut gap = false;
         loop {
             let there = fill(&mut self.input, self.line)?;
             if there.is_empty() {

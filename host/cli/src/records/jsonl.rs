@@ -256,7 +256,8 @@ impl<'de> Visitor<'de> for FieldOf<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut found, mut below) = (None, None);
+        let mut found = None;
+        let mut below = None;
         let mut others = Vec::new();
         while let Some(Text(name)) = map.next_key()? {
             let rest = self.0.strip_prefix(&*name).and_then(|rest| rest.strip_prefix('.'));

@@ -34,8 +34,8 @@ pub fn too_long(line: u64, bytes_max: u64) -> ReadError {
 
 /// Makes space for `more` bytes in `record`, whose capacity never grows above `bytes_max`.
 pub fn reserve(record: &mut Vec<u8>, more: usize, bytes_max: u64, line: u64) -> Result<(), ReadError> {
-    let (needed, most) =
-        (record.len().saturating_add(more), usize::try_from(bytes_max).unwrap_or(usize::MAX));
+    let needed = record.len().saturating_add(more);
+    let most = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     if needed > most {
         return Err(too_long(line, bytes_max));
     }

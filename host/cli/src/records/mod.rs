@@ -138,7 +138,8 @@ impl<R: BufRead> Lines<R> {
     /// converted twice has two). Returns false at the end. `to` never grows beyond `bytes_max`.
     fn append(&mut self, to: &mut Vec<u8>) -> Result<bool, ReadError> {
         self.number += 1;
-        let (start, line) = (to.len(), self.number);
+        let start = to.len();
+        let line = self.number;
         loop {
             let available = fill(&mut self.input, line)?;
             let end = available.iter().position(|b| *b == b'\n').map(|at| at + 1);

@@ -63,7 +63,8 @@ impl Source {
             Failure::new(format!("the input cannot be read ({error})"), name.clone(), next)
         };
         // Read a whole buffer, because format detection needs more than the first line.
-        let (mut start, mut piece) = (Vec::new(), vec![0; BUFFER_BYTES]);
+        let mut start = Vec::new();
+        let mut piece = vec![0; BUFFER_BYTES];
         while start.len() < MAGIC_BYTES {
             match input.read(&mut piece) {
                 Ok(0) => break,

@@ -129,7 +129,8 @@ mod tests {
             ("-1", "a-b", "-1,a-b", 0),
             ("k", "1;-2;a=b,=c", "k,\"1;-2;a=b,=c\"", 0),
         ] {
-            let (mut writer, mut out) = (Writer::default(), Vec::new());
+            let mut writer = Writer::default();
+            let mut out = Vec::new();
             writer.write(&mut out, key.as_bytes(), value.as_bytes()).unwrap();
             assert_eq!((String::from_utf8(out).unwrap(), writer.changed), (format!("{row}\r\n"), changed));
         }

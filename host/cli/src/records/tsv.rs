@@ -46,7 +46,9 @@ impl<R: BufRead> Reader<R> {
     /// Reads from `input`. Without `escapes` a backslash starts an escape, and a doubtful one is an error: any, if there
     /// was a byte order mark, which export never writes.
     pub fn new(input: R, escapes: Option<Escapes>, had_mark: bool) -> Self {
-        let (line, key, value) = (Vec::new(), Vec::new(), Vec::new());
+        let line = Vec::new();
+        let key = Vec::new();
+        let value = Vec::new();
         Self { lines: Lines::new(input), escapes, had_mark, has_header: false, line, key, value }
     }
 
@@ -79,7 +81,8 @@ impl<R: BufRead> RecordReader for Reader<R> {
             let next = "write each record as key, TAB, value, or check --format";
             return Err(ReadError::new(number, "there is no TAB", next));
         };
-        let (key, value) = (&line[..tab], &line[tab + 1..]);
+        let key = &line[..tab];
+        let value = &line[tab + 1..];
         if value.contains(&b'\t') {
             let next = "pass the key column with --key if the first line is a header; \
                         or write a TAB inside a key or value as \\t";
@@ -154,7 +157,8 @@ impl Header {
         const KEYS: [&str; 5] = ["key", "id", "name", "code", "word"];
         const VALUES: [&str; 7] = ["value", "val", "name", "data", "description", "count", "text"];
         let is = |cell: &[u8], name: &str| {
-            let (cell, name) = (cell.trim_ascii(), name.as_bytes());
+            let cell = cell.trim_ascii();
+            let name = name.as_bytes();
             matches!(cell, [b'"', inner @ .., b'"'] if inner.eq_ignore_ascii_case(name))
                 || cell.eq_ignore_ascii_case(name)
         };

@@ -161,7 +161,8 @@ impl BlockingNet for Wire {
         // Disable Tokio's cooperative budget. If the caller is a task of another runtime, an exhausted budget would
         // park this thread for ever.
         let work = tokio::task::unconstrained(work);
-        let (mut work, mut context) = (pin!(work), Context::from_waker(&waker));
+        let mut work = pin!(work);
+        let mut context = Context::from_waker(&waker);
         loop {
             if let Poll::Ready(result) = work.as_mut().poll(&mut context) {
                 return result;

@@ -111,7 +111,10 @@ impl Iterator for Rows {
             }
             let span = self.rest.take()?;
             match client.wait(client.cluster.scan(*at, &span, 0)) {
-                Ok(Page { pairs, rest, .. }) => (self.page, self.rest) = (pairs.into_iter(), rest),
+                Ok(Page { pairs, rest, .. }) => {
+                    self.page = pairs.into_iter();
+                    self.rest = rest;
+                }
                 Err(error) => return Some(Err(error.into())),
             }
         }

@@ -205,7 +205,8 @@ impl<N: Net> Cluster<N> {
         }
         // Cluster id 0 means "no cluster".
         init.cluster = self.inner.net.random().max(1);
-        let (mut backoff, replicas) = (self.backoff(), init.replicas);
+        let mut backoff = self.backoff();
+        let replicas = init.replicas;
         let mut last_error = None;
         loop {
             let attempt = async {
@@ -303,7 +304,8 @@ impl<N: Net> Cluster<N> {
         else {
             return Err(protocol(address, "expected a node status"));
         };
-        let (info, address) = (status.store.unwrap_or_default(), address.to_owned());
+        let info = status.store.unwrap_or_default();
+        let address = address.to_owned();
         if id != 0 && ![0, id].contains(&info.id) {
             return Err(ClusterError::Unreachable {
                 address,
@@ -321,7 +323,8 @@ impl<N: Net> Cluster<N> {
     async fn discover(&self, seeds: &[StoreInfo], required: usize, backoff: &Backoff) -> Result<Discovery> {
         let mut discovery = Discovery::default();
         let mut wave: Vec<(u64, String)> = seeds.iter().map(|seed| (0, seed.address.clone())).collect();
-        let (mut asked, mut are_seeds) = (BTreeSet::new(), true);
+        let mut asked = BTreeSet::new();
+        let mut are_seeds = true;
         while !wave.is_empty() {
             let answers = wave
                 .iter()
@@ -343,7 +346,9 @@ impl<N: Net> Cluster<N> {
                             None => discovery.voters.push(voter),
                             Some(twin) if twin.info.address == voter.info.address => {}
                             Some(twin) => {
-                                let (one, other, id) = (&twin.address, voter.address, voter.info.id);
+                                let one = &twin.address;
+                                let other = voter.address;
+                                let id = voter.info.id;
                                 return Err(ClusterError::Invalid(format!(
                                     "{one} and {other} are both node {id}"
                                 )));
@@ -362,7 +367,8 @@ impl<N: Net> Cluster<N> {
             if asked.len() > STORES_MAX {
                 return Err(ClusterError::Invalid(format!("the nodes list more than {STORES_MAX} peers")));
             }
-            (wave, are_seeds) = (next, false);
+            wave = next;
+            are_seeds = false;
         }
         let voters = &discovery.voters;
         discovery.missing.retain(|(id, _), _| voters.iter().all(|voter| voter.info.id != *id));

@@ -57,7 +57,8 @@ impl Written {
         }
         let new = || Range { start: region.start.clone(), end: region.end.clone(), ..Range::default() };
         let range = self.ranges.entry((region.id, region.version)).or_insert_with(new);
-        (range.write, range.followers) = (self.writes, None);
+        range.write = self.writes;
+        range.followers = None;
     }
 
     fn include_all(&mut self) {
@@ -91,7 +92,9 @@ impl<N: Net> Cluster<N> {
         &self,
         (epoch, range, indexes): &mut (Epoch, Range, BTreeMap<Epoch, u64>),
     ) -> Result<()> {
-        let (mut key, mut lowest, mut backoff) = (range.start.clone(), u32::MAX, self.backoff());
+        let mut key = range.start.clone();
+        let mut lowest = u32::MAX;
+        let mut backoff = self.backoff();
         loop {
             let route = self.locate(&key, &mut backoff).await?;
             let index = indexes.entry((route.region.id, route.region.version)).or_default();
@@ -100,8 +103,9 @@ impl<N: Net> Cluster<N> {
                 .await
             {
                 Ok(Answer::Copies(copies)) => {
-                    (*index, lowest, key) =
-                        (copies.index, lowest.min(copies.followers), route.region.end.clone());
+                    *index = copies.index;
+                    lowest = lowest.min(copies.followers);
+                    key = route.region.end.clone();
                     if key.is_empty() || (!range.end.is_empty() && key >= range.end) {
                         break;
                     }

@@ -103,7 +103,8 @@ impl<N: Net> Cluster<N> {
         if from.after >= at {
             return Err(ClusterError::Invalid(format!("position {from} is ahead of this cluster's time")));
         }
-        let (start, end) = (span.start.clone().max(FIRST_KEY), span.end.clone());
+        let start = span.start.clone().max(FIRST_KEY);
+        let end = span.end.clone();
         check_key(&start)?;
         let all = Part {
             start,
@@ -143,7 +144,8 @@ impl<N: Net> Cluster<N> {
     /// Fetches one page of changes for `part`, a subrange of the change feed. Returns the changes, and the subrange
     /// with its new end key and feed position.
     async fn changes_of(&self, part: &Part, at: u64, mut bytes: usize) -> Result<(Vec<Change>, Part)> {
-        let (mut backoff, mut reader) = (self.backoff(), Reader::at(at));
+        let mut backoff = self.backoff();
+        let mut reader = Reader::at(at);
         // Reuse the doubled request timeout that this subrange's earlier pages needed. Fetching any page scans all keys
         // of the subrange. If every page started with the short timeout, it would time out and be halved again, and
         // reading a backlog of changes would take quadratic time.
@@ -168,8 +170,8 @@ impl<N: Net> Cluster<N> {
             let mismatch = || protocol(&route.address, "the changes do not match the request");
             match self.try_command(&route, changes, 0, &backoff).await {
                 Ok(Answer::ChangeList(list)) => {
-                    let (next, hint) =
-                        (part.next_after(&list, at).ok_or_else(mismatch)?, list.hint.unwrap_or_default());
+                    let next = part.next_after(&list, at).ok_or_else(mismatch)?;
+                    let hint = list.hint.unwrap_or_default();
                     let read = Part {
                         end: list.end,
                         next,
@@ -280,7 +282,8 @@ impl<N: Net> Feed<N> {
 
     /// Reads one page from each subrange that has not advanced beyond the feed's position.
     async fn read_slowest_parts(&mut self) -> Result<()> {
-        let (cluster, at) = (&self.cluster, self.at);
+        let cluster = &self.cluster;
+        let at = self.at;
         let share = (PAGES_BYTES / self.parts.len().max(1)).clamp(FIRST_PAGE_BYTES, PAGE_BYTES_MAX);
         let mut reads = Vec::new();
         for (index, part) in self.parts.iter().enumerate() {
@@ -295,7 +298,8 @@ impl<N: Net> Feed<N> {
         let pages =
             pages.inspect_err(|_| self.parts.iter_mut().for_each(|part| part.timeout_doublings = 0))?;
         for (index, (changes, read)) in pages {
-            let (start, timeout_doublings) = (read.end.clone(), read.timeout_doublings);
+            let start = read.end.clone();
+            let timeout_doublings = read.timeout_doublings;
             let part = std::mem::replace(&mut self.parts[index], read);
             if start != part.end {
                 self.parts.push(Part { start, timeout_doublings, mark: None, ..part });

@@ -24,7 +24,8 @@ pub(super) struct Resolution {
 impl Resolution {
     /// Returns the command that resolves the locks on `keys`.
     pub(super) fn command(&self, keys: Vec<Bytes>) -> Command {
-        let (start, primary) = (self.start, self.primary.clone());
+        let start = self.start;
+        let primary = self.primary.clone();
         match self.commit {
             Some(commit) => Command::Commit(Commit { start, primary, keys, commit, ..Commit::default() }),
             None => Command::Rollback(Rollback { start, primary, keys }),

@@ -98,7 +98,9 @@ impl<N: Net> Cluster<N> {
     /// Returns the highest timestamp that a region has seen.
     async fn prepare_flush(&self, prepare: PrepareFlush, backoff: &Backoff) -> Result<u64> {
         let mut gather = self.begin_gather(Selection::rows(prepare.spaces), backoff.clone());
-        let (net, start, mut yield_at) = (&self.inner.net, prepare.start, None);
+        let net = &self.inner.net;
+        let start = prepare.start;
+        let mut yield_at = None;
         let command = Command::PrepareFlush(prepare);
         let answers = loop {
             let locks = match self.gather(&mut gather, &command).await? {
@@ -130,7 +132,8 @@ impl<N: Net> Cluster<N> {
         loop {
             let begun_ms = self.inner.net.now_ms();
             let start = self.checked_timestamps(2, backoff).await?;
-            let (mut reader, mut rewrites) = (Reader::at(start), Vec::new());
+            let mut reader = Reader::at(start);
+            let mut rewrites = Vec::new();
             let mut rest = Some(Span { with_expired: true, ..SYSTEM.span(SYSTEM_BUILDING, &[], None) });
             while let Some(span) = rest {
                 let page = self.scan_page(&mut reader, &span, 0).await?;

@@ -66,7 +66,8 @@ impl<N: Net> Cluster<N> {
         count: u32,
         may_be_untimed: bool,
     ) -> Result<Option<Bytes>> {
-        let (mut backoff, begun_ms) = (self.backoff(), self.inner.net.now_ms());
+        let mut backoff = self.backoff();
+        let begun_ms = self.inner.net.now_ms();
         // One more timestamp becomes the id of a later write.
         let asked = if count < TSO_BATCH_MAX { count + 1 } else { count };
         let attempt = self.first_attempt(&mut run, (asked, may_be_untimed), &backoff).await;
@@ -145,7 +146,8 @@ impl<N: Net> Cluster<N> {
         (time_token, run_at): (u64, u64),
         backoff: &Backoff,
     ) -> impl Future<Output = std::result::Result<Answer, AttemptError>> {
-        let (command, clock_offset_ms) = (Some(Command::Run(run.clone())), self.clock_offset().0);
+        let command = Some(Command::Run(run.clone()));
+        let clock_offset_ms = self.clock_offset().0;
         self.try_commit(
             route,
             Request { command, clock_offset_ms, time_token, run_at, ..Request::default() },

@@ -56,7 +56,8 @@ impl<N: Net> Cluster<N> {
     /// Releases the lease `id` on `spans` in the background. If that fails, the lease expires by itself.
     #[doc(hidden)]
     pub fn release_ranges(&self, spans: &[Span], id: u64) {
-        let (cluster, spans) = (self.detached(), spans.to_vec());
+        let cluster = self.detached();
+        let spans = spans.to_vec();
         let _ = self.try_spawn(async move {
             let _ = cluster.lease_ranges(&spans, id, 0).await;
         });
@@ -93,7 +94,8 @@ impl<N: Net> Cluster<N> {
         took_ms: u64,
         backoff: &mut Backoff,
     ) -> Result<()> {
-        let (primary, ms) = (pending.primary().clone(), DEFERRAL_MS + 2 * took_ms);
+        let primary = pending.primary().clone();
+        let ms = DEFERRAL_MS + 2 * took_ms;
         let command = Command::DeferPushes(DeferPushes { primary, start: pending.start, ms });
         match self.send(pending.primary(), &command, backoff).await {
             Ok(Ok(_)) | Err(ClusterError::Invalid(_)) => Ok(()),

@@ -108,7 +108,8 @@ impl<N: Net> Cluster<N> {
         if !(1..=now).contains(&reader.at) && blockers.iter().any(|blocker| blocker.known.is_none()) {
             now = self.get_timestamps(1, 0, backoff).await?;
         }
-        let (at, push) = (reader.at, if reader.at == 0 { now } else { reader.at });
+        let at = reader.at;
+        let push = if reader.at == 0 { now } else { reader.at };
         let steps = blockers.into_iter().map(|blocker| async move {
             let resolution = self.status_of(&blocker, now, push, backoff).await?;
             let is_alive = resolution.is_none();

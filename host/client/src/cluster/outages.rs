@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn a_majority_is_lost_only_while_most_stores_are_silent() {
         let peers = (1..=3).map(|store| Peer { id: store, store }).collect();
-        let (region, mut outages) = (Region { id: 7, peers, ..Region::default() }, Outages::default());
+        let region = Region { id: 7, peers, ..Region::default() };
+        let mut outages = Outages::default();
         for (store, has_answered, is_lost) in
             [(1, false, false), (2, false, true), (3, true, true), (2, true, false), (3, false, true)]
         {

@@ -55,7 +55,8 @@ impl<N: Net> Cluster<N> {
             stores.clear();
         }
         let addresses = self.inner.region_cache.lock().stores();
-        let (mut polls, poll) = (Vec::new(), &poll);
+        let mut polls = Vec::new();
+        let poll = &poll;
         for (store, known) in stores {
             let address = addresses.get(&store).cloned();
             polls.push(async move {
@@ -75,7 +76,9 @@ impl<N: Net> Cluster<N> {
 
     /// Each region's leader, and as many followers as make a quorum: those that have failed least recently.
     fn stores_to_poll(&self, marks: &[&RegionMark]) -> BTreeMap<u64, Arc<Replicas>> {
-        let (polled, mut stores, mut voters) = (self.inner.polled.lock(), BTreeMap::new(), Vec::new());
+        let polled = self.inner.polled.lock();
+        let mut stores = BTreeMap::new();
+        let mut voters = Vec::new();
         for mark in marks.iter().filter(|mark| !mark.voters.is_empty()) {
             voters.clone_from(&mark.voters);
             voters[1..].sort_unstable_by_key(|peer| {
@@ -102,7 +105,8 @@ impl<N: Net> Cluster<N> {
             command: Some(Command::Poll(Poll { life: known.life, serial: known.serial, ..poll.clone() })),
             ..Request::default()
         };
-        let (address, backoff) = (address?, self.backoff());
+        let address = address?;
+        let backoff = self.backoff();
         let answer = within(
             &self.inner.net,
             self.inner.options.try_ms / TIMEOUT_DIVISOR,
@@ -116,7 +120,8 @@ impl<N: Net> Cluster<N> {
             return Some(known);
         }
         let replicas = Arc::make_mut(&mut known);
-        (replicas.life, replicas.serial) = (polled.life, polled.serial);
+        replicas.life = polled.life;
+        replicas.serial = polled.serial;
         replicas.by_region.extend(polled.replicas.into_iter().map(|replica| (replica.region, replica)));
         Some(known)
     }

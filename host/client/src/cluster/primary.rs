@@ -54,7 +54,8 @@ impl<N: Net> Cluster<N> {
         commit: u64,
         at_least: bool,
     ) -> Result<Decision> {
-        let (keys, mut backoff) = (vec![primary.clone()], self.backoff());
+        let keys = vec![primary.clone()];
+        let mut backoff = self.backoff();
         let commit_key =
             Commit { start, primary: primary.clone(), keys, commit, at_least, ..Commit::default() };
         let command = Command::Commit(commit_key);

@@ -126,7 +126,8 @@ impl<N: Net> Cluster<N> {
             pairs: VecDeque::new(),
             rest: Some(span.clone()),
         };
-        let (mut old, mut new) = (cursor(check.read_at), cursor(commit));
+        let mut old = cursor(check.read_at);
+        let mut new = cursor(commit);
         loop {
             try_join(old.fill(self, check), new.fill(self, check)).await?;
             let key = match (old.pairs.pop_front(), new.pairs.pop_front()) {

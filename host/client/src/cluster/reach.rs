@@ -69,7 +69,9 @@ impl<N: Net> Cluster<N> {
     #[doc(hidden)]
     pub fn compare_reach(&self, peers: &[Member]) -> Reach {
         let known = if peers.is_empty() { BTreeMap::new() } else { self.inner.region_cache.lock().stores() };
-        let (now_ms, mut reach, mut due) = (self.inner.net.now_ms(), Reach::default(), Vec::new());
+        let now_ms = self.inner.net.now_ms();
+        let mut reach = Reach::default();
+        let mut due = Vec::new();
         let mut stores = self.inner.probes.stores.lock();
         stores.retain(|id, _| known.contains_key(id));
         for (id, address) in known {
@@ -95,7 +97,8 @@ impl<N: Net> Cluster<N> {
     }
 
     async fn probe(self, id: u64, address: Arc<str>) {
-        let (probes, begun_ms) = (&self.inner.probes, self.inner.net.now_ms());
+        let probes = &self.inner.probes;
+        let begun_ms = self.inner.net.now_ms();
         probes.answered.fetch_and(!bit(id), Ordering::Relaxed);
         let request =
             Request { command: Some(Command::Status(Status {})), brief: true, ..Request::default() };
@@ -109,7 +112,8 @@ impl<N: Net> Cluster<N> {
         };
         let is_silent = leads.is_none() && probes.answered.load(Ordering::Relaxed) & bit(id) == 0;
         let is_missed = probes.stores.lock().get_mut(&id).is_some_and(|store| {
-            (store.leads, store.is_silent) = (leads.unwrap_or(store.leads), is_silent);
+            store.leads = leads.unwrap_or(store.leads);
+            store.is_silent = is_silent;
             store.due_ms = begun_ms + PROBE_MS;
             is_silent && store.missed_since_ms.is_some()
         });

@@ -40,7 +40,8 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// Fails if the key is invalid, access is denied, or its region is unavailable until the deadline.
     pub async fn get(&self, key: Bytes) -> Result<Option<Value>> {
-        let (mut reader, mut backoff) = (Reader::default(), self.backoff());
+        let mut reader = Reader::default();
+        let mut backoff = self.backoff();
         if let Some((value, pass)) = self.find_one(&key, &mut reader, &mut backoff).await? {
             if value.expires_at == 0 {
                 self.advance_tso(pass, &backoff).await?;
@@ -176,7 +177,9 @@ impl<N: Net> Cluster<N> {
         reader: &mut Reader,
         backoff: &mut Backoff,
     ) -> Result<Vec<IndexedKey>> {
-        let (mut remaining, mut retry, mut locks) = (Vec::new(), None, Vec::new());
+        let mut remaining = Vec::new();
+        let mut retry = None;
+        let mut locks = Vec::new();
         for (mut group, answer) in self.ask_groups(groups, reader, backoff).await {
             match answer {
                 Ok(values) => {

@@ -29,7 +29,8 @@ impl<N: Net> Cluster<N> {
         request: &Request,
         backoff: &Backoff,
     ) -> Option<Answer> {
-        let (net, from) = (&self.inner.net, &self.inner.options.read_from);
+        let net = &self.inner.net;
+        let from = &self.inner.options.read_from;
         let began_ms = net.now_ms();
         let readers = self.inner.region_cache.lock().readers(route, from, began_ms);
         let chosen = readers.get(net.random() as usize % readers.len().max(1));

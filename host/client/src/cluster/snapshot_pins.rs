@@ -84,7 +84,9 @@ impl<N: Net> Cluster<N> {
 
     async fn report_pins(&self) {
         let net = &self.inner.net;
-        let (mut reported, mut due_ms, mut lowest) = (u64::MAX, 0, 0);
+        let mut reported = u64::MAX;
+        let mut due_ms = 0;
+        let mut lowest = 0;
         loop {
             net.sleep(POLL_MS).await;
             let oldest = {
@@ -103,7 +105,9 @@ impl<N: Net> Cluster<N> {
                 // If the control region rejected the reported snapshot pin as too old, report the next oldest pin at
                 // once.
                 let wait_ms = if at < held.lowest { 0 } else { held.again_ms };
-                (reported, due_ms, lowest) = (at, net.now_ms().saturating_add(wait_ms), held.lowest);
+                reported = at;
+                due_ms = net.now_ms().saturating_add(wait_ms);
+                lowest = held.lowest;
             }
         }
     }

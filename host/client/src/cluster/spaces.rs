@@ -72,8 +72,8 @@ impl<N: Net> Cluster<N> {
     /// Reads the counters of the regions with keys of `spaces`, which has a bit for each. Returns `None` if the cluster's
     /// version or the token does not allow that, or the counters are not ready in time.
     pub async fn count_keys(&self, at: u64, spaces: u32) -> Result<Option<Vec<RegionTotals>>> {
-        let (mut gather, mut reader) =
-            (self.begin_gather(Selection::keys(spaces), self.backoff()), Reader::at(at));
+        let mut gather = self.begin_gather(Selection::keys(spaces), self.backoff());
+        let mut reader = Reader::at(at);
         let known = self.unchanged_totals(at).await;
         gather.answers.extend(known.keys().map(|id| (*id, Answer::Done(Default::default()))));
         let answers = loop {
@@ -165,7 +165,9 @@ impl<N: Net> Cluster<N> {
                     |route: Route| gather.answers.remove(&id_of(&route)).map(|answer| (route, answer));
                 return Ok(Gathered::All(routes.into_iter().filter_map(answered).collect()));
             }
-            let (mut retry, mut locks, mut counting) = (None, Vec::new(), None);
+            let mut retry = None;
+            let mut locks = Vec::new();
+            let mut counting = None;
             for (answer, route) in run_all(tries).await {
                 match answer {
                     Ok(Answer::KeyTotals(answer)) if answer.totals.is_empty() => counting = Some(route),
@@ -183,7 +185,8 @@ impl<N: Net> Cluster<N> {
                     return Ok(Gathered::Counting(route));
                 }
                 self.inner.net.sleep(POLL_MS).await;
-                (gather.counting_ms, gather.backoff) = (gather.counting_ms + POLL_MS, self.backoff());
+                gather.counting_ms += POLL_MS;
+                gather.backoff = self.backoff();
             }
             if !locks.is_empty() {
                 return Ok(Gathered::Locked(locks));
@@ -193,7 +196,8 @@ impl<N: Net> Cluster<N> {
 
     /// The regions that hold `rows`, in key order and without overlap.
     pub(super) async fn routes_of(&self, rows: Selection, backoff: &mut Backoff) -> Result<Vec<Route>> {
-        let (mut routes, mut from) = (Vec::new(), Bytes::new());
+        let mut routes = Vec::new();
+        let mut from = Bytes::new();
         while let Some((key, _)) = rows.ranges(&from, &[]).into_iter().next() {
             let route = self.locate(&Bytes::from(key), backoff).await?;
             if route.region.start < from {

@@ -68,7 +68,8 @@ impl<N: Net> Cluster<N> {
             return None;
         }
         let cache = self.inner.region_cache.lock();
-        let (route, control) = (cache.find(key)?, cache.find(&CONTROL)?);
+        let route = cache.find(key)?;
+        let control = cache.find(&CONTROL)?;
         (route.store == control.store && !route.has_failed && !control.has_failed).then_some(route)
     }
 

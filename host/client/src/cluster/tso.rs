@@ -157,8 +157,8 @@ impl<N: Net> Cluster<N> {
             let mut state = self.inner.tso.0.lock();
             if range.first > state.last {
                 state.arrival_ms = self.inner.net.now_ms();
-                (state.last, state.clock_offset_ms) =
-                    (range.first + u64::from(range.count) - 1, range.clock_offset_ms);
+                state.last = range.first + u64::from(range.count) - 1;
+                state.clock_offset_ms = range.clock_offset_ms;
             }
         }
         is_valid
@@ -262,9 +262,11 @@ impl TsoClient {
 
     fn distribute(&self, batch: Vec<Waiter>, range: TimeRange, now_ms: u64) {
         let mut state = self.0.lock();
-        let (mut next, end) = (range.first, range.first + u64::from(range.count));
+        let mut next = range.first;
+        let end = range.first + u64::from(range.count);
         if range.count > 0 {
-            (state.last, state.arrival_ms) = (state.last.max(end - 1), now_ms);
+            state.last = state.last.max(end - 1);
+            state.arrival_ms = now_ms;
         }
         state.clock_offset_ms = range.clock_offset_ms;
         let mut unserved = Vec::new();

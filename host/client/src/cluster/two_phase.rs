@@ -103,7 +103,8 @@ impl<N: Net> Cluster<N> {
         decided: Result<(u64, Vec<LockedKey>)>,
         backoff: &Backoff,
     ) -> Result<u64> {
-        let (start, primary) = (pending.start, pending.primary().clone());
+        let start = pending.start;
+        let primary = pending.primary().clone();
         match decided {
             Ok((commit, rest)) => {
                 self.finish(Resolution { start, primary, commit: Some(commit), is_own: true }, rest, backoff)
@@ -149,12 +150,15 @@ impl<N: Net> Cluster<N> {
         let net = &self.inner.net;
         let mut remaining = mutations.to_vec();
         let mut yield_at = None;
-        let (mut prewritten, mut bytes) = (Vec::new(), 0);
+        let mut prewritten = Vec::new();
+        let mut bytes = 0;
         while !remaining.is_empty() {
             remaining.sort_by(|a, b| a.key.cmp(&b.key));
             // Every lock stores the primary key, which counts towards the request size.
             let groups = self.group(remaining, pending.primary().len(), backoff).await?;
-            let (mut retry, mut locks, mut failure) = (None, Vec::new(), None);
+            let mut retry = None;
+            let mut locks = Vec::new();
+            let mut failure = None;
             remaining = Vec::new();
             // Wait for all prewrites, so that none is still in flight when a rollback starts.
             for (group, answer) in self.send_prewrites(pending, groups, ttl_ms, backoff).await {
@@ -205,7 +209,8 @@ impl<N: Net> Cluster<N> {
     ) -> Vec<(Vec<Mutation>, std::result::Result<Answer, AttemptError>)> {
         let width = width_for(&groups);
         let tries = groups.into_iter().map(|Group { route, items }| async move {
-            let (start, primary) = (pending.start, pending.primary().clone());
+            let start = pending.start;
+            let primary = pending.primary().clone();
             let prewrite = Command::Prewrite(Prewrite { start, primary, mutations: items.clone(), ttl_ms });
             (items, self.try_request(&route, pending.request(prewrite, self.under), backoff).await)
         });
@@ -267,10 +272,13 @@ impl<N: Net> Cluster<N> {
         Attempt { commit, lost, prewritten }: &mut Attempt,
         backoff: &mut Backoff,
     ) -> Result<Step> {
-        let (start, primary) = (pending.start, pending.primary().clone());
+        let start = pending.start;
+        let primary = pending.primary().clone();
         let route = self.locate(&primary, backoff).await?;
         // Commit other keys of the region along with the primary, as many as fit in one Raft entry.
-        let (mut keys, mut rest, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut rest = Vec::new();
+        let mut bytes = 0;
         for mutation in &pending.mutations {
             bytes += Item::bytes(mutation);
             let comes_along =

@@ -154,7 +154,9 @@ impl<N: Net> Txn<N> {
 
     /// Checks the range that a page of `span` has covered. A page that continues an earlier one extends its range.
     fn check_page(&mut self, span: &Span, start: &Bytes, end: &Bytes) -> Result<()> {
-        let (start, end, with_attached) = (start.clone(), end.clone(), span.shows_attached());
+        let start = start.clone();
+        let end = end.clone();
+        let with_attached = span.shows_attached();
         let page = Span { start, end, with_attached, reverse: false, values_above: 0, ..*span };
         if page.is_empty() {
             return Ok(());
@@ -316,8 +318,8 @@ impl<N: Net> Txn<N> {
             ..Mutation::default()
         });
         let mutations = writes.into_values().chain(checks).collect();
-        let (begun, conditions) =
-            ((reader.at, begun_ms), Conditions { deadline_ms, ranges, reads_checks, lease });
+        let begun = (reader.at, begun_ms);
+        let conditions = Conditions { deadline_ms, ranges, reads_checks, lease };
         if flushed == 0 {
             cluster.commit_txn(begun, mutations, conditions).await
         } else {

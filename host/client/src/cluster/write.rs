@@ -125,7 +125,8 @@ impl PendingWrite {
     /// Wraps a prewrite or a committing command in a request that carries the write's conditions.
     pub(super) fn request(&self, command: Command, under_version: Option<u64>) -> Request {
         let Conditions { deadline_ms: commit_before_ms, lease, .. } = self.conditions;
-        let (command, uses_reserve) = (Some(command), self.uses_reserve);
+        let command = Some(command);
+        let uses_reserve = self.uses_reserve;
         Request { command, commit_before_ms, lease, under_version, uses_reserve, ..Request::default() }
     }
 

@@ -123,7 +123,8 @@ impl Stream {
     pub async fn expire(&self) -> Infallible {
         loop {
             let next = {
-                let (mut state, now) = (self.state.lock(), Instant::now());
+                let mut state = self.state.lock();
+                let now = Instant::now();
                 state.waiting.retain(|_, caller| caller.deadline.is_none_or(|deadline| deadline > now));
                 state.next_expiry = state.waiting.values().filter_map(|caller| caller.deadline).min();
                 state.next_expiry
@@ -169,7 +170,8 @@ impl tokio_stream::Stream for Requests {
         if taken.is_empty() {
             let mut state = stream.state.lock();
             if state.unsent.is_empty() && !state.is_closed {
-                (state.transport, *was_idle) = (Some(cx.waker().clone()), true);
+                state.transport = Some(cx.waker().clone());
+                *was_idle = true;
                 return Poll::Pending;
             }
             // Tokio runs a woken task ahead of the other ready tasks, which would send the first request alone. Go to

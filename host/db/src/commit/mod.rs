@@ -406,7 +406,8 @@ impl<I: MemIndex> CommitQueue<I> {
     /// Dequeues as many requests as fit into one WAL record together with the leader's batch `own`.
     fn take_followers(&self, state: &mut State<I>, own: &WriteBatch, scale: u32) -> Followers<I> {
         let mut followers = Vec::new();
-        let (mut scale, mut bytes) = (scale, own.bytes());
+        let mut scale = scale;
+        let mut bytes = own.bytes();
         while let Some(next) = state.waiting.front() {
             // A commit group uses the largest size-limit multiplier of its writes, so one write to a hot key raises the
             // batch and byte limits of the whole group.
@@ -497,7 +498,9 @@ impl<I: MemIndex> CommitQueue<I> {
     #[inline]
     fn log<V: Vfs>(target: &WaitContext<'_, V, I>, group: &mut [Member<'_, I>], counts: &mut LeaderCounts) {
         target.engine.log(group);
-        let (mut batches, mut entries, mut bytes) = (0, 0, 0);
+        let mut batches = 0;
+        let mut entries = 0;
+        let mut bytes = 0;
         for member in group.iter().filter(|m| matches!(m.outcome, Some(Ok(_)))) {
             batches += 1;
             entries += member.batch.len();

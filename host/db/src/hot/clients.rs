@@ -40,7 +40,8 @@ impl RotatingOptions {
 impl HotRings {
     /// Rings that find each key with a hundredth of the accesses.
     fn small(&self) -> Self {
-        let (seed, window_slot_ns) = (self.options.shape.ring.seed, SECOND_NS / 4);
+        let seed = self.options.shape.ring.seed;
+        let window_slot_ns = SECOND_NS / 4;
         let ring = RingOptions { node_cap: 256, window_slots: 8, window_slot_ns, seed, ..Default::default() };
         let shape = RotatingOptions { ring, rotation_ns: 0 };
         let options = HotOptions {
@@ -85,7 +86,8 @@ impl ClientKeys {
     /// Counts the writes of one request. Returns false and counts none if a key has reached `write_hot_key_limit`.
     pub fn admit_writes<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) -> bool {
         let Some(ring) = &self.0.write else { return true };
-        let (now, limit) = (self.0.now(ring), u64::from(self.0.options.write_limit));
+        let now = self.0.now(ring);
+        let limit = u64::from(self.0.options.write_limit);
         // Keys must not share a limit.
         let keys = keys.map(|key| KeyRef::new(CfId::DEFAULT, if limit > 0 { key } else { prefix(key) }));
         // Only a key at its limit is touched here, so that the ring counts the refusal.

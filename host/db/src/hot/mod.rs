@@ -207,7 +207,8 @@ impl HotRings {
 
     /// Periodic maintenance: rotates and decays the hot-key counters, and prefetches the hottest keys' blocks.
     pub(crate) fn step<V: Vfs, I: MemIndex>(&self, engine: &Engine<V, I>) {
-        let (now, unix_s) = (self.clock.monotonic_ns(), self.clock.unix_ms() / 1000);
+        let now = self.clock.monotonic_ns();
+        let unix_s = self.clock.unix_ms() / 1000;
         for ring in [&self.read, &self.write, &self.value_log].into_iter().flatten() {
             ring.maintain(now, unix_s);
         }

@@ -128,7 +128,8 @@ impl Options {
 
     fn check_tree(&self) -> Result<()> {
         whole("num_compactors", self.num_compactors as u64, 0, THREADS_MAX, false)?;
-        let (compaction, slowdown) = (self.level0_compaction_tables, self.level0_slowdown_tables());
+        let compaction = self.level0_compaction_tables;
+        let slowdown = self.level0_slowdown_tables();
         let stop = self.level0_stop_tables;
         whole("level0_compaction_tables", compaction as u64, 1, 1 << 20, false)?;
         whole("num_level_zero_tables", self.num_level_zero_tables as u64, 0, 1 << 20, false)?;

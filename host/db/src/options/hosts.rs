@@ -102,7 +102,8 @@ impl Host {
     /// Overrides what this host depends on. Returns a warning for each option that is set and not simply applied.
     pub fn adapt(self, options: &mut Options) -> Vec<String> {
         let warning = |(name, treatments): &(&str, [Treatment; 2])| {
-            let (field, treatment) = (OptionField::find(name)?, treatments[self as usize]);
+            let field = OptionField::find(name)?;
+            let treatment = treatments[self as usize];
             let given = field.value(options);
             let silent_value = match treatment {
                 Applied => return None,
@@ -139,8 +140,8 @@ mod tests {
             assert_eq!(host.adapt(&mut Options::default()), [""; 0]);
             for (field, given) in OPTION_FIELDS.iter().filter_map(|field| Some((field, changed(field)?))) {
                 let row = TREATMENTS.iter().find(|(name, _)| *name == field.name);
-                let (treatment, mut options) =
-                    (row.map_or(Applied, |row| row.1[host as usize]), given.clone());
+                let treatment = row.map_or(Applied, |row| row.1[host as usize]);
+                let mut options = given.clone();
                 let warnings = host.adapt(&mut options);
                 let differ = OPTION_FIELDS.iter().filter(|of| of.value(&options) != of.value(&given));
                 assert!(

@@ -59,7 +59,8 @@ impl OptionKind {
 }
 
 const fn ends_with(name: &str, end: &str) -> bool {
-    let (name, end) = (name.as_bytes(), end.as_bytes());
+    let name = name.as_bytes();
+    let end = end.as_bytes();
     if name.len() < end.len() {
         return false;
     }

@@ -70,7 +70,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             Stall::Stop => ("stop", 0),
         };
         let options = self.engine().options();
-        let (slow, stop) = (options.level0_slowdown_tables as u64, options.level0_stop_tables as u64);
+        let slow = options.level0_slowdown_tables as u64;
+        let stop = options.level0_stop_tables as u64;
         let now = Load {
             at_ns: self.engine().monotonic_ns(),
             debt_bytes: self.engine().scores_now().debt_bytes,

@@ -111,7 +111,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let _admitted = self.inner.admission.admit(deadline)?;
         let _entered = self.enter()?;
         self.check_families(writes)?;
-        let (engine, bytes) = (&self.inner.engine, writes.size().bytes as usize);
+        let engine = &self.inner.engine;
+        let bytes = writes.size().bytes as usize;
         let pause = self.retry_while_busy(deadline, || match engine.stall() {
             Stall::Stop => Err(Error::Busy("level 0 is full")),
             _ => engine.poll_space_for(bytes).and_then(|()| engine.pause_writes()),

@@ -102,7 +102,8 @@ impl TransactionIter {
         open: impl FnOnce(IterOptions) -> Result<Box<dyn StoredRows>>,
     ) -> Result<Self> {
         let (lower, upper) = options.take_bounds();
-        (options.lower, options.upper) = (Some(lower), upper);
+        options.lower = Some(lower);
+        options.upper = upper;
         let parked = {
             let state = &mut *state.lock();
             state.parked[usize::from(options.reverse)]
@@ -120,7 +121,8 @@ impl TransactionIter {
     }
 
     fn at(state: TransactionState, Parked { mut options, position, stored, ahead }: Parked) -> Self {
-        let (stamp, (lower, upper)) = (state.lock().writes.open_iterator(), options.take_bounds());
+        let stamp = state.lock().writes.open_iterator();
+        let (lower, upper) = options.take_bounds();
         Self {
             state,
             stamp,
@@ -138,12 +140,14 @@ impl TransactionIter {
 
     /// The transaction's next write in `start..end`.
     fn first_write(&self, (start, end): (&[u8], Option<&[u8]>)) -> Option<OwnWrite> {
-        let (state, cf) = (self.state.lock(), self.options.cf);
+        let state = self.state.lock();
+        let cf = self.options.cf;
         if state.writes.size().ops == 0 || end.is_some_and(|end| end <= start) {
             return None;
         }
         let next_family = || Some(sort_key(CfId(cf.0.checked_add(1)?), &[]));
-        let (start, end) = (sort_key(cf, start), end.map(|end| sort_key(cf, end)).or_else(next_family));
+        let start = sort_key(cf, start);
+        let end = end.map(|end| sort_key(cf, end)).or_else(next_family);
         let mut rows =
             state.writes.seen_by(self.stamp, (Included(&start), end.as_deref().map_or(Unbounded, Excluded)));
         let row = if self.options.reverse { rows.next_back() } else { rows.next() }?;
@@ -167,7 +171,8 @@ impl TransactionIter {
 
     /// Moves past the next visible row and returns it.
     fn next_row(&mut self) -> Result<Option<ScannedRow>> {
-        let (mut deletes, mut gap) = (0, [Vec::new(), Vec::new()]);
+        let mut deletes = 0;
+        let mut gap = [Vec::new(), Vec::new()];
         let row = loop {
             if let (None, Some(stored)) = (&self.ahead, &mut self.stored) {
                 self.ahead = stored.next().transpose()?;
@@ -267,7 +272,8 @@ impl Iterator for TransactionIter {
                 Some(Ok((key, value)))
             }
             Some(Err(error)) => {
-                (self.stored, self.has_ended) = (None, true);
+                self.stored = None;
+                self.has_ended = true;
                 Some(Err(error))
             }
             None => {

@@ -58,7 +58,8 @@ pub struct Transaction<'db, V: Vfs, I: MemIndex> {
 
 impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     pub(crate) fn new(db: &'db Db<V, I>, snapshot: Snapshot<V, I>) -> Self {
-        let (conditions, state) = (WriteBatch::new(), TransactionState::default());
+        let conditions = WriteBatch::new();
+        let state = TransactionState::default();
         Self { snapshot, conditions, state, read: BTreeSet::new(), db: Cow::Borrowed(db) }
     }
 

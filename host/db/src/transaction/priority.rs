@@ -106,7 +106,8 @@ impl WriteAdmission {
         is_done: impl Fn(&State) -> bool,
     ) -> Result<()> {
         while !is_done(state) {
-            let (now, expires) = (now(), state.turn.as_ref().map(|turn| turn.expires));
+            let now = now();
+            let expires = state.turn.as_ref().map(|turn| turn.expires);
             match expires.into_iter().chain(deadline).min() {
                 _ if expires.is_some_and(|expires| expires <= now) => self.set_turn(state, None),
                 Some(until) if until <= now => return Err(Error::DeadlineExceeded),

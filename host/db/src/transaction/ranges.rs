@@ -97,9 +97,11 @@ mod tests {
         let mut state = 2;
         let mut random = |below: u64| (splitmix::next(&mut state) % below) as u8;
         for _ in 0..500 {
-            let (mut ranges, mut model) = (ScannedRanges::default(), [[false; 30]; 2]);
+            let mut ranges = ScannedRanges::default();
+            let mut model = [[false; 30]; 2];
             for _ in 0..8 {
-                let (cf, start) = (random(2), random(24));
+                let cf = random(2);
+                let start = random(24);
                 let end = (random(12) > 0).then(|| [start + random(6)]);
                 ranges.add(CfId(cf.into()), &[start], end.as_ref().map(|end| &end[..]));
                 model[cf as usize][start as usize..end.map_or(30, |[end]| end as usize)].fill(true);

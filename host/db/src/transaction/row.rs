@@ -54,8 +54,8 @@ impl Row {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags =
             value.map_or(DELETES, |_| PUTS) | flag(!expiry.is_empty(), EXPIRES) | flag(is_expired, EXPIRED);
-        let (flags, key_len) =
-            (u64::from(flags).to_le_bytes(), ((CF_BYTES + key.user_key.len()) as u32).to_le_bytes());
+        let flags = u64::from(flags).to_le_bytes();
+        let key_len = ((CF_BYTES + key.user_key.len()) as u32).to_le_bytes();
         let parts =
             [&flags[..], &key_len, &key.cf.0.to_be_bytes(), key.user_key, expiry, value.unwrap_or_default()];
         Self { prefix: prefix_of(key), bytes: parts.concat().into() }

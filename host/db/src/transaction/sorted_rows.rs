@@ -83,10 +83,13 @@ mod tests {
     #[test]
     fn mostly_ascending_rows_behave_as_in_a_tree() {
         let row = |key: u64| Row::new(KeyRef::new(CfId::DEFAULT, &key.to_be_bytes()), None, NEVER, false);
-        let (mut rows, mut model, mut state) = (SortedRows::default(), BTreeSet::new(), 1);
+        let mut rows = SortedRows::default();
+        let mut model = BTreeSet::new();
+        let mut state = 1;
         for step in 20..2000 {
             let mut near = || 2 * step - splitmix::next(&mut state) % 40;
-            let (key, from) = (if step % 7 == 0 { near() } else { 2 * step }, near());
+            let key = if step % 7 == 0 { near() } else { 2 * step };
+            let from = near();
             assert!(rows.find(&row(key)) == model.get(&row(key)));
             assert!(rows.replace(row(key)) == model.replace(row(key)));
             let (start, end) = (row(from), row(from + 9));

@@ -59,7 +59,8 @@ impl WriteSet {
     ) -> Result<(), E> {
         row.set_stamp(self.next_stamp);
         let earlier = self.rows.find(&row).inspect(|earlier| row.replace(earlier));
-        let (added, removed) = (row.size(), earlier.map(Row::size).unwrap_or_default());
+        let added = row.size();
+        let removed = earlier.map(Row::size).unwrap_or_default();
         let size = Size {
             ops: self.size.ops + added.ops - removed.ops,
             bytes: self.size.bytes + added.bytes - removed.bytes,
@@ -139,7 +140,9 @@ impl WriteSet {
             return;
         }
         while let Some((start, gap)) = self.take_gap_in(&first, &last) {
-            (first, last, stamp) = (first.min(start), last.max(gap.last), stamp.max(gap.stamp));
+            first = first.min(start);
+            last = last.max(gap.last);
+            stamp = stamp.max(gap.stamp);
         }
         self.gaps.insert(first, Gap { last, stamp });
     }

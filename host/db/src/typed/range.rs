@@ -35,7 +35,8 @@ impl<K: Key, T: DeserializeOwned> Range<K, T> {
         bounds: Bounds,
         open: impl Fn(IterOptions) -> Result<BoxedIter>,
     ) -> Result<Self> {
-        let (lower, upper) = (Some(bounds.start), Some(bounds.end));
+        let lower = Some(bounds.start);
+        let upper = Some(bounds.end);
         let ascending = IterOptions { cf, lower, upper, ..IterOptions::default() };
         let descending = IterOptions { reverse: true, ..ascending.clone() };
         let ends = [open(ascending)?, open(descending)?].map(|rows| End { rows, last: None });
@@ -63,7 +64,8 @@ fn decode_row<K: Key, T: DeserializeOwned>(table: &str, stored: &[u8], value: &[
     let key =
         stored.strip_prefix(&[ROW]).and_then(|mut rest| K::decode(&mut rest).filter(|_| rest.is_empty()));
     let Some(key) = key else {
-        let (key, name) = (value::shown(stored), K::type_name());
+        let key = value::shown(stored);
+        let name = K::type_name();
         return Err(wrong_type(table, format_args!("key \"{key}\" is not of type {name}")));
     };
     Ok((key, value::decode(table, stored, value)?))

@@ -88,7 +88,8 @@ fn is_too_deep(bytes: &[u8]) -> bool {
 /// Decodes the value of the row with the stored key `key`.
 pub(super) fn decode<T: DeserializeOwned>(table: &str, key: &[u8], bytes: &[u8]) -> Result<T> {
     from_bytes(bytes).map_err(|why| {
-        let (key, name) = (shown(key), std::any::type_name::<T>());
+        let key = shown(key);
+        let name = std::any::type_name::<T>();
         wrong_type(table, format_args!("the value of key \"{key}\" is not of type {name}: {why}"))
     })
 }

@@ -72,7 +72,8 @@ impl<V: Vfs> FileTail<V> {
         fs.list(dir).at("list", dir)?;
         let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
         let at = Position { segment: 0, offset: HEADER_BYTES as u64 };
-        let (dir, ext) = (dir.into(), ext.into());
+        let dir = dir.into();
+        let ext = ext.into();
         let mut tail = Self {
             fs,
             dir,
@@ -140,7 +141,8 @@ impl<V: Vfs> FileTail<V> {
                 _ => {
                     let Some(next) = self.at.segment.checked_add(1) else { return Ok(None) };
                     self.at = Position::start_of(next);
-                    (self.ordinal, self.first_index) = (0, None);
+                    self.ordinal = 0;
+                    self.first_index = None;
                 }
             }
         };

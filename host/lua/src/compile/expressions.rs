@@ -360,10 +360,12 @@ impl Compiler<'_> {
         let free = self.free;
         let items = fields.iter().filter(|field| matches!(field, Field::Item(_))).count();
         let is_open = matches!(fields.last(), Some(Field::Item(last)) if last.is_open());
-        let (list, entries) = (encode_size(items - usize::from(is_open)), encode_size(fields.len() - items));
+        let list = encode_size(items - usize::from(is_open));
+        let entries = encode_size(fields.len() - items);
         let table = self.take(1)?;
         self.emit(Op::Table { to: table, list, entries });
-        let (mut pending, mut done) = (0, 0u32);
+        let mut pending = 0;
+        let mut done = 0u32;
         for (at, field) in fields.iter().enumerate() {
             match field {
                 Field::Item(value) if at + 1 == fields.len() && value.is_open() => {

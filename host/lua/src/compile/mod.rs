@@ -299,7 +299,8 @@ impl Compiler<'_> {
                 // A call needs room for a function and two arguments there.
                 self.take((*count as usize).max(3))?;
                 let start = self.emit(Op::Jump { to: 0 });
-                let (again, line) = (self.here(), self.line);
+                let again = self.here();
+                let line = self.line;
                 self.in_loop(|this| {
                     for variable in 0..*count {
                         this.declare(first + variable, at + 3 + variable as u8);

@@ -34,7 +34,8 @@ impl Heap {
         if let Some(meta) = self.text_meta {
             self.reach(Value::Table(meta), &mut open);
         }
-        let (mut inside, mut code) = (Vec::new(), Code::default());
+        let mut inside = Vec::new();
+        let mut code = Code::default();
         let mut weak = Vec::new();
         while let Some(value) = open.pop() {
             if let Value::Table(table) = value

@@ -86,7 +86,8 @@ fn ipairs(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 pub(super) fn ipairs_step(args: &mut Args<'_>) -> Result<(), Error> {
-    let (table, at) = (args.table(0)?, f64::from(args.int(1)?.wrapping_add(1)));
+    let table = args.table(0)?;
+    let at = f64::from(args.int(1)?.wrapping_add(1));
     let value = args.heap.get(table, Value::Number(at));
     if !value.is_nil() {
         args.give(at);
@@ -133,13 +134,16 @@ fn rawequal(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 fn rawget(args: &mut Args<'_>) -> Result<(), Error> {
-    let (table, key) = (args.table(0)?, args.any(1)?);
+    let table = args.table(0)?;
+    let key = args.any(1)?;
     args.give(args.heap.get(table, key));
     Ok(())
 }
 
 fn rawset(args: &mut Args<'_>) -> Result<(), Error> {
-    let (table, key, value) = (args.table(0)?, args.any(1)?, args.any(2)?);
+    let table = args.table(0)?;
+    let key = args.any(1)?;
+    let value = args.any(2)?;
     args.heap.set_checked(table, key, value).map_err(|error| without_position(args.heap, error))?;
     args.give(Value::Table(table));
     Ok(())
@@ -185,7 +189,8 @@ fn type_of(args: &mut Args<'_>) -> Result<(), Error> {
 
 fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
-    let (from, to) = (args.int_or(1, 1)?, args.int_or(2, args.heap.len(table) as i32)?);
+    let from = args.int_or(1, 1)?;
+    let to = args.int_or(2, args.heap.len(table) as i32)?;
     if i64::from(to) - i64::from(from) >= RESULTS_MAX as i64 {
         return Err(too_many_results());
     }

@@ -17,7 +17,9 @@ struct Spec {
 
 pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
     let format = args.text(0)?;
-    let (mut result, mut next, mut at) = (Vec::new(), 0, 0);
+    let mut result = Vec::new();
+    let mut next = 0;
+    let mut at = 0;
     while let Some(&byte) = format.get(at) {
         at += 1;
         if byte != b'%' {

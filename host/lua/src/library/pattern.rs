@@ -63,7 +63,9 @@ pub(super) struct Search {
 impl Search {
     /// Begins anew at an offset in the text.
     pub(super) fn restart(&mut self, start: usize) {
-        (self.start, self.s, self.p) = (start, start, 0);
+        self.start = start;
+        self.s = start;
+        self.p = 0;
         self.choices.clear();
         self.captures.clear();
     }
@@ -148,7 +150,8 @@ impl<'a> Matcher<'a> {
     /// Matches the next item of the pattern, and moves past it. Returns whether it matched.
     #[inline]
     fn item(&mut self, search: &mut Search) -> Result<bool, Error> {
-        let (s, p) = (search.s, search.p);
+        let s = search.s;
+        let p = search.p;
         (search.s, search.p) = match (self.pattern[p], self.pattern.get(p + 1)) {
             (b'(', next) => {
                 if search.captures.len() >= CAPTURES_MAX {
@@ -205,13 +208,16 @@ impl<'a> Matcher<'a> {
     /// A class of single characters, with its quantifier.
     #[inline]
     fn single(&mut self, search: &mut Search) -> Result<bool, Error> {
-        let (s, p) = (search.s, search.p);
+        let s = search.s;
+        let p = search.p;
         let end = self.class_end(p)?;
         let (min, to) = match self.pattern.get(end) {
             Some(b'?') => (s, s + usize::from(self.fits(s, p, end))),
             Some(quantifier @ (b'*' | b'+')) => {
-                let (from, cost) = (s + std::mem::take(&mut search.taken), 1 + (end - p) / SET_STEP_BYTES);
-                let (mut to, stop) = (from, from + 1 + SLICE_STEPS / cost);
+                let from = s + std::mem::take(&mut search.taken);
+                let cost = 1 + (end - p) / SET_STEP_BYTES;
+                let mut to = from;
+                let stop = from + 1 + SLICE_STEPS / cost;
                 while to < stop && self.fits(to, p, end) {
                     to += 1;
                 }
@@ -227,14 +233,16 @@ impl<'a> Matcher<'a> {
                 (s, s)
             }
             _ => {
-                (search.s, search.p) = (s + 1, end);
+                search.s = s + 1;
+                search.p = end;
                 return Ok(self.fits(s, p, end));
             }
         };
         if to > min {
             search.choices.push(Choice::Shorter { min, s: to, p: end + 1 });
         }
-        (search.s, search.p) = (to, end + 1);
+        search.s = to;
+        search.p = end + 1;
         Ok(to >= min)
     }
 
@@ -264,7 +272,8 @@ impl<'a> Matcher<'a> {
                     if s > min {
                         search.choices.push(Choice::Shorter { min, s, p });
                     }
-                    (search.s, search.p) = (s, p);
+                    search.s = s;
+                    search.p = p;
                     return true;
                 }
                 Choice::Longer { s: from, p, end } => {
@@ -282,7 +291,8 @@ impl<'a> Matcher<'a> {
                     self.steps += (end - p) / SET_STEP_BYTES;
                     let Some(s) = found else { continue };
                     search.choices.push(Choice::Longer { s, p, end });
-                    (search.s, search.p) = (s, end + 1);
+                    search.s = s;
+                    search.p = end + 1;
                     return true;
                 }
             }

@@ -68,7 +68,8 @@ fn give_captures(args: &mut Args<'_>, text: &[u8], captures: &[Capture]) -> Resu
 }
 
 pub(super) fn find(args: &mut Args<'_>, is_find: bool) -> Result<(), Error> {
-    let (text, pattern) = (args.text(0)?, args.text(1)?);
+    let text = args.text(0)?;
+    let pattern = args.text(1)?;
     let from = (super::text::position(text.len(), args.long_or(2, 1)?).max(1) - 1).min(text.len());
     let is_special = |byte| b"^$*+?.([%-".contains(byte);
     let is_plain = is_find && (args.get(3).is_true() || !c_string(&pattern).iter().any(is_special));
@@ -89,7 +90,8 @@ pub(super) fn find(args: &mut Args<'_>, is_find: bool) -> Result<(), Error> {
 
 /// `(text, pattern, position, may_anchor, wants_one_capture)`: where the next match begins and ends, and its captures or its text.
 pub(super) fn match_at(args: &mut Args<'_>) -> Result<(), Error> {
-    let (text, pattern) = (args.text(0)?, args.text(1)?);
+    let text = args.text(0)?;
+    let pattern = args.text(1)?;
     let from = args.integer(2)? as usize - 1;
     let syntax = if args.get(3).is_true() { Syntax::Pattern } else { Syntax::Unanchored };
     search(args, Matcher::new(&text, &pattern, syntax), from, |args, found, captures| {
@@ -116,7 +118,9 @@ pub(super) fn checked(args: &mut Args<'_>) -> Result<(), Error> {
 
 /// `gsub` with a string: `%0` to `%9` in it are captures.
 pub(super) fn replace_plain(args: &mut Args<'_>) -> Result<(), Error> {
-    let (text, pattern, limit) = (args.text(0)?, args.text(1)?, args.int_or(3, i32::MAX)?);
+    let text = args.text(0)?;
+    let pattern = args.text(1)?;
+    let limit = args.int_or(3, i32::MAX)?;
     let by = args.text(2).map_err(|_| args.bad(2, "string/function/table expected"))?;
     let mut matcher = Matcher::new(&text, &pattern, Syntax::Pattern);
     let mut progress = Progress::resume(args, 0);
@@ -145,7 +149,8 @@ fn replace(
         expand(args, result, by, text, Capture::Text(start, end), &search.captures)?;
         args.has_room(result.len())?;
         matcher.steps += by.len() / 4;
-        (*copied, *count) = (end, *count + 1);
+        *copied = end;
+        *count += 1;
         let next = end.max(start + 1);
         if matcher.is_anchored || next > text.len() {
             break;

@@ -91,7 +91,8 @@ impl<'f> Format<'f> {
 fn pack(args: &mut Args<'_>) -> Result<(), Error> {
     let format = args.text(0)?;
     let mut format = Format::new(&format);
-    let (mut packed, mut next) = (Vec::new(), 1);
+    let mut packed = Vec::new();
+    let mut next = 1;
     while let Some((option, size, before)) = format.next(args, packed.len())? {
         args.has_room(packed.len() + size)?;
         packed.resize(packed.len() + before, 0);
@@ -124,7 +125,8 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
-    let (format, data) = (args.text(0)?, args.text(1)?);
+    let format = args.text(0)?;
+    let data = args.text(1)?;
     let mut format = Format::new(&format);
     let offset = args.long_or(2, 1)?;
     // Redis notices a negative offset only when it reads there.

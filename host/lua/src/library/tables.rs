@@ -49,7 +49,8 @@ fn shift_at_once(
 fn concat(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
     let separator = if args.get(1).is_nil() { b""[..].into() } else { args.text(1)? };
-    let (from, to) = (args.int_or(2, 1)?, args.int_or(3, args.heap.len(table) as i32)?);
+    let from = args.int_or(2, 1)?;
+    let to = args.int_or(3, args.heap.len(table) as i32)?;
     let mut joined = Vec::new();
     for at in from..=to {
         args.heap.spend(1);
@@ -84,7 +85,8 @@ fn getn(args: &mut Args<'_>) -> Result<(), Error> {
 fn maxn(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
     args.heap.spend(args.heap.at(table).slots());
-    let (mut key, mut max) = (Value::Nil, 0.0f64);
+    let mut key = Value::Nil;
+    let mut max = 0.0f64;
     while let Some((next, _)) = args.heap.next(table, key)
         && !next.is_nil()
     {
@@ -140,7 +142,8 @@ pub(super) fn sort_plain(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 fn sort_natively(args: &mut Args<'_>, table: TableId) -> bool {
-    let (len, heap) = (args.heap.len(table), &mut *args.heap);
+    let len = args.heap.len(table);
+    let heap = &mut *args.heap;
     let Some(mut values) = heap.at_mut(table).sequence_mut(len).map(|values| values.to_vec()) else {
         return false;
     };

@@ -47,7 +47,8 @@ pub(super) fn position(len: usize, at: i64) -> usize {
 }
 
 fn range(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
-    let (from, to) = (position(len, from).max(1), position(len, to).min(len));
+    let from = position(len, from).max(1);
+    let to = position(len, to).min(len);
     if from > to { 0..0 } else { from - 1..to }
 }
 

@@ -202,7 +202,8 @@ impl Lua {
         self.heap.end_waiting();
         self.current = None;
         self.done = None;
-        (self.unfinished, self.heap.unfinished) = (None, None);
+        self.unfinished = None;
+        self.heap.unfinished = None;
         self.thread.frames.clear();
         self.thread.stack.truncate(STACK_KEPT);
         self.thread.stack.shrink_to(STACK_KEPT);

@@ -65,7 +65,8 @@ impl Lua {
         let Self { heap, thread, steps, .. } = self;
         let Some(Frame::Lua(call)) = thread.frames.last_mut() else { return Ok(()) };
         let proto = Rc::clone(&call.proto);
-        let (base, function) = (call.base, call.function);
+        let base = call.base;
+        let function = call.function;
         let registers = &mut thread.stack[base..];
         let mut work = Work { heap, registers, proto: &proto, function, base, top: thread.top, steps };
         let left = work.run(&mut call.at)?;
@@ -252,7 +253,8 @@ impl Work<'_> {
                 }
                 Op::StoreGlobal { from, name } => {
                     let globals = Value::Table(self.heap.closure(self.function).globals);
-                    let (name, value) = (proto.constants[name as usize], self.operand(from));
+                    let name = proto.constants[name as usize];
+                    let value = self.operand(from);
                     match self.heap.set_index(globals, name, value) {
                         Ok(None) | Err(None) => {}
                         Err(Some(error)) => attempt!(Err(error)),
@@ -265,7 +267,8 @@ impl Work<'_> {
                     }
                 }
                 Op::Index { to, of, key } => {
-                    let (value, key) = (self.registers[usize::from(of)], self.operand(key));
+                    let value = self.registers[usize::from(of)];
+                    let key = self.operand(key);
                     if let Value::Table(table) = value {
                         let found = self.heap.get(table, key);
                         if !found.is_nil() {
@@ -287,7 +290,8 @@ impl Work<'_> {
                     }
                 }
                 Op::SetIndex { of, key, value } => {
-                    let (table, key) = (self.registers[usize::from(of)], self.operand(key));
+                    let table = self.registers[usize::from(of)];
+                    let key = self.operand(key);
                     let value = self.operand(value);
                     match self.heap.set_index(table, key, value) {
                         Ok(None) => {}
@@ -302,7 +306,8 @@ impl Work<'_> {
                     }
                 }
                 Op::Method { to, of, key } => {
-                    let (value, key) = (self.registers[usize::from(of)], self.operand(key));
+                    let value = self.registers[usize::from(of)];
+                    let key = self.operand(key);
                     self.registers[usize::from(to) + 1] = value;
                     match attempt!(self.heap.index(value, key)) {
                         Some(Found::Value(value)) => self.registers[usize::from(to)] = value,

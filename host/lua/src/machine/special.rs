@@ -61,7 +61,8 @@ impl Lua {
             Value::Native(id) => self.natives[id.0 as usize].0.as_ref(),
             _ => "?",
         };
-        let (heap, stack) = (&mut self.heap, &mut self.thread.stack);
+        let heap = &mut self.heap;
+        let stack = &mut self.thread.stack;
         let args = Args { heap, stack, from: at + 1, count, given: 0, name };
         let result = match special {
             Special::Pcall { unwraps: true } if count == 0 => {
@@ -78,7 +79,8 @@ impl Lua {
                 return self.call(host, at + 1, 0, Then::Native);
             }
             Special::Error => {
-                let (value, level) = (args.get(0), args.int_or(1, 1)?);
+                let value = args.get(0);
+                let level = args.int_or(1, 1)?;
                 return Err(match to_text(&self.heap, value) {
                     Some(message) if level > 0 => self.positioned(&message, level as usize - 1),
                     _ => Error::Value(value),

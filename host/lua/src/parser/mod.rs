@@ -352,7 +352,8 @@ impl Parser<'_> {
             names.push(self.name()?);
         }
         let values = if self.accept("=")? { self.expressions()? } else { Vec::new() };
-        let (first, count) = (self.scope().body.locals.len() as u32, names.len() as u32);
+        let first = self.scope().body.locals.len() as u32;
+        let count = names.len() as u32;
         self.declare_all(names);
         self.show(first, count)?;
         Ok(Statement::Local { first, count, values })

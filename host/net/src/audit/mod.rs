@@ -146,8 +146,11 @@ impl Actor {
 impl Record {
     /// Writes the record, or with `repeated` the summary of that many records.
     fn write(&self, repeated: Option<u64>) {
-        let (port, user, from) = (self.actor.port.name(), self.actor.user.as_str(), self.actor.from.as_str());
-        let (action, result) = (self.action.as_str(), self.result);
+        let port = self.actor.port.name();
+        let user = self.actor.user.as_str();
+        let from = self.actor.from.as_str();
+        let action = self.action.as_str();
+        let result = self.result;
         let reason = Some(self.reason.as_str()).filter(|reason| !reason.is_empty());
         if result == DENIED {
             tracing::warn!(target: TARGET, port, user, from, action, result, reason, repeated, "audit");

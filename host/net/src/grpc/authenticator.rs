@@ -152,7 +152,8 @@ impl Authenticator {
     /// Polls the certificate and token files, and signals `changed` after each reload or revocation.
     pub(super) async fn watch(self, changed: watch::Sender<()>) {
         let Some(tls) = &self.credentials.tls else { return };
-        let (mut last_tls, mut last_tokens) = (tls.get(), self.tokens.as_ref().map(|tokens| tokens.get()));
+        let mut last_tls = tls.get();
+        let mut last_tokens = self.tokens.as_ref().map(|tokens| tokens.get());
         let mut last_revocations = revocation_version();
         loop {
             crate::expiry::report();

@@ -118,7 +118,9 @@ impl Server {
         }
         let mut keepalive = pin!(keepalive(connection.ping_pong()));
         let mut calls = FuturesUnordered::new();
-        let (mut window, mut wide, mut anonymous) = (NARROW_WINDOW_BYTES, None, None);
+        let mut window = NARROW_WINDOW_BYTES;
+        let mut wide = None;
+        let mut anonymous = None;
         poll_fn(|cx| {
             if account.quota().is_evicting() {
                 cx.waker().wake_by_ref();

@@ -111,13 +111,16 @@ impl Connections {
     ) {
         let (changed, changes) = watch::channel(());
         tokio::spawn(authenticator.clone().watch(changed));
-        let (server, quota) = (Arc::new(Server::new(authenticator, services, self.limits)), self.quota);
+        let server = Arc::new(Server::new(authenticator, services, self.limits));
+        let quota = self.quota;
         loop {
             let Ok((socket, from)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
-            let ((slot, closed), server, changes) = (quota.take(), server.clone(), changes.clone());
+            let (slot, closed) = quota.take();
+            let server = server.clone();
+            let changes = changes.clone();
             tokio::spawn(async move {
                 let ended = tokio::select! {
                     biased;

@@ -121,7 +121,8 @@ pub(super) struct ConnectionQuota {
 /// connections always get at least a quarter of the descriptors.
 fn slot_limits(limits: ConnectionLimits, stores: usize) -> [usize; 3] {
     let counts = [UNAUTHENTICATED_MIN, limits.clients.min(1 << 20), stores].map(|count| count as u64);
-    let (wanted, files) = (counts.iter().sum::<u64>(), limits.files as u64);
+    let wanted = counts.iter().sum::<u64>();
+    let files = limits.files as u64;
     let limit = crate::raise_descriptor_limit(wanted.saturating_add(files));
     let available = limit.saturating_sub(files).max(limit / 4).min(wanted);
     let slots = counts.map(|count| (count * available / wanted).max(1) as usize);
@@ -151,7 +152,8 @@ impl ConnectionQuota {
             self.evict_one(&mut table, Class::Unauthenticated, "connections", |_| 1);
         }
         table.last += 1;
-        let (id, (_open, closed)) = (table.last, oneshot::channel());
+        let id = table.last;
+        let (_open, closed) = oneshot::channel();
         let usage = Arc::new(Usage { active_us: self.now_us().into(), ..Usage::default() });
         table.counts[Class::Unauthenticated as usize] += 1;
         table.entries.insert(id, Entry { usage: usage.clone(), _open });

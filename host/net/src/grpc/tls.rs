@@ -83,7 +83,8 @@ impl Tls {
             .map_err(io::Error::other)?
             .dangerous()
             .with_custom_certificate_verifier(verifier.clone());
-        let (mut acceptor, mut loaded) = (None, None);
+        let mut acceptor = None;
+        let mut loaded = None;
         let mut client = match own {
             None => builder.with_no_client_auth(),
             Some((cert, key)) => {

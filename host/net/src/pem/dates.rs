@@ -16,7 +16,8 @@ pub fn record_expiry(
     let parse = |all: &[CertificateDer<'_>]| -> Vec<Certificate> {
         all.iter().filter_map(|der| Certificate::from_der(der)).collect()
     };
-    let (chain, trusted) = (identity.map(|own| parse(&own.cert)).unwrap_or_default(), parse(trusted));
+    let chain = identity.map(|own| parse(&own.cert)).unwrap_or_default();
+    let trusted = parse(trusted);
     let links = chain.windows(2).take_while(|pair| pair[0].names_issuer(&pair[1]));
     // A bundle may keep a CA that was replaced, or that signs nothing here.
     let issuers = trusted.iter().filter(|ca| chain.iter().any(|own| own.names_issuer(ca)));

@@ -9,9 +9,12 @@ use super::{RegionView, Survey};
 
 /// Describes how keys that are used together affect a region.
 fn affinity_notes(view: &RegionView) -> Vec<String> {
-    let (id, rate, mut notes) = (view.region.id, view.crossings_per_minute, Vec::new());
+    let id = view.region.id;
+    let rate = view.crossings_per_minute;
+    let mut notes = Vec::new();
     if let Some(limit) = view.kept_whole_up_to {
-        let (bytes, limit) = (size(view.bytes), size(limit));
+        let bytes = size(view.bytes);
+        let limit = size(limit);
         notes.push(format!("region {id} ({bytes}) is not split below {limit}: its keys are used together"));
     }
     if rate > 0 {

@@ -160,8 +160,10 @@ impl<N: Net> Surveyor<N> {
         let net = self.client.net();
         facts.nodes.clear();
         let mut asked: BTreeSet<String> = facts.errors.keys().cloned().collect();
-        let (mut waiting, mut calls) = (BTreeSet::new(), FuturesUnordered::new());
-        let (mut found, mut last_sent_ms) = (seeds.clone(), 0);
+        let mut waiting = BTreeSet::new();
+        let mut calls = FuturesUnordered::new();
+        let mut found = seeds.clone();
+        let mut last_sent_ms = 0;
         loop {
             for address in found {
                 if asked.len() < ADDRESSES_MAX && asked.insert(address.clone()) {
@@ -230,7 +232,8 @@ impl<N: Net> Surveyor<N> {
                 let Some(node) = facts.nodes.get(&replica.store) else { continue };
                 if (node.is_old() || view.committed.is_none()) && !facts.probed.contains(&key) {
                     let read = request_to(facts.cluster, &view.region, Command::Get(Get::default()));
-                    let (address, read) = (node.address.clone(), Request { any_replica: true, ..read });
+                    let address = node.address.clone();
+                    let read = Request { any_replica: true, ..read };
                     probes.push(async move {
                         matches!(self.call(&address, read).await, Ok(Answer::Values(_))).then_some(key)
                     });
@@ -248,7 +251,8 @@ impl<N: Net> Surveyor<N> {
         let Some(node) = holders.iter().find_map(|replica| facts.nodes.get(&replica.store)) else {
             return false;
         };
-        let (address, before) = (node.address.clone(), facts.located.len());
+        let address = node.address.clone();
+        let before = facts.located.len();
         for (mut key, end) in survey.gaps() {
             while facts.located.len() < LOOKUPS_MAX {
                 // A gap that the map cannot fill stays in the survey, and is reported as such.

@@ -164,7 +164,8 @@ impl Survey {
 
     /// The key ranges that no known region covers. An empty end is the end of the key space.
     pub fn gaps(&self) -> Vec<(Bytes, Bytes)> {
-        let (mut gaps, mut next) = (Vec::new(), Some(Bytes::from_static(&[control::CONTROL_BYTE])));
+        let mut gaps = Vec::new();
+        let mut next = Some(Bytes::from_static(&[control::CONTROL_BYTE]));
         for RegionView { region, .. } in &self.regions {
             gaps.extend(next.filter(|key| *key < region.start).map(|key| (key, region.start.clone())));
             next = Some(region.end.clone()).filter(|end| !end.is_empty());

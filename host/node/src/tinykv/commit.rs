@@ -81,7 +81,8 @@ impl RequestContext<'_> {
             return Ok(None);
         }
         let command = |primary: &Bytes| {
-            let (primary, keys) = (primary.clone(), vec![key.clone()]);
+            let primary = primary.clone();
+            let keys = vec![key.clone()];
             Command::Commit(Commit { start, primary, keys, commit, ..Commit::default() })
         };
         let mut answer = self.ask(&command(key)).await?;

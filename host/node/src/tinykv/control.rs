@@ -87,7 +87,8 @@ impl Control {
         if cluster == 0 {
             return Ok(None);
         }
-        let (net, key) = (self.cluster.net(), keys::to_cluster_key(key)?);
+        let net = self.cluster.net();
+        let key = keys::to_cluster_key(key)?;
         let until_ms = net.now_ms() + ELECTION_MS;
         loop {
             let location = self.locate(cluster, &key).await?;
@@ -116,7 +117,8 @@ impl Control {
         let mut asked = FuturesUnordered::new();
         for peer in &region.peers {
             let Some(store) = location.stores.iter().find(|store| store.id == peer.store) else { continue };
-            let (id, answer) = (peer.id, self.ask(&store.address, request.clone()));
+            let id = peer.id;
+            let answer = self.ask(&store.address, request.clone());
             asked.push(async move { (id, answer.await) });
         }
         loop {

@@ -84,7 +84,8 @@ mod tests {
 
     fn region(start: &'static [u8], end: &'static [u8]) -> Region {
         let peers = (1..=3).map(|store| Peer { id: 10 + store, store }).collect();
-        let (start, end) = (Bytes::from_static(start), Bytes::from_static(end));
+        let start = Bytes::from_static(start);
+        let end = Bytes::from_static(end);
         Region { id: 7, start, end, version: 5, members_version: 4, peers }
     }
 

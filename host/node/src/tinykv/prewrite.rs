@@ -159,7 +159,8 @@ impl RequestContext<'_> {
     /// Finishes the prewrite of a locked key: checks for conflicts that the store cannot see, and applies the client's
     /// minimum commit timestamp.
     async fn settle(&self, own_key: &Bytes, request: &PrewriteRequest) -> RequestResult<Option<KeyError>> {
-        let (key, start) = (keys::to_cluster_key(own_key)?, request.start_version);
+        let key = keys::to_cluster_key(own_key)?;
+        let start = request.start_version;
         // A committed `Lock` mutation writes no version, so the store missed that conflict. No new one can commit while
         // this transaction holds the lock.
         let last = self.rows().last_commit(&key, u64::MAX)?;
@@ -211,7 +212,8 @@ impl RequestContext<'_> {
         let asserted =
             request.mutations.iter().filter(|m| m.assertion_not_exist && start != 0 && translate(m).is_ok());
         let own_keys = Vec::from_iter(asserted.map(|mutation| mutation.key.clone()).collect::<BTreeSet<_>>());
-        let (mut failed, mut size) = (BTreeMap::new(), AnswerSize::default());
+        let mut failed = BTreeMap::new();
+        let mut size = AnswerSize::default();
         for some in own_keys.chunks(CONCURRENCY_MAX) {
             let keys = some.iter().map(|key| keys::to_cluster_key(key)).collect::<Result<Vec<_>, _>>()?;
             let found = join_all(keys.into_iter().map(|key| self.exists(key, start))).await;

@@ -144,7 +144,8 @@ impl RequestContext<'_> {
             self.confirm().await?;
         }
         let missing = GetResponse { not_found: true, ..GetResponse::default() };
-        let (mut responses, mut size) = (vec![missing; requests.len()], AnswerSize::default());
+        let mut responses = vec![missing; requests.len()];
+        let mut size = AnswerSize::default();
         for (version, indexes) in indexes {
             let at = if version == NEWEST { self.now().await? } else { version };
             let emit = |key: &Bytes, response: GetResponse| {
@@ -190,7 +191,9 @@ impl RequestContext<'_> {
         }
         start = start.max(first);
         let limit = request.limit.max(1) as usize;
-        let (mut kvs, mut size, mut pushed) = (Vec::new(), AnswerSize::default(), Vec::new());
+        let mut kvs = Vec::new();
+        let mut size = AnswerSize::default();
+        let mut pushed = Vec::new();
         while kvs.len() < limit && start < end {
             let left = u32::try_from(limit - kvs.len()).unwrap_or(u32::MAX);
             let scan = Scan {
@@ -228,7 +231,8 @@ impl RequestContext<'_> {
                         format!("the response exceeds the limit of {PAIRS_MAX} pairs: lower the scan limit");
                     return Err(Status::resource_exhausted(what).into());
                 }
-                let (key, value) = (keys::to_client_key(&pair.key), value.value);
+                let key = keys::to_client_key(&pair.key);
+                let value = value.value;
                 kvs.push(Kv { key, value, version, ..Kv::default() });
             }
             if !page.more {

@@ -57,7 +57,8 @@ impl Rows {
     /// its lock at `least` or later. Such a commit leaves only a version, the first one after `start`. A rollback would
     /// have left a status record.
     pub fn was_resolved(&self, key: &[u8], start: u64, least: u64) -> RequestResult<bool> {
-        let (mut first, mut below) = (0, Version::MAX);
+        let mut first = 0;
+        let mut below = Version::MAX;
         for _ in 0..STEPS_MAX {
             match self.0.get_versioned_entry(CfId::DEFAULT, key, below)? {
                 Some(entry) if entry.version.0 > start => first = entry.version.0,

@@ -51,7 +51,8 @@ impl<V: Vfs, I: MemIndex> NonBlocking for Db<V, I> {
     }
 
     fn try_newest(&self, budget: &Arc<ReadBudget>, key: &[u8]) -> Result<u64> {
-        let (mode, key) = (ReadMode::NonBlocking(budget), KeyRef::new(CfId::DEFAULT, key));
+        let mode = ReadMode::NonBlocking(budget);
+        let key = KeyRef::new(CfId::DEFAULT, key);
         Ok(self.engine().get_unread_in(mode, key, Version::MAX)?.map_or(0, |hit| hit.version.0))
     }
 
@@ -126,7 +127,8 @@ impl CachedRows {
         reverse: bool,
         visit: Visitor<'_>,
     ) -> Result<()> {
-        let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
+        let lower = Some(start.to_vec());
+        let upper = end.map(<[u8]>::to_vec);
         let range = IterOptions { cf, lower, upper, reverse, ..Default::default() };
         self.watch(self.0.db.try_scan(&self.0.budget, range, visit))
     }

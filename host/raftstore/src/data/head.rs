@@ -17,7 +17,8 @@ pub(crate) fn value_head<V: Vfs, I: MemIndex>(
     budget: Option<&Arc<ReadBudget>>,
     key: &[u8],
 ) -> Result<Option<(Value, u64)>> {
-    let (engine, key) = (db.engine(), KeyRef::new(CfId::DEFAULT, key));
+    let engine = db.engine();
+    let key = KeyRef::new(CfId::DEFAULT, key);
     let mode = || budget.map_or(ReadMode::Latest, ReadMode::NonBlocking);
     let mut found = engine.get_unread_in(mode(), key, Version::MAX)?;
     if let Some(hit) = found.as_ref().filter(|hit| hit.kind == Kind::Pointer) {

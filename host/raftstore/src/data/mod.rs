@@ -169,8 +169,10 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {
-        let (lower, upper) = (Some(start.to_vec()), end.map(<[u8]>::to_vec));
-        let (mut found, mut work) = (Vec::new(), SEEK_ROWS);
+        let lower = Some(start.to_vec());
+        let upper = end.map(<[u8]>::to_vec);
+        let mut found = Vec::new();
+        let mut work = SEEK_ROWS;
         for row in self.iter(IterOptions { cf: CfId::LOCK, lower, upper, ..Default::default() })? {
             let (key, row) = row?;
             if work >= PAGE_ROWS {
@@ -198,13 +200,15 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 
     fn plain_between(&self, start: &[u8], end: &[u8]) -> Result<Vec<Row>> {
-        let (lower, upper) = (Some(start.to_vec()), Some(end.to_vec()));
+        let lower = Some(start.to_vec());
+        let upper = Some(end.to_vec());
         let options = IterOptions { lower, upper, ..Default::default() };
         self.iter(options)?.map(|pair| pair.map(|(key, value)| (key, value.into_vec()))).collect()
     }
 
     fn last_plain(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>> {
-        let (lower, upper) = (Some(start.to_vec()), Some(end.to_vec()));
+        let lower = Some(start.to_vec());
+        let upper = Some(end.to_vec());
         let options = IterOptions { lower, upper, reverse: true, ..Default::default() };
         self.iter(options)?.next().transpose().map(|pair| pair.map(|(key, value)| (key, value.into_vec())))
     }

@@ -114,7 +114,8 @@ struct AllVersions<V: Vfs, I: MemIndex> {
 impl<V: Vfs, I: MemIndex> AllVersions<V, I> {
     /// Calls `visit` with each stored version of `key` that is not deleted, newest first. Keys must ascend.
     fn visit(&mut self, key: KeyRef<'_>, mut visit: impl FnMut(&EntryRef<'_>) -> Result<()>) -> Result<()> {
-        let (mut steps, mut bytes) = (0, 0);
+        let mut steps = 0;
+        let mut bytes = 0;
         while steps < STEPS_BEFORE_SEEK
             && let Some((entry, _)) = self.entries.entry()
             && self.entries.key() < key
@@ -128,7 +129,8 @@ impl<V: Vfs, I: MemIndex> AllVersions<V, I> {
             self.entries.seek(key)?;
         }
         let cleared = self.cleared.as_ref().and_then(|ranges| ranges.newest_covering(key, self.seq));
-        let (mut deleted, mut previous) = (cleared.unwrap_or_default(), None);
+        let mut deleted = cleared.unwrap_or_default();
+        let mut previous = None;
         while let Some((entry, _)) = self.entries.entry()
             && self.entries.key() == key
         {
@@ -157,7 +159,8 @@ impl GarbageScan<'_> {
         findings: &mut Findings,
     ) -> Result<Page<(Vec<u8>, u64)>> {
         // The snapshot comes first, so that the view has all that it sees.
-        let (snapshot, view) = (db.snapshot()?, db.engine().view());
+        let snapshot = db.snapshot()?;
+        let view = db.engine().view();
         let start = KeyRef::new(self.family, self.start);
         let end =
             self.end.map_or(KeyRef::new(CfId(self.family.0 + 1), &[]), |end| KeyRef::new(self.family, end));
@@ -182,8 +185,11 @@ impl GarbageScan<'_> {
         let mut recent = Entries::new(MergeCursor::new(recent));
         let entries = Entries::new(MergeCursor::new(sources(&view, options)));
         let mut all = AllVersions { entries, cleared: view.ranges()?, seq: snapshot.seq(), steps: 0 };
-        let (mut found, mut deletes, mut next) = (Vec::new(), 0, None);
-        let (mut is_new_key, mut is_examined) = (true, false);
+        let mut found = Vec::new();
+        let mut deletes = 0;
+        let mut next = None;
+        let mut is_new_key = true;
+        let mut is_examined = false;
         recent.seek(start)?;
         while let Some((entry, _)) = recent.entry()
             && recent.key() < end
@@ -227,8 +233,10 @@ impl GarbageScan<'_> {
         key: KeyRef<'_>,
         findings: &mut Findings,
     ) -> Result<Option<u64>> {
-        let (mut is_newest, mut is_visible) = (true, self.family == CfId::DEFAULT);
-        let (mut highest, mut value_bytes) = (None, 0);
+        let mut is_newest = true;
+        let mut is_visible = self.family == CfId::DEFAULT;
+        let mut highest = None;
+        let mut value_bytes = 0;
         all.visit(key, |entry| {
             let is_newest = std::mem::take(&mut is_newest);
             if entry.version.0 > self.upto {

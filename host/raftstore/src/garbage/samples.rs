@@ -88,7 +88,8 @@ mod tests {
 
     /// Deletes 1 MiB at each of `keys`, in a region of 200 keys with 10 MiB each. Returns the subrange to compact.
     fn dense(keys: impl Iterator<Item = u8>) -> Option<(u8, u8)> {
-        let (mut sampler, mut samples) = (Sampler::default(), Samples::default());
+        let mut sampler = Sampler::default();
+        let mut samples = Samples::default();
         keys.for_each(|key| sampler.count(&[key], 1 << 20));
         samples.add(sampler.keys);
         let size = |range: &Region| u64::from(range.end[0] - range.start[0]) * (10 << 20);

@@ -50,7 +50,8 @@ impl Group {
             return Ok(None);
         }
         let entries = self.raft.entries(self.applied.index() + 1, committed, bytes_max);
-        let (mut last, mut neighbour) = (self.applied.position(), None);
+        let mut last = self.applied.position();
+        let mut neighbour = None;
         for entry in &entries {
             last = LogPosition { term: entry.term, index: entry.index };
             if entry.kind != RaftEntryKind::Normal as i32 {

@@ -31,8 +31,10 @@ impl Group {
             return Ok(unsupported(Feature::RedisSpaces));
         }
         let &ClearSpaces { start: id, spaces, rows_up_to } = clear;
-        let (start, end) = (self.region().start.clone(), self.region().end.clone());
-        let (mut tombstones, of_keys) = (self.state().tombstones.clone(), rows_up_to == 0);
+        let start = self.region().start.clone();
+        let end = self.region().end.clone();
+        let mut tombstones = self.state().tombstones.clone();
+        let of_keys = rows_up_to == 0;
         if let Some(done) =
             tombstones.iter().find(|done| (done.id, &done.start, &done.end) == (id, &start, &end))
         {
@@ -50,7 +52,8 @@ impl Group {
         if let Some(refusal) = self.refuse_if_selection_locked(rows, blocks, ctx)? {
             return Ok(refusal);
         }
-        let (mut commit, mut counters) = (id.max(self.timestamps.max_read_ts()) + 1, None);
+        let mut commit = id.max(self.timestamps.max_read_ts()) + 1;
+        let mut counters = None;
         if of_keys {
             let Some(tally) = self.complete_counters() else {
                 return Ok(Answer::Written(Written::default()));

@@ -182,14 +182,17 @@ impl Group {
     pub(crate) fn use_read_pool(&mut self, pool: Option<&Arc<ReadPool>>) {
         if let (None, Some(pool)) = (&self.reads.cold.access, pool) {
             let rows = |bytes| CachedRows::new(pool.db.clone(), ReadBudget::new(pool.rows_max, bytes));
-            let (commands, points) = (rows(u64::MAX), rows(ANSWER_BYTES_MAX as u64));
+            let commands = rows(u64::MAX);
+            let points = rows(ANSWER_BYTES_MAX as u64);
             self.reads.cold.access = Some(Access { pool: pool.clone(), commands, points });
         }
     }
 
     fn start_job(&mut self, number: u64, command: Option<Command>, clock_offset_ms: i64) {
         let Some(Access { pool, .. }) = &self.reads.cold.access else { return };
-        let (db, evaluator, state) = (pool.db.clone(), pool.evaluator.clone(), self.applied.state().clone());
+        let db = pool.db.clone();
+        let evaluator = pool.evaluator.clone();
+        let state = self.applied.state().clone();
         let time = (self.timestamps.max_read_ts(), clock_offset_ms);
         let ranges = std::mem::take(&mut self.leader.overlay.cache.cold_ranges);
         let has_counters = self.leader.overlay.tally.is_some();
@@ -214,8 +217,8 @@ impl Group {
             }
             _ => ctx.data,
         };
-        let (region, mut cache) =
-            (self.applied.state().region.as_ref(), std::mem::take(&mut self.leader.overlay.cache));
+        let region = self.applied.state().region.as_ref();
+        let mut cache = std::mem::take(&mut self.leader.overlay.cache);
         let loaded =
             cache.load_locks(region.unwrap_or(&NO_REGION), data, &self.leader.overlay, ctx.now.mono_ms);
         self.leader.overlay.cache = cache;
@@ -263,7 +266,8 @@ impl Group {
         if self.reads.cold.jobs >= JOBS_MAX {
             return self.mailbox.refuse(ticket, Why::Busy(10));
         }
-        let (command, clock_offset_ms) = (request.command.clone(), request.clock_offset_ms);
+        let command = request.command.clone();
+        let clock_offset_ms = request.clock_offset_ms;
         let number = self.reads.cold.park(ticket, request);
         self.start_job(number, command, clock_offset_ms);
     }

@@ -114,7 +114,9 @@ impl Group {
         else {
             return;
         };
-        let (members, round, first) = (self.raft.members(), self.role.contact.rounds.latest, questions.len());
+        let members = self.raft.members();
+        let round = self.role.contact.rounds.latest;
+        let first = questions.len();
         let votes =
             |peer: &&Peer| members.voters.contains(&peer.id) || members.voters_outgoing.contains(&peer.id);
         let others = self.region().peers.iter().filter(|peer| peer.id != self.peer()).filter(votes);
@@ -122,7 +124,8 @@ impl Group {
             others
                 .map(|peer| (peer.store, Question { region: self.region().id, peer: peer.id, term, round })),
         );
-        let (own, needed) = (&mut questions[first..], members.voters.len() / 2);
+        let own = &mut questions[first..];
+        let needed = members.voters.len() / 2;
         own.sort_unstable_by_key(|(store, _)| (delay(*store).unwrap_or(u64::MAX), *store));
         if ask == Ask::Quorum
             && members.voters_outgoing.is_empty()
@@ -146,7 +149,8 @@ impl Group {
             self.widen_round();
             return false;
         }
-        let (confirmed, members) = (&mut self.role.contact.rounds.confirmed, self.raft.members());
+        let confirmed = &mut self.role.contact.rounds.confirmed;
+        let members = self.raft.members();
         if let Some((_, latest)) = confirmed.iter_mut().find(|(id, _)| *id == peer) {
             *latest = round.max(*latest);
         } else {
@@ -157,14 +161,16 @@ impl Group {
     }
 
     fn count_confirmations(&mut self) -> bool {
-        let (own, rounds) = (self.peer(), &mut self.role.contact.rounds);
+        let own = self.peer();
+        let rounds = &mut self.role.contact.rounds;
         let of_other =
             |peer| rounds.confirmed.iter().find(|(id, _)| *id == peer).map_or(0, |(_, round)| *round);
         let round =
             self.raft.reached_by_quorum(|peer| if peer == own { rounds.latest } else { of_other(peer) });
         let has_completed = self.reads.queue.done_shared(round);
         if has_completed {
-            (rounds.has_completed, rounds.stalled_ticks) = (true, 0);
+            rounds.has_completed = true;
+            rounds.stalled_ticks = 0;
         }
         has_completed
     }

@@ -76,7 +76,8 @@ impl Group {
     /// Returns the counters if they are complete, and starts them if they are absent.
     pub(super) fn complete_counters(&mut self) -> Option<&Tally> {
         if self.leader.overlay.tally.is_none() {
-            let (region_version, partial_since) = (self.region().version, self.next_index());
+            let region_version = self.region().version;
+            let partial_since = self.next_index();
             let row = CounterRow { region_version, partial_since, ..CounterRow::default() };
             self.leader.overlay.tally.insert(Tally::new(row)).is_dirty = true;
             self.leader.counting.is_wanted = true;
@@ -162,7 +163,8 @@ impl Group {
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
         self.prepare_counters(Vec::new(), [Bytes::copy_from_slice(key)].iter(), ctx)?;
-        let (index, overlay) = (self.next_index(), &mut self.leader.overlay);
+        let index = self.next_index();
+        let overlay = &mut self.leader.overlay;
         let old = overlay.tally.as_ref().and_then(|tally| tally.replaced.first());
         if old.is_some_and(|(_, newest, share)| *newest == version && share.keys > 0) {
             // Until the entry is applied, commands must not find the value and subtract it again.
@@ -173,7 +175,8 @@ impl Group {
 
     /// Whether this leader has yet to load or complete its counters.
     pub(super) fn needs_count(&self) -> bool {
-        let (counting, tally) = (&self.leader.counting, self.leader.overlay.tally.as_ref());
+        let counting = &self.leader.counting;
+        let tally = self.leader.overlay.tally.as_ref();
         self.serves()
             && (!counting.is_loaded || tally.map_or(counting.is_wanted, |tally| tally.row.partial_since != 0))
     }
@@ -226,7 +229,8 @@ impl Group {
                     *totals += found.totals[space];
                 }
                 tally.include(found.newest.max(Tombstones(&overlay.tombstones).last_commit()));
-                (tally.row.partial_since, tally.is_dirty) = (0, true);
+                tally.row.partial_since = 0;
+                tally.is_dirty = true;
                 self.store_counters();
             }
             _ => self.discard_counters(),
@@ -243,7 +247,8 @@ impl Group {
         let Some(tally) = self.complete_counters() else {
             return Ok(Answer::KeyTotals(KeyTotals::default()));
         };
-        let (exact, newest) = (tally.totals_at(count.at), tally.row.newest);
+        let exact = tally.totals_at(count.at);
+        let newest = tally.row.newest;
         let totals = encode_totals(&exact.unwrap_or(tally.row.totals));
         let is_snapshot = exact.is_some() && count.at >= self.state().readable_from;
         self.timestamps.on_read(count.at);
@@ -305,7 +310,8 @@ impl Group {
         let mut next = Some(self.region().start.to_vec());
         while let (None, Some(start)) = (&refusal, &next) {
             let page = ctx.data.locks(start, upper(self.region()))?;
-            (refusal, next) = (first_of(&mut page.found.iter().map(|lock| &lock.key))?, page.next);
+            refusal = first_of(&mut page.found.iter().map(|lock| &lock.key))?;
+            next = page.next;
         }
         Ok(refusal)
     }

@@ -58,11 +58,15 @@ fn behind(key: &[u8]) -> Bytes {
 impl Probe {
     /// Returns `None` if the first key is alive, or if there is a lock among the tombstones.
     pub(super) fn run(self, rows: &dyn Applied, tombstones: &[SpaceTombstone]) -> Result<Option<DeadKeys>> {
-        let (mut last, mut newest, mut count) = (None, 0, 0);
+        let mut last = None;
+        let mut newest = 0;
+        let mut count = 0;
         rows.values((&self.start, &self.end), self.reverse, &mut |key, value| {
             let value = Tombstones(tombstones).apply(&key, value, 0);
             if value.deleted {
-                (last, newest, count) = (Some(key), value.version.max(newest), count + 1);
+                last = Some(key);
+                newest = value.version.max(newest);
+                count += 1;
             }
             value.deleted && count < PROBE_KEYS_MAX
         })?;
@@ -108,7 +112,8 @@ impl DeadRange {
 
     /// Takes the result of the running probe, and returns the next probe if one is due and may start.
     fn tick(&mut self, may_probe: bool) -> Result<Option<Probe>> {
-        (self.idle_ticks, self.pause_ticks) = (self.idle_ticks + 1, self.pause_ticks.saturating_sub(1));
+        self.idle_ticks += 1;
+        self.pause_ticks = self.pause_ticks.saturating_sub(1);
         if let Some(slot) = &mut self.probe {
             let Poll::Ready(result) = slot.poll() else { return Ok(None) };
             let dead = result.transpose()?.flatten();
@@ -116,9 +121,11 @@ impl DeadRange {
                 self.pause_ticks = PAUSE_TICKS;
             }
             if let Some(DeadKeys { edge, newest, .. }) = dead {
-                (self.edge, self.newest) = (self.nearer(&edge, &self.watched), newest.max(self.newest));
+                self.edge = self.nearer(&edge, &self.watched);
+                self.newest = newest.max(self.newest);
             }
-            (self.probe, self.watched) = (None, self.edge.clone());
+            self.probe = None;
+            self.watched = self.edge.clone();
         }
         let Some(far) = self.wanted.take_if(|_| may_probe && self.pause_ticks == 0) else { return Ok(None) };
         let (start, end) = if self.reverse { (&far, &self.edge) } else { (&self.edge, &far) };
@@ -201,7 +208,8 @@ impl Group {
         if scan.at >= range.newest {
             *(if scan.reverse { &mut scan.end } else { &mut scan.start }) = range.nearer(&range.edge, &far);
         }
-        (range.wanted, range.idle_ticks) = (Some(far), 0);
+        range.wanted = Some(far);
+        range.idle_ticks = 0;
         scan
     }
 

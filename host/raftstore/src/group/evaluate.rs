@@ -85,7 +85,8 @@ impl Evaluation<'_> {
                 let expiry_len = if expires_at == 0 { 0 } else { size_of::<u64>() };
                 let len = TAG_BYTES + value.map_or(0, |value| expiry_len + value.len());
                 push_put(self.ops, (CfId::DEFAULT, key), (commit, meta), len, |ops| version.encode(ops));
-                let (deleted, value) = (value.is_none(), value.map(keep).unwrap_or_default());
+                let deleted = value.is_none();
+                let value = value.map(keep).unwrap_or_default();
                 let version = Value { value, version: commit, meta: meta.into(), expires_at, deleted };
                 self.overlay.set_newest(key, self.index, version);
             }

@@ -106,7 +106,8 @@ impl Group {
             return Ok(unsupported(Feature::AtomicFlush));
         }
         let &PrepareFlush { start, spaces, ttl_ms, ref primary } = prepare;
-        let (region, rows) = (self.region(), Selection::rows(spaces));
+        let region = self.region();
+        let rows = Selection::rows(spaces);
         let Some((key, _)) = rows.ranges(&region.start, &region.end).into_iter().next() else {
             return Ok(refused(Why::Invalid("the region holds no rows of these spaces".to_owned())));
         };
@@ -123,7 +124,8 @@ impl Group {
         if start < last {
             return Ok(refused(Why::Conflict(Conflict { key: key.into(), version: last })));
         }
-        let (range_start, range_end) = (region.start.clone(), region.end.clone());
+        let range_start = region.start.clone();
+        let range_end = region.end.clone();
         let lock = FlushLock { start, primary: primary.clone(), ttl_ms, spaces, range_start, range_end };
         if !FlushLocks::of(self.state()).0.contains(&lock) {
             flushes.locks.push(lock);
@@ -171,7 +173,8 @@ impl Group {
 
     fn evaluation<'a>(&'a mut self, ctx: &StoreContext<'a>) -> Evaluation<'a> {
         let index = self.next_index();
-        let (overlay, ops) = (&mut self.leader.overlay, self.proposals.ops());
+        let overlay = &mut self.leader.overlay;
+        let ops = self.proposals.ops();
         Evaluation { overlay, data: ctx.data, ops, index, reply: Bytes::new() }
     }
 
@@ -244,7 +247,8 @@ impl Group {
             |lock: &&FlushLock| !FlushLocks::of(new).0.contains(lock) && is_flushed(lock.spaces);
         let whole = FlushLocks::of(old).0.iter().filter(has_committed).find(|lock| self.is_whole(lock));
         let whole = whole.map(|lock| lock.spaces);
-        let (is_loaded, overlay) = (self.has_loaded_spaces(), &mut self.leader.overlay);
+        let is_loaded = self.has_loaded_spaces();
+        let overlay = &mut self.leader.overlay;
         overlay.flush_locks = FlushLocks::of(new).0.to_vec();
         if version(new) != version(old) || !is_loaded {
             overlay.since_flush = RowsSinceFlush::default();

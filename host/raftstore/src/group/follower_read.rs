@@ -40,7 +40,8 @@ impl Group {
         let at = if planted::is(Bug::FollowersKeepTheirTimestamps) { 0 } else { self.reads.follower.at };
         let shared_version = self.leader.shared.highest;
         self.reads.follower.read_queue.start(|| {
-            let (leader, id) = (self.raft.leader()?, id());
+            let leader = self.raft.leader()?;
+            let id = id();
             self.mailbox.send(leader, Note::ReadQuestion(ReadQuestion { id, at, shared_version }));
             Some(id)
         });

@@ -77,7 +77,8 @@ impl Load {
     pub(super) fn count_units<K: AsRef<[u8]>>(&mut self, units: &[(K, K)]) {
         self.requests += u64::from(!units.is_empty());
         for (lowest, highest) in units {
-            let (lowest, highest) = (attached::owner(lowest.as_ref()), attached::owner(highest.as_ref()));
+            let lowest = attached::owner(lowest.as_ref());
+            let highest = attached::owner(highest.as_ref());
             let prefix = &lowest[..lowest.iter().zip(highest).take_while(|(a, b)| a == b).count()];
             let split_key = &self.split_key.get_or_insert_with(|| Bytes::copy_from_slice(prefix))[..];
             self.all += 1;
@@ -104,7 +105,9 @@ impl Load {
     /// Replaces the candidate split key. The new one must prove itself again.
     pub(crate) fn try_instead(&mut self, key: &[u8]) {
         self.split_key = Some(Bytes::copy_from_slice(key));
-        (self.good_windows, self.unspanned_windows, self.shared_bytes) = (0, 0, 0);
+        self.good_windows = 0;
+        self.unspanned_windows = 0;
+        self.shared_bytes = 0;
     }
 
     /// Whether the keys on the two sides of the candidate have long been busy, and never used together.

@@ -60,7 +60,8 @@ impl Group {
     /// Applies a region merge by extending this region over its right neighbour. Returns the neighbour's epoch. The
     /// caller must remove the neighbour's replica in the same write batch.
     pub(super) fn take_over(&mut self, right: PeerState) -> Option<Epoch> {
-        let (own, range) = (self.region().clone(), right.region?);
+        let own = self.region().clone();
+        let range = right.region?;
         let version = own.version.max(range.version) + 1;
         // Both lists begin with their most important prefixes, and each gets half of the room.
         let theirs = affinity::decode(&right.affinities).take(affinity::STORED_MAX / 2);

@@ -132,7 +132,8 @@ impl MessageBus {
         self.members.retain(|_, (_, seen_ms)| *seen_ms + SILENT_MS > now_ms);
         self.members_version += u64::from(self.members.len() != before);
         for mut listener in std::mem::take(&mut self.listeners) {
-            let (notices, members_version) = (self.read(&mut listener), self.members_version);
+            let notices = self.read(&mut listener);
+            let members_version = self.members_version;
             if notices.is_empty()
                 && listener.members_version == Some(members_version)
                 && listener.until_ms > now_ms
@@ -160,7 +161,8 @@ impl MessageBus {
     /// events.
     fn read(&self, listener: &mut Listener) -> Vec<Notice> {
         listener.next = listener.next.clamp(self.first, self.first + self.notices.len() as u64);
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (_, notice) in self.notices.range((listener.next - self.first) as usize..) {
             if bytes >= limits::ANSWER_BYTES {
                 break;

@@ -166,7 +166,8 @@ impl Group {
             let flushes = self.state().flushes.as_ref()?;
             Some(Flushes { locks: FlushLocks(&flushes.locks).within(region), ..flushes.clone() })
         };
-        let (left_flushes, right_flushes) = (flushes_in(&left), flushes_in(&right));
+        let left_flushes = flushes_in(&left);
+        let right_flushes = flushes_in(&right);
         self.applied.stage(PeerState {
             flushes: left_flushes,
             tombstones: Tombstones(&self.state().tombstones).within(&left),

@@ -40,7 +40,8 @@ impl Group {
                 && let Some(control) = &mut self.duties.control
             {
                 let mut ops = Vec::new();
-                (control.oracle.term, control.oracle.cluster_version) = (self.role.term(), ctx.level);
+                control.oracle.term = self.role.term();
+                control.oracle.cluster_version = ctx.level;
                 control.renew_window(ctx.now, &mut ops);
                 if !ops.is_empty() {
                     self.proposals.append(&ops);

@@ -84,7 +84,9 @@ impl PurgeScan {
             ..Default::default()
         };
         let mut iter = db.iter_at_version(None, range, Version::MAX)?;
-        let (mut page, mut run, mut steps) = (PurgePage::default(), Vec::new(), 0);
+        let mut page = PurgePage::default();
+        let mut run = Vec::new();
+        let mut steps = 0;
         iter.rewind()?;
         while let (Some(key), Some(newest)) = (iter.key(), iter.version())
             && steps < SCAN_STEPS_MAX
@@ -126,7 +128,8 @@ impl Group {
     }
 
     fn begin_purge(&self) -> Purge {
-        let (tombstones, region) = (Vec::from_iter(self.due_tombstones().cloned()), self.region());
+        let tombstones = Vec::from_iter(self.due_tombstones().cloned());
+        let region = self.region();
         let spaces = tombstones.iter().fold(0, |spaces, tombstone| spaces | tombstone.spaces);
         let mut ranges = Selection::rows(spaces).ranges(&region.start, &region.end);
         ranges.reverse();
@@ -159,7 +162,8 @@ impl Group {
             return Ok(None);
         };
         let scan = (may_start && !self.is_overloaded()).then(|| {
-            let (overlay, (ours, theirs)) = (&mut self.leader.overlay, Slot::pair());
+            let overlay = &mut self.leader.overlay;
+            let (ours, theirs) = Slot::pair();
             overlay.written = Some(overlay.keys(&range.0, &range.1).map(|key| key.to_vec()).collect());
             purge.scan = Some(ours);
             BackgroundScan::Purge(PurgeScan { tombstones: purge.tombstones.clone(), range }, theirs)
@@ -175,7 +179,8 @@ impl Group {
         written: &BTreeSet<Vec<u8>>,
         tombstones: Tombstones<'_>,
     ) -> bool {
-        let (mut keys, mut runs) = (page.keys, Vec::new());
+        let mut keys = page.keys;
+        let mut runs = Vec::new();
         for (mut start, end) in page.runs {
             for key in written.range(start.clone()..end.clone()) {
                 runs.push((std::mem::replace(&mut start, successor(key)), key.clone()));

@@ -36,7 +36,8 @@ impl Group {
             Some(FinalStatus::Committed(commit)) => commit,
             Some(FinalStatus::RolledBack) => 0,
             None => {
-                let (primary, now) = (lock.primary.clone(), self.applied.state().readable_from);
+                let primary = lock.primary.clone();
+                let now = self.applied.state().readable_from;
                 let check = CheckTxn { primary, start: lock.start, now, ..CheckTxn::default() };
                 return self.evaluate(
                     INTERNAL_TICKET,

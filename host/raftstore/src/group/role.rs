@@ -54,7 +54,8 @@ impl RoleState {
     }
 
     pub const fn on_leader_message(&mut self) {
-        (self.ticks_without_leader, self.has_followed) = (0, true);
+        self.ticks_without_leader = 0;
+        self.has_followed = true;
     }
 
     /// Ticks since the last message from a leader.

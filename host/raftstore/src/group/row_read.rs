@@ -65,7 +65,8 @@ impl RowRead {
         let counts = self.has_counters && matches!(command, Command::Write(_) | Command::Commit(_));
         let keys: Vec<_> = keys_of(command).collect();
         self.overlap(&keys, u64::MAX, |data, key| {
-            let (outcome, lock) = (data.outcome(key, start), data.lock(key));
+            let outcome = data.outcome(key, start);
+            let lock = data.lock(key);
             if counts && nokv_proto::spaces::key_of(key).is_some() {
                 data.value_head(key)?;
             } else if needs_versions {
@@ -96,7 +97,8 @@ impl RowRead {
         read: impl Fn(&Arc<dyn Applied>, &T) -> Result<()>,
     ) -> Result<()> {
         let rows = CachedRows::new(self.db.clone(), ReadBudget::new(u64::MAX, bytes_max));
-        let (cached, blocking) = (rows.applied(), self.db.applied());
+        let cached = rows.applied();
+        let blocking = self.db.applied();
         overlapped(items.len(), &mut |at, budget| {
             if rows.is_spent() {
                 return Ok(());

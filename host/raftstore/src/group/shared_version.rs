@@ -109,7 +109,8 @@ impl Group {
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         let index = self.next_index();
-        let (overlay, ops) = (&mut self.leader.overlay, self.proposals.ops());
+        let overlay = &mut self.leader.overlay;
+        let ops = self.proposals.ops();
         let rows = &mut Evaluation { overlay, data: ctx.data, ops, index, reply: Bytes::new() };
         match rules::rollback(rows, start, &[primary]) {
             Ok(()) => stale,

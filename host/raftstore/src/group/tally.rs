@@ -56,11 +56,13 @@ impl Tally {
             self.is_broken = true;
             return;
         };
-        let (commit, mut change) = (version.version, share_of(key, name, version));
+        let commit = version.version;
+        let mut change = share_of(key, name, version);
         *old_version = commit;
         change -= std::mem::replace(old, change);
         self.row.totals[usize::from(space)] += change;
-        (self.row.newest, self.is_dirty) = (self.row.newest.max(commit), true);
+        self.row.newest = self.row.newest.max(commit);
+        self.is_dirty = true;
         match self.recent.back_mut() {
             _ if change.keys == 0 => {}
             Some((at, of, keys)) if (*at, *of) == (commit, space) => *keys += change.keys as i32,
@@ -84,7 +86,8 @@ impl Tally {
 
     /// Records that the totals now include commits up to `newest` which this leader has not seen.
     pub fn include(&mut self, newest: u64) {
-        (self.row.newest, self.recent_above) = (self.row.newest.max(newest), self.recent_above.max(newest));
+        self.row.newest = self.row.newest.max(newest);
+        self.recent_above = self.recent_above.max(newest);
     }
 
     /// The totals with the numbers of keys as of `at`, unless that is too long ago.

@@ -182,7 +182,8 @@ fn commit_keys(
     if keys.len() > 1 && locked_bytes(rows, &keys)? > limits::COMMAND_BYTES_MAX {
         return Ok(refused(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64)));
     }
-    let (start, primary) = (commit.start, &commit.primary[..]);
+    let start = commit.start;
+    let primary = &commit.primary[..];
     let linking = &mut Linking::new(rows, commit, cluster_version);
     if commit.at_least {
         let bounds = (commit.commit, deadline_ms);

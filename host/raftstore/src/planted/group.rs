@@ -55,7 +55,8 @@ impl Group {
         if !is_unrecorded {
             self.timestamps.on_read(at);
         }
-        let (id, version) = (self.region().id, self.region().version);
+        let id = self.region().id;
+        let version = self.region().version;
         if is(Bug::ReadsWithoutRound) {
             let permit = Permit {
                 region: (id, version),

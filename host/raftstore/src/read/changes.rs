@@ -140,7 +140,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             )));
         }
         let end = [&asked.end, &region.end].into_iter().filter(|end| !end.is_empty()).min();
-        let (lower, upper) = (Some(asked.start.to_vec()), end.map(|end| end.to_vec()));
+        let lower = Some(asked.start.to_vec());
+        let upper = end.map(|end| end.to_vec());
         let reader = Reader { at: Some(asked.at), pushed: &asked.pushed };
         let range = IterOptions { lower, upper, ..Default::default() };
         if let Some(refusal) =
@@ -208,7 +209,9 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         // Data left by an earlier replica on this store is covered by a range tombstone, and must be skipped.
         let cleared = view.ranges()?;
         let now = self.snapshot.seq();
-        let (mut steps, mut old, mut is_new_key) = (0, 0, true);
+        let mut steps = 0;
+        let mut old = 0;
+        let mut is_new_key = true;
         entries.seek(KeyRef::new(CfId::DEFAULT, start))?;
         while let Some((entry, _)) = entries.entry() {
             let key = entries.key();
@@ -244,15 +247,18 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     /// Adds the deletes that range tombstones stand for. If a scan reaches its step limit, returns the lowest key at
     /// which one stopped.
     fn add_flushed(&self, (start, end): (&[u8], &[u8]), page: &mut Page) -> Result<Option<Bytes>> {
-        let (mut deleted, mut stop) = (Vec::new(), None::<Bytes>);
+        let mut deleted = Vec::new();
+        let mut stop = None::<Bytes>;
         cluster::Version::Deleted.encode(&mut deleted);
         'tombstones: for tombstone in self.tombstones.0 {
-            let (commit, mut steps) = (tombstone.commit, 0);
+            let commit = tombstone.commit;
+            let mut steps = 0;
             if !(page.from.0..=page.next.0).contains(&commit) {
                 continue;
             }
             // The delete is in no SSTable, so it does not lower the page's hint.
-            let (version, seq) = (Version(commit), Seq::MAX);
+            let version = Version(commit);
+            let seq = Seq::MAX;
             let delete =
                 EntryRef { version, seq, kind: Kind::Put, meta: 0, expires_at: NEVER, value: &deleted };
             let start = if commit == page.from.0 { start.max(&page.from.1) } else { start };

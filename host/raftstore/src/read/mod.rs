@@ -162,7 +162,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
 
     /// Refuses a read of a range that a flush has locked.
     fn flush_lock(&self, reader: &Reader<'_>, range: &IterOptions) -> Option<Answer> {
-        let (start, end) = (range.lower.as_deref().unwrap_or_default(), range.upper.as_deref());
+        let start = range.lower.as_deref().unwrap_or_default();
+        let end = range.upper.as_deref();
         let mut locks = self.flushes.overlapping(start, end.unwrap_or_default());
         let (key, lock) = locks.find(|(_, lock)| blocks_read(lock, reader))?;
         Some(refused(Why::Locked(lock_of(&key, &lock))))
@@ -191,7 +192,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
 
     /// Returns keys in `range` that the transaction `scan.locks_of` has locked, as many as one command can commit.
     fn locked_keys(&self, scan: &v1::Scan, range: IterOptions) -> Result<Answer> {
-        let (mut pairs, mut bytes) = (Vec::new(), 0);
+        let mut pairs = Vec::new();
+        let mut bytes = 0;
         let locks = self.db.iter_at(self.snapshot, IterOptions { cf: CfId::LOCK, ..range })?;
         for row in locks.take(limits::SCAN_STEPS_MAX) {
             let (key, row) = row?;
@@ -234,7 +236,10 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         let most = if scan.limit == 0 { limits::ANSWER_PAIRS_MAX } else { scan.limit as usize };
         let most = most.min(limits::ANSWER_PAIRS_MAX);
         let mut iter = self.db.iter_at_version(Some(self.snapshot), options.clone(), bound(scan.at))?;
-        let (mut pairs, mut bytes, mut steps, mut hidden) = (Vec::<Pair>::new(), 0, 0, 0);
+        let mut pairs = Vec::<Pair>::new();
+        let mut bytes = 0;
+        let mut steps = 0;
+        let mut hidden = 0;
         iter.rewind()?;
         while iter.valid()
             && pairs.len() < most

@@ -71,7 +71,8 @@ pub(super) fn read_ahead<V: Vfs, I: MemIndex>(db: &Db<V, I>, get: &Get) -> Resul
     // A value is charged when it is missed, and again when it is read.
     let budget = Arc::new(ReadBudget::new(u64::MAX, 3 * limits::ANSWER_BYTES as u64));
     let read = |key: &[u8]| {
-        let (mode, key) = (ReadMode::NonBlocking(&budget), KeyRef::new(CfId::DEFAULT, key));
+        let mode = ReadMode::NonBlocking(&budget);
+        let key = KeyRef::new(CfId::DEFAULT, key);
         db.engine().get_with_expired_in(mode, key, bound(get.at)).map(drop)
     };
     let is_cold = |key: &[u8]| matches!(read(key), Err(Error::WouldBlock));

@@ -15,7 +15,8 @@ const DRAWS_MAX: u64 = 16;
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
     /// If all draws meet elements of collections, returns the key of one of those.
     pub(super) fn sample(&self, lower: &[u8], upper: Option<&[u8]>, seed: u64) -> Result<Answer> {
-        let (from, mut found) = (KeyRef::new(CfId::DEFAULT, lower), None);
+        let from = KeyRef::new(CfId::DEFAULT, lower);
+        let mut found = None;
         for draw in 0..DRAWS_MAX {
             let drawn = self.db.engine().sample_key(
                 self.snapshot.read_mode(),

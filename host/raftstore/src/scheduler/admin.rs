@@ -128,7 +128,8 @@ impl Scheduler {
         if let Some(status) = self.regions.get(&region).filter(|status| {
             Feature::Scheduling.is_in(self.cluster_version) && status.admin_cooldown_until <= now_ms
         }) {
-            let (leader, known) = (status.leader, status.region.clone());
+            let leader = status.leader;
+            let known = status.region.clone();
             if let Some(what) = self.operator_action(action, &known) {
                 self.operators.push((leader, super::new_operator(&known, what)));
                 if let Some(status) = self.regions.get_mut(&region) {

@@ -43,10 +43,12 @@ pub(super) struct Crossings {
 impl Crossings {
     fn add(&mut self, prefix: Bytes, units: u32, now_ms: u64) {
         if self.units == 0 || self.last_ms + QUIET_MS <= now_ms {
-            (self.first_ms, self.units) = (now_ms, 0);
+            self.first_ms = now_ms;
+            self.units = 0;
         }
         self.units = self.units.saturating_add(u64::from(units));
-        (self.last_ms, self.prefix) = (now_ms, prefix);
+        self.last_ms = now_ms;
+        self.prefix = prefix;
     }
 
     const fn persist(&self, now_ms: u64) -> bool {
@@ -96,7 +98,8 @@ impl Scheduler {
     }
 
     pub(super) fn healing(&self, stores: &BTreeMap<u64, StoreView>, now_ms: u64) -> Healing {
-        let (mut healing, regions) = (Healing::default(), self.in_order());
+        let mut healing = Healing::default();
+        let regions = self.in_order();
         let chains = regions
             .chunk_by(|left, right| right.crossings.persist(now_ms) && left.region.end == right.region.start);
         for chain in chains.filter(|chain| (2..=CHAIN_REGIONS_MAX).contains(&chain.len())) {

@@ -74,11 +74,13 @@ mod tests {
 
     #[test]
     fn colocated_leaders_follows_the_healthy_majority_unless_a_store_is_busy() {
-        let (mut scheduler, mut views) = (Scheduler::default(), stores(&[0; 4]));
+        let mut scheduler = Scheduler::default();
+        let mut views = stores(&[0; 4]);
         // The first voter leads.
         for (id, voters) in (2..).zip([[1_u64, 2, 3], [2, 1, 3], [2, 3, 1], [4, 2, 3]]) {
             let status = scheduler.regions.entry(id).or_default();
-            (status.region.id, status.leader) = (id, voters[0]);
+            status.region.id = id;
+            status.leader = voters[0];
             status.region.peers = voters.map(|store| Peer { id: store, store }).to_vec();
             status.report.members = Some(RaftMembers { voters: voters.to_vec(), ..RaftMembers::default() });
         }

@@ -46,9 +46,11 @@ impl RegionStatus {
 
 impl Scheduler {
     pub(super) fn update_loads(&mut self, now_ms: u64) {
-        let (mut rates, mut bytes) = (0, 0);
+        let mut rates = 0;
+        let mut bytes = 0;
         for status in self.regions.values_mut() {
-            let (load, reported) = (&mut status.load, u64::from(status.report.commands_per_second) * COMMAND);
+            let load = &mut status.load;
+            let reported = u64::from(status.report.commands_per_second) * COMMAND;
             let passed_ms = load
                 .updated_ms
                 .replace(now_ms)

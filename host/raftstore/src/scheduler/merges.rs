@@ -51,7 +51,8 @@ impl Scheduler {
         crossed: &BTreeSet<u64>,
         now_ms: u64,
     ) -> BTreeMap<u64, Region> {
-        let (mut partners, mut begun) = (BTreeMap::new(), Vec::new());
+        let mut partners = BTreeMap::new();
+        let mut begun = Vec::new();
         for pair in self.in_order().windows(2) {
             let (left, right) = (pair[0], pair[1]);
             let is_wanted = crossed.contains(&right.region.id) || should_merge(left, right, now_ms);
@@ -80,8 +81,8 @@ impl Scheduler {
                 self.regions.entry(half).and_modify(|status| {
                     status.cooldown_until = now_ms + OPERATOR_COOLDOWN_MS;
                     if half == halves[1] {
-                        (status.admin_cooldown_until, status.low_load_ms) =
-                            (now_ms + 3 * FROZEN_MS_MAX, now_ms);
+                        status.admin_cooldown_until = now_ms + 3 * FROZEN_MS_MAX;
+                        status.low_load_ms = now_ms;
                     }
                 });
             }

@@ -161,7 +161,8 @@ impl Scheduler {
         self.since_ms.get_or_insert(now_ms);
         self.split_size.inherit(heartbeat.raised_split_bytes);
         let Beat { replicas, free_bytes, reserve_bytes, .. } = *heartbeat;
-        let (health, frozen) = (heartbeat.sick(), heartbeat.frozen.clone());
+        let health = heartbeat.sick();
+        let frozen = heartbeat.frozen.clone();
         let status = StoreStatus {
             at_ms: now_ms,
             replicas,
@@ -236,11 +237,14 @@ impl Scheduler {
             status.low_load_ms = now_ms;
         }
         if known.is_some() && region.end != status.region.end && covers(&status.region, &region.end) {
-            (status.split_ms, status.load) = (Some(now_ms), load::RegionLoad::default());
+            status.split_ms = Some(now_ms);
+            status.load = load::RegionLoad::default();
         }
-        (status.at_ms, status.leader) = (now_ms, leader);
+        status.at_ms = now_ms;
+        status.leader = leader;
         if (&status.region, &status.report) != (region, report) {
-            (status.region, status.report) = (region.clone(), report.clone());
+            status.region = region.clone();
+            status.report = report.clone();
             self.mark_changed(now_ms);
         }
     }
@@ -346,7 +350,8 @@ impl Scheduler {
     ) -> OverviewAnswer {
         let views = self.views(&stores, states, now_ms);
         let store = |info: StoreInfo| {
-            let (view, status) = (views.get(&info.id), self.stores.get(&info.id));
+            let view = views.get(&info.id);
+            let status = self.stores.get(&info.id);
             let state = view.map_or(StoreState::Gone, |view| view.state);
             StoreOverview {
                 shortened_history_ms: self.shortened_history_ms(info.id),

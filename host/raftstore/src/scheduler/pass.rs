@@ -54,11 +54,12 @@ impl RegionStatus {
     fn count_transfer(&self, views: &mut Stores) {
         let Some(to) = self.transferee else { return };
         views.entry(to).and_modify(|store| {
-            (store.led, store.led_load) = (store.led + 1, store.led_load + self.load.rate)
+            store.led += 1;
+            store.led_load += self.load.rate;
         });
         views.entry(self.leader).and_modify(|store| {
-            (store.led, store.led_load) =
-                (store.led.saturating_sub(1), store.led_load.saturating_sub(self.load.rate));
+            store.led = store.led.saturating_sub(1);
+            store.led_load = store.led_load.saturating_sub(self.load.rate);
         });
     }
 
@@ -74,13 +75,14 @@ impl RegionStatus {
         if let Some(to) = self.target
             && let Some(target) = views.get_mut(&to)
         {
-            (target.bytes, target.load) = (target.bytes + self.weight(), target.load + self.load.rate);
+            target.bytes += self.weight();
+            target.load += self.load.rate;
             target.expect(self.report.bytes);
             self.count_copy(to, views);
         }
         if let Some(store) = self.source.and_then(|from| views.get_mut(&from)) {
-            (store.bytes, store.load) =
-                (store.bytes.saturating_sub(self.weight()), store.load.saturating_sub(self.load.rate));
+            store.bytes = store.bytes.saturating_sub(self.weight());
+            store.load = store.load.saturating_sub(self.load.rate);
         }
     }
 
@@ -117,7 +119,8 @@ impl RegionStatus {
         let has_slots =
             self.can_send(views) && views.get(&to).is_some_and(|target| target.incoming < MOVES_MAX);
         if has_slots {
-            (self.source, self.target) = (from, Some(to));
+            self.source = from;
+            self.target = Some(to);
             self.count_move(views);
         }
         has_slots
@@ -155,10 +158,12 @@ impl Scheduler {
         } else {
             BTreeMap::new()
         };
-        let (primary, share) = (self.primary(&views), leader_share(&views, self.replicas));
+        let primary = self.primary(&views);
+        let share = leader_share(&views, self.replicas);
         // Balancing waits for repairs and drains, because they upset any balance.
         let mut may_balance = !views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
-        let (ranked, mut counts) = (self.ranked(&views, now_ms), [0; Rank::Bytes as usize + 1]);
+        let ranked = self.ranked(&views, now_ms);
+        let mut counts = [0; Rank::Bytes as usize + 1];
         ranked.iter().for_each(|(rank, _)| counts[*rank as usize] += 1);
         for (rank, id) in ranked {
             let may_split = self.regions.len() < REGIONS_MAX && !healing.unsplit.contains(&id);
@@ -193,7 +198,8 @@ impl Scheduler {
                 may_balance &= rank > Rank::Drain;
                 continue;
             }
-            let (leader, region) = (status.leader, status.region.clone());
+            let leader = status.leader;
+            let region = status.region.clone();
             let Some(what) = self.operator_action(action, &region) else { continue };
             self.mark_changed(now_ms);
             self.operators.push((leader, Order { automatic: true, ..new_operator(&region, what) }));

@@ -56,7 +56,8 @@ impl SplitSize {
         let bytes = self.bytes.get_or_insert(wanted);
         let (since_ms, lowest) = self.rising.take().unwrap_or((now_ms, wanted));
         if wanted < *bytes {
-            (*bytes, self.falling_until) = (wanted, now_ms + REPORT_MS);
+            *bytes = wanted;
+            self.falling_until = now_ms + REPORT_MS;
         } else if now_ms >= since_ms + RISE_MS {
             *bytes = lowest.min(wanted);
         } else if wanted > *bytes {
@@ -108,7 +109,9 @@ mod tests {
 
     #[test]
     fn a_fourth_store_lowers_the_size_but_a_replacement_does_not() {
-        let (mut size, up, down) = (SplitSize::default(), (true, u64::MAX), (false, u64::MAX));
+        let mut size = SplitSize::default();
+        let up = (true, u64::MAX);
+        let down = (false, u64::MAX);
         assert_eq!(update(&mut size, 4, down, 0), None);
         assert_eq!(update(&mut size, 3, up, 0), Some(LARGE_SPLIT_BYTES));
         assert_eq!(update(&mut size, 4, down, 0), Some(LARGE_SPLIT_BYTES));

@@ -202,7 +202,8 @@ impl Diagnostics {
         let timings =
             TIMED.iter().zip(totals.timed.iter().zip(&start.timed)).filter_map(|(name, (now, then))| {
                 let counts: Vec<u64> = now.0.iter().zip(&then.0).map(|(now, then)| now - then).collect();
-                let (count, buckets) = (counts.iter().sum::<u64>(), Buckets::from_counts(counts));
+                let count = counts.iter().sum::<u64>();
+                let buckets = Buckets::from_counts(counts);
                 let percentile = |percent: u64| buckets.value_at_rank((count * percent).div_ceil(100));
                 Some(Timing {
                     name: (*name).to_owned(),

@@ -84,7 +84,8 @@ impl HealthService {
 
     async fn watch(&self, call: &Call) -> Result<(), Status> {
         let is_known = self.is_known(call).await?;
-        let (mut phases, mut sent) = (self.health.0.subscribe(), None);
+        let mut phases = self.health.0.subscribe();
+        let mut sent = None;
         loop {
             let phase = *phases.borrow_and_update();
             let status = if is_known { status_of(phase) } else { SERVICE_UNKNOWN };

@@ -36,7 +36,8 @@ impl IdleFlush {
         let is_due =
             recent < PAUSE_BYTES_MAX && self.earlier_bytes >= FLUSH_BYTES_MIN && now >= self.not_before;
         if is_due {
-            (self.earlier_bytes, self.not_before) = (0, now + FLUSH_INTERVAL_MIN);
+            self.earlier_bytes = 0;
+            self.not_before = now + FLUSH_INTERVAL_MIN;
         }
         is_due
     }

@@ -162,7 +162,8 @@ impl Links {
     /// connection of its own.
     pub fn probe(&self, probes: Vec<(String, RaftBatch)>) {
         for (address, batch) in probes {
-            let (credentials, store) = (self.credentials.clone(), batch.to_store);
+            let credentials = self.credentials.clone();
+            let store = batch.to_store;
             self.network.spawn(async move {
                 let send = async {
                     let mut client = connect(&credentials, &address).await?;
@@ -193,8 +194,10 @@ impl Links {
         };
         // Behind a backlog of entries, the message would count as lost.
         let link = self.lane(to.store, &address, true);
-        let (inputs, batch) = (self.inputs.clone(), store.batch_to(to.store, vec![message], now));
-        let (credentials, budget) = (self.credentials.clone(), self.budget.clone());
+        let inputs = self.inputs.clone();
+        let batch = store.batch_to(to.store, vec![message], now);
+        let credentials = self.credentials.clone();
+        let budget = self.budget.clone();
         let task = self.network.spawn(async move {
             if let Err(error) = transfer::send((&address, &credentials), &budget, &batch, export).await {
                 tracing::warn!(store = to.store, %error, "failed to send a snapshot");
@@ -261,7 +264,8 @@ async fn run(
     let mut was_denied = false;
     while let Some(first) = batches.recv().await {
         let lent = LentQueue::new(batches);
-        let (client, traffic) = (connect(&credentials, &address).await, inputs.traffic.clone());
+        let client = connect(&credentials, &address).await;
+        let traffic = inputs.traffic.clone();
         is_connected.store(client.is_ok(), Ordering::Relaxed);
         traffic.count(store, Step::Dialed(client.is_ok()));
         let counted = tokio_stream::once(first)

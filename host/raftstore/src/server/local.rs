@@ -101,7 +101,8 @@ impl Requests for Incoming {
 
     async fn next(&mut self) -> Result<Option<(Self::Arrived, usize)>, Status> {
         let Some(request) = self.requests.next().await else { return Ok(None) };
-        let (bytes, lists) = (request.encoded_len(), request.command.as_ref().map_or(0, lists_of));
+        let bytes = request.encoded_len();
+        let lists = request.command.as_ref().map_or(0, lists_of);
         if bytes > limits::MESSAGE_BYTES_MAX {
             let what = format!("a message of {bytes} bytes: the limit is {}", limits::MESSAGE_BYTES_MAX);
             return Err(Status::resource_exhausted(what));

@@ -291,7 +291,8 @@ impl Server {
         let (mut inputs, receiver) = input::channel(store.cluster(), store.id(), memory.waiting_bytes());
         inputs.reads = store.read_watch().clone();
         let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
-        let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());
+        let parts = Parts::new(db.clone(), budget.clone());
+        let snapshots = budget.counters.clone();
         network.spawn(parts.clone().sweep());
         let links = Links::new(network.clone(), inputs.clone(), options.gate.credentials().clone(), budget);
         let bounds = ConnectionLimits {

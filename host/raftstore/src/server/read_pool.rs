@@ -23,7 +23,9 @@ impl ReadPool {
     /// Starts `jobs`, and reports the end of each to the event loop.
     pub fn start(&self, jobs: Vec<ColdRead>) {
         for job in jobs {
-            let (threads, inputs, id) = (self.threads.clone(), self.inputs.clone(), job.id());
+            let threads = self.threads.clone();
+            let inputs = self.inputs.clone();
+            let id = job.id();
             let blocking = self.blocking.clone();
             tokio::spawn(async move {
                 let _thread = threads.take(1).await;

@@ -56,8 +56,11 @@ impl RegionStats {
         }
         let before = std::mem::take(&mut self.logged);
         for group in store.groups().filter(|group| group.region().version > 0) {
-            let (range, raft) = (group.region(), group.raft());
-            let (region, version, members_version) = (range.id, range.version, range.members_version);
+            let range = group.region();
+            let raft = group.raft();
+            let region = range.id;
+            let version = range.version;
+            let members_version = range.members_version;
             let leader =
                 range.peers.iter().find(|peer| Some(peer.id) == raft.leader()).map(|peer| peer.store);
             let (versions, led_by) = before.get(&region).copied().unwrap_or_default();

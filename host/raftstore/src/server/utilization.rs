@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn record_returns_the_busy_share_of_each_window() {
         let start = Instant::now();
-        let (mut meter, at) = (UtilizationMeter::new(start, true), |ms| start + Duration::from_millis(ms));
+        let mut meter = UtilizationMeter::new(start, true);
+        let at = |ms| start + Duration::from_millis(ms);
         let found =
             [(0, 300), (900, 1000), (1100, 2000)].map(|(began, ended)| meter.record(at(began), at(ended)));
         assert_eq!(found, [None, Some(40), Some(90)]);

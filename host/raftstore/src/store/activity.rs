@@ -29,7 +29,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(crate) fn proposals(&self) -> impl Iterator<Item = (u64, LogPosition)> {
         self.run_queue.active().filter_map(|region| {
             let group = self.groups.get(region)?;
-            let (term, index) = (group.leader_term()?, group.raft().last_index());
+            let term = group.leader_term()?;
+            let index = group.raft().last_index();
             (index > group.raft().committed()).then_some((*region, LogPosition { term, index }))
         })
     }

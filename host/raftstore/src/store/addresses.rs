@@ -59,7 +59,8 @@ impl AddressBook {
     pub fn open<V: Vfs, I: MemIndex>(db: &Db<V, I>, options: &StoreOptions) -> Result<Self> {
         let hints = &options.others;
         let pair = |store: StoreInfo| (store.id, store.address);
-        let (stored, mapped) = (rows::addresses(db)?, control::map::stores(db)?);
+        let stored = rows::addresses(db)?;
+        let mapped = control::map::stores(db)?;
         let all = hints.iter().cloned().chain(mapped).map(pair).chain(stored.clone());
         let current =
             all.filter(|(id, address)| ![0, options.id].contains(id) && !address.is_empty()).collect();

@@ -44,9 +44,12 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
     type Output = Output;
 
     fn step(&self, groups: &mut [Box<Group>], output: &mut Output) -> Result<usize> {
-        let (db, ctx) = (self.shared.db, self.shared.context());
+        let db = self.shared.db;
+        let ctx = self.shared.context();
         let bytes_max = apply_bytes(db.options().mem_table_bytes);
-        let (mut batch, mut included, mut count) = (WriteBatch::new(), Vec::new(), 0);
+        let mut batch = WriteBatch::new();
+        let mut included = Vec::new();
+        let mut count = 0;
         for group in groups.iter_mut() {
             if group.has_unapplied() {
                 let region = group.region().id;
@@ -127,7 +130,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         now: Now,
         out: &mut Outbox<V, I>,
     ) -> Result<Vec<u64>> {
-        let (active, mut left) = (self.run_queue.take_active(), Vec::new());
+        let active = self.run_queue.take_active();
+        let mut left = Vec::new();
         let stage = ApplyStage { shared: shared!(self, now) };
         for output in run_stage(&stage, &mut self.groups, active.keys().copied(), workers)? {
             merge(&mut out.replies, output.replies);
@@ -155,14 +159,17 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Applies a region's committed entries on the coordinator, and carries out their effects on the store.
     pub(super) fn apply(&mut self, region: u64, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        let (mut batch, bytes_max) = (WriteBatch::new(), apply_bytes(self.db.options().mem_table_bytes));
+        let mut batch = WriteBatch::new();
+        let bytes_max = apply_bytes(self.db.options().mem_table_bytes);
         while let Some(group) = self.groups.get_mut(&region)
             && let Some(Applying { last, changes_region, neighbour }) = group.batch(&mut batch, bytes_max)?
         {
-            let (peer, before, readable_from) =
-                (group.peer(), epoch(group.region()), group.state().readable_from);
+            let peer = group.peer();
+            let before = epoch(group.region());
+            let readable_from = group.state().readable_from;
             let tombstones = group.state().tombstones.len();
-            let (mut child, mut merged) = (None, None);
+            let mut child = None;
+            let mut merged = None;
             match neighbour {
                 Some(Neighbour::Born(state)) => child = self.child(*state, &mut batch)?,
                 Some(Neighbour::Merged(right)) => {

@@ -141,7 +141,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn on_answer(&mut self, now: Now, store: u64, check: &LeaderCheck) {
         let questions = &mut self.contacts.questions;
         if let Some(link) = questions.links.get_mut(&store) {
-            (link.round_trip_ms, link.is_late) = (now.mono_ms.saturating_sub(check.sent_ms), false);
+            link.round_trip_ms = now.mono_ms.saturating_sub(check.sent_ms);
+            link.is_late = false;
             link.silent_since_ms =
                 link.silent_since_ms.and((check.sent_ms < link.sent_ms).then_some(now.mono_ms));
         }

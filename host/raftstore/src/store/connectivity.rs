@@ -78,6 +78,7 @@ impl Connectivity {
     /// Fills in this store's links.
     pub fn describe(&self, heartbeat: &mut Beat, tick: u64) {
         heartbeat.heard = self.heard.keys().copied().collect();
-        (heartbeat.links, heartbeat.lacks_links) = (Some(self.links()), tick < self.avoided_until);
+        heartbeat.links = Some(self.links());
+        heartbeat.lacks_links = tick < self.avoided_until;
     }
 }

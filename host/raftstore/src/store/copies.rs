@@ -92,7 +92,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Weighs a batch that accuses this store. Returns whether the evidence so far requires the store to stop.
     fn is_convicted(&mut self, batch: &RaftBatch) -> bool {
         let Some(from) = &batch.from else { return false };
-        let (addresses, counters) = (&self.directory.addresses, &self.log.sync_counters);
+        let addresses = &self.directory.addresses;
+        let counters = &self.log.sync_counters;
         // A bare batch may be an address probe. Any other goes to where its sender last heard this store.
         let was_seen_here = !super::lanes::is_bare(batch);
         let is_in_place = addresses.is_at(from.id, &from.address);
@@ -117,7 +118,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns whether the sender of `batch` is the process that runs the store `from`, and not a copy.
     fn admits(&mut self, from: &StoreInfo, batch: &RaftBatch) -> bool {
         let is_in_place = self.directory.addresses.is_at(from.id, &from.address);
-        let (store, address) = (from.id, from.address.as_str());
+        let store = from.id;
+        let address = from.address.as_str();
         if self.log.sync_counters.is_stale(store, batch.from_mark) {
             if batch.beat.is_some() {
                 tracing::warn!(store, address, "ignoring a node whose disk has lost synced writes");
@@ -146,7 +148,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns whether the incarnation `life`, which runs at a new address, may take the place of `store`.
     fn may_replace(&mut self, store: u64, life: u64) -> bool {
-        let (is_silent, ticks) = (self.is_silent(store), self.ticks);
+        let is_silent = self.is_silent(store);
+        let ticks = self.ticks;
         let newcomers = &mut self.contacts.copies.newcomers;
         if newcomers.len() >= PROCESSES_MAX && !newcomers.contains_key(&(store, life)) {
             newcomers.pop_first();

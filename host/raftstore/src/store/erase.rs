@@ -121,7 +121,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         });
         if !lags {
             tracing::info!(up_to = erase.up_to, "erasing deleted data from this node's files");
-            let (job, up_to) = (EraseJob::default(), erase.up_to);
+            let job = EraseJob::default();
+            let up_to = erase.up_to;
             self.erasing = Some(Erasing { up_to, job, began_tick: None, next_tick: 0, first_log_segment: 0 });
         }
         let waits_for = if lags { "a replica is catching up" } else { "" }.to_owned();

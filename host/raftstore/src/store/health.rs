@@ -89,12 +89,14 @@ impl Health {
     pub fn synced(&mut self, now_ms: u64) {
         let Some(began_ms) = self.syncing_ms.take() else { return };
         let (since_ms, count, sum_ms) = self.window;
-        let (count, sum_ms) = (count + 1, sum_ms + now_ms.saturating_sub(began_ms));
+        let count = count + 1;
+        let sum_ms = sum_ms + now_ms.saturating_sub(began_ms);
         self.window = (since_ms, count, sum_ms);
         if now_ms < since_ms + WINDOW_MS {
             return;
         }
-        (self.window, self.sync_ms) = ((now_ms, 0, 0), sum_ms / count);
+        self.window = (now_ms, 0, 0);
+        self.sync_ms = sum_ms / count;
         self.long_windows =
             if self.sync_ms >= LONG_SYNC_MS { self.long_windows.saturating_add(1) } else { 0 };
         let is_slow = self.is_slow(self.sync_ms);
@@ -141,7 +143,9 @@ impl Health {
     }
 
     pub fn on_store_heartbeat(&mut self, store: u64, heartbeat: &Beat, tick: u64) {
-        let (state, sync_ms, is_stopping) = (heartbeat.sick(), heartbeat.sync_ms, heartbeat.stopping);
+        let state = heartbeat.sick();
+        let sync_ms = heartbeat.sync_ms;
+        let is_stopping = heartbeat.stopping;
         let health = PeerHealth {
             tick,
             state,
@@ -194,7 +198,8 @@ impl Health {
     /// Returns whether to withhold the region's entries and snapshots from `store`: its disk is exhausted and the
     /// region can commit without it.
     pub fn withholds_data(&self, store: u64, group: &Group) -> bool {
-        let (region, members) = (group.region(), group.raft().members());
+        let region = group.region();
+        let members = group.raft().members();
         let has_space = |store: u64| self.of(store).is_some_and(|state| state != Sickness::Exhausted);
         let can_commit = |voters: &[u64]| {
             let able = region.peers.iter().filter(|peer| peer.id == group.peer() || has_space(peer.store));
@@ -221,7 +226,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Checks free disk space, updates this store's health, and expires the state of stores whose heartbeats have
     /// stopped.
     pub(super) fn check_health(&mut self, now: Now) {
-        let (hangs, engine, health) = (self.disk_hangs(), self.db.engine(), &mut self.health);
+        let hangs = self.disk_hangs();
+        let engine = self.db.engine();
+        let health = &mut self.health;
         let heard = health.others.len();
         health.others.retain(|_, other| self.ticks < other.tick + SILENT_TICKS);
         if health.others.len() < heard {
@@ -260,12 +267,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let at_least = |least: Sickness| -> Vec<u64> {
             all.iter().filter(|(_, state)| *state >= least).map(|(id, _)| *id).collect()
         };
-        (health.full, health.exhausted) = (at_least(Sickness::Full), at_least(Sickness::Exhausted));
+        health.full = at_least(Sickness::Full);
+        health.exhausted = at_least(Sickness::Exhausted);
     }
 
     /// If this store is degraded or lacks links, transfers each leader to a caught-up voter on a better store.
     pub(super) fn evict_leaders(&mut self) {
-        let (is_well, links) = (self.health.state == Sickness::Well, &self.contacts.connectivity);
+        let is_well = self.health.state == Sickness::Well;
+        let links = &self.contacts.connectivity;
         if is_well && !links.lacks_links(self.ticks) {
             return;
         }
@@ -276,7 +285,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         };
         let mut moves = Vec::new();
         for (region, group) in self.groups.iter().filter(|(_, group)| may_move(group)) {
-            let (ready, voters) = (group.raft().ready(), &group.raft().members().voters);
+            let ready = group.raft().ready();
+            let voters = &group.raft().members().voters;
             let better = group.region().peers.iter().filter(|peer| {
                 self.health.of(peer.store) == Some(Sickness::Well)
                     && !self.health.is_stopping(peer.store)

@@ -101,7 +101,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Replicas apply the same bytes, so they would all flush at once, and no quorum could avoid the busy disks. So each
     /// store flushes at its own fraction of a large memtable: 12, 11, 10 or 9 twelfths.
     fn flushes_early(&self) -> bool {
-        let (limit, view) = (self.db.options().mem_table_bytes, self.db.engine().view());
+        let limit = self.db.options().mem_table_bytes;
+        let view = self.db.engine().view();
         let early = limit / 12 * self.identity.as_ref().map_or(0, |identity| identity.store % 4) as usize;
         limit >= STAGGERED_BYTES_MIN && view.sealed.is_empty() && view.active.memory_bytes() + early > limit
     }
@@ -116,7 +117,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn tick_groups(&mut self, now: Now) {
-        let (campaigns, vote_delay_ms) = (self.run_queue.take_campaigns(), self.health.vote_delay_ms());
+        let campaigns = self.run_queue.take_campaigns();
+        let vote_delay_ms = self.health.vote_delay_ms();
         self.run_queue.schedule_running(|region| {
             if self.snapshots.is_paused(region) {
                 return false;

@@ -93,13 +93,15 @@ impl Lanes {
         }
         // A higher echo stems from an earlier run of this store.
         if (offsets.delivered + 1..=offsets.sent).contains(&batch.echoed_log_offset) {
-            (offsets.delivered, offsets.waiting_since_ms) = (batch.echoed_log_offset, now_ms);
+            offsets.delivered = batch.echoed_log_offset;
+            offsets.waiting_since_ms = now_ms;
         }
     }
 
     /// Assigns each batch to a lane, or divides it between both. `empty` returns a new batch for a store.
     pub fn assign(&self, batches: &mut Vec<RaftBatch>, now_ms: u64, empty: impl Fn(u64) -> RaftBatch) {
-        let (mut all, mut express) = (self.offsets(), Vec::new());
+        let mut all = self.offsets();
+        let mut express = Vec::new();
         for batch in batches.iter_mut() {
             let offsets = all.entry(batch.to_store).or_default();
             let log_offset = offsets.add(&batch.messages, now_ms);

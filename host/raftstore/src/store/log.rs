@@ -100,7 +100,8 @@ impl LogBatch {
     /// # Errors
     /// See [`LogBatch::write`].
     pub fn append<V: Vfs, I: MemIndex>(&mut self, db: &Db<V, I>) -> Result<bool> {
-        let (wal, bytes_max) = (db.wal(), record_bytes(db.options().mem_table_bytes));
+        let wal = db.wal();
+        let bytes_max = record_bytes(db.options().mem_table_bytes);
         // A WAL record has a size limit, so several may be needed.
         while let rest @ [_, ..] = &self.records[self.positions.len()..] {
             let count = fitting(rest.iter().map(|record| record.bytes.len()), bytes_max);
@@ -219,8 +220,9 @@ impl LogQueue {
         let is_vote = |record: &&Record| record.indexes.is_none() && record.peer != sync_counters::PEER;
         let votes = records.iter().filter(is_vote).map(|record| record.peer).collect();
         let batch = LogBatch { positions: Vec::with_capacity(records.len()), records };
-        (self.in_flight, self.bytes, self.is_due) =
-            (Some(InFlight { batch: Some(batch), votes, ticks: 0, verdict: Verdict::InTime }), 0, false);
+        self.in_flight = Some(InFlight { batch: Some(batch), votes, ticks: 0, verdict: Verdict::InTime });
+        self.bytes = 0;
+        self.is_due = false;
     }
 
     /// Records that the batch in flight is durable.

@@ -31,12 +31,15 @@ pub(super) struct LogIndex(BTreeMap<u64, VecDeque<Span>>);
 impl LogIndex {
     /// Registers a record of `bytes` with the entries `low..=high`.
     pub fn add(&mut self, peer: u64, at: Position, (low, high): (u64, u64), bytes: usize) {
-        let (spans, bytes) = (self.0.entry(peer).or_default(), bytes as u64);
+        let spans = self.0.entry(peer).or_default();
+        let bytes = bytes as u64;
         let is_near = |from: Position| from.segment == at.segment && at.offset < from.offset + SHARED_BYTES;
         match spans.back_mut().filter(|span| is_near(span.from) && span.bytes < OWN_BYTES) {
             Some(span) => {
-                (span.low, span.high) = (span.low.min(low), span.high.max(high));
-                (span.last_offset, span.bytes) = (at.offset, span.bytes + bytes);
+                span.low = span.low.min(low);
+                span.high = span.high.max(high);
+                span.last_offset = at.offset;
+                span.bytes += bytes;
             }
             None => spans.push_back(Span { from: at, last_offset: at.offset, low, high, bytes }),
         }

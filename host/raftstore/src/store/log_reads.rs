@@ -103,8 +103,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let group = self.groups.get(&region).filter(|_| !self.log.reads.running.contains_key(&region))?;
         let bytes_max = self.options.raft.message_bytes_max.min(FETCH_BYTES_MAX);
         let fetch = group.raft().fetch(group.raft().member_to_fetch_for()?, bytes_max)?;
-        let (db, peer, generation) = (self.db.clone(), group.peer(), group.state().generation);
-        let (spans, (own, slot)) = (self.log.index.find(peer, fetch.next()), Slot::pair());
+        let db = self.db.clone();
+        let peer = group.peer();
+        let generation = group.state().generation;
+        let spans = self.log.index.find(peer, fetch.next());
+        let (own, slot) = Slot::pair();
         self.log.reads.running.insert(region, (peer, own));
         let job = Box::new(move || slot.fill(Ok(read(&db, (peer, generation), &spans, fetch))));
         Some(ColdRead { id: ColdReadId::of_log(region), job })

@@ -69,10 +69,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Applies a replica's committed entries, up to a merge that must wait. Returns whether it applied any.
     fn apply_until_blocked(&mut self, region: u64) -> Result<bool> {
         let position = |store: &Self| store.groups.get(&region).map(Group::applied_position);
-        let (first, mut flushed_at) = (position(self), None);
+        let first = position(self);
+        let mut flushed_at = None;
         loop {
             self.apply(region, Now::default(), &mut Outbox::default())?;
-            let (mut batch, bytes_max) = (WriteBatch::new(), apply_bytes(self.db.options().mem_table_bytes));
+            let mut batch = WriteBatch::new();
+            let bytes_max = apply_bytes(self.db.options().mem_table_bytes);
             let next = self.groups.get_mut(&region).map(|group| group.batch(&mut batch, bytes_max));
             let is_stalled = next.transpose()?.flatten().is_some_and(|next| match next.neighbour {
                 Some(Neighbour::Merged(right)) => self.merged(right).is_some(),

@@ -163,7 +163,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let cluster_version = identity.map_or(rows::FORM, |identity| identity.form);
         db.engine().allow_value_compression(Feature::CompressedValues.is_in(cluster_version));
         db.engine().set_host_reserve(options.reserve_bytes);
-        let (mut log, mut index) = (LogRetention::default(), LogIndex::default());
+        let mut log = LogRetention::default();
+        let mut index = LogIndex::default();
         let alive = peers.iter().map(|(state, applied)| (peer_of(state), (state.generation, applied.index)));
         let flushed = removed.iter().map(|removed| (removed.peer, (0, u64::MAX))).chain(alive).collect();
         let (mut logged, sync_counters) = replay(&db, &flushed, &mut index, &mut log)?;
@@ -215,7 +216,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn restart_group(&mut self, state: PeerState, row: &AppliedState, logged: ReplayedLog) -> Result<()> {
-        let (peer, applied) = (peer_of(&state), LogPosition { term: row.term, index: row.index });
+        let peer = peer_of(&state);
+        let applied = LogPosition { term: row.term, index: row.index };
         let stored = row.vote.unwrap_or_default();
         let vote = newer(stored, logged.vote);
         // The replica's applied state was read from an SSTable, since memtables do not survive a restart, so report it

@@ -298,7 +298,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         applied: LogPosition,
         mut start: Start,
     ) -> Result<()> {
-        let (region, peer) = (state.region.as_ref().map_or(0, |region| region.id), start.id);
+        let region = state.region.as_ref().map_or(0, |region| region.id);
+        let peer = start.id;
         let vote = self.absent.take_vote(peer);
         if vote.term >= start.hard.term {
             start.hard = HardState { term: vote.term, vote: vote.vote, ..start.hard };

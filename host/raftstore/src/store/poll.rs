@@ -22,7 +22,8 @@ pub(super) struct Marks {
 
 impl Marks {
     fn update(&mut self, current: impl Iterator<Item = ReplicaMark>) {
-        let (next, count) = (self.serial + 1, self.replicas.len());
+        let next = self.serial + 1;
+        let count = self.replicas.len();
         let mut old = std::mem::replace(&mut self.replicas, Vec::with_capacity(count)).into_iter().peekable();
         let mut kept = 0;
         for mark in current {
@@ -34,7 +35,8 @@ impl Marks {
             self.replicas.push((mark, serial));
         }
         if kept < count {
-            (self.serial, self.removed) = (next, next);
+            self.serial = next;
+            self.removed = next;
         }
     }
 
@@ -50,13 +52,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.is_silenced() {
             return refused(Why::Busy(0));
         }
-        let (ctx, clock) = (context!(self, now), self.clock.reading(now.mono_ms));
+        let ctx = context!(self, now);
+        let clock = self.clock.reading(now.mono_ms);
         if poll.at > ctx.time_limit {
             return refused(Why::TimeAhead(ctx.time_limit));
         }
         let data = self.groups.iter_mut().filter(|(region, _)| **region != control::REGION);
         self.marks.update(data.map(|(&region, group)| {
-            let (index, range) = (group.quiet_index(), group.region());
+            let index = group.quiet_index();
+            let range = group.region();
             if index.is_some()
                 && (poll.end.is_empty() || range.start < poll.end)
                 && (range.end.is_empty() || poll.start < range.end)
@@ -78,7 +82,8 @@ mod tests {
 
     #[test]
     fn since_lists_only_changes_unless_a_replica_was_removed_or_the_store_restarted() {
-        let (mut marks, mut poll) = (Marks::default(), Poll::default());
+        let mut marks = Marks::default();
+        let mut poll = Poll::default();
         let mut listed = |life, replicas: &[(u64, u64)]| {
             marks.update(replicas.iter().map(|&(region, index)| ReplicaMark {
                 region,
@@ -87,7 +92,8 @@ mod tests {
                 index,
             }));
             let polled = marks.since(&poll, life);
-            (poll.life, poll.serial) = (polled.life, polled.serial);
+            poll.life = polled.life;
+            poll.serial = polled.serial;
             (polled.is_whole, Vec::from_iter(polled.replicas.iter().map(|mark| mark.region)))
         };
         assert_eq!(listed(7, &[(2, 5), (4, 5)]), (true, vec![2, 4]));

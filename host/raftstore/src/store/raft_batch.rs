@@ -29,7 +29,8 @@ pub(super) fn range_of(region: &Region) -> Region {
 /// Removes the peers from a message whose Raft message and batch imply them. Returns a bound on its encoded size.
 fn abridge(message: &mut GroupMessage) -> usize {
     let (Some(raft), None) = (&message.message, &message.range) else { return message.encoded_len() };
-    (message.from, message.to) = (None, None);
+    message.from = None;
+    message.to = None;
     let entries = raft.entries.iter().map(|entry| ENTRY_BYTES + entry.data.len() + entry.context.len());
     MESSAGE_BYTES + entries.sum::<usize>()
 }
@@ -64,8 +65,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for (store, Checks { questions, answers }) in checks {
             let Some(at) = index(&open, store) else { continue };
             let batch = open[at].1.get_or_insert_with(|| empty(store));
-            let (mut questions, mut answers) = (questions.into_iter(), answers.into_iter());
-            (batch.question, batch.answer) = (questions.next(), answers.next());
+            let mut questions = questions.into_iter();
+            let mut answers = answers.into_iter();
+            batch.question = questions.next();
+            batch.answer = answers.next();
             while questions.len() + answers.len() > 0 {
                 let next = RaftBatch { question: questions.next(), answer: answers.next(), ..empty(store) };
                 full.push(std::mem::replace(batch, next));
@@ -75,7 +78,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for mut message in out.messages.drain(..) {
             let Some(at) = index(&open, message.to.unwrap_or_default().store) else { continue };
             let (store, batch, bytes) = &mut open[at];
-            let (batch, len) = (batch.get_or_insert_with(|| empty(*store)), abridge(&mut message));
+            let batch = batch.get_or_insert_with(|| empty(*store));
+            let len = abridge(&mut message);
             if *bytes == 0 {
                 batch.messages.reserve(share);
             } else if *bytes + len > BATCH_BYTES {

@@ -56,7 +56,8 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
 
     fn step(&self, groups: &mut [Box<Group>], output: &mut Output) -> Result<usize> {
         let group = &mut *groups[0];
-        let (region, mut ctx) = (group.region().id, self.shared.context());
+        let region = group.region().id;
+        let mut ctx = self.shared.context();
         let messages = group.stored_up_to(self.log.durable);
         self.send(group, messages, output);
         group.drain_inbox(&ctx)?;
@@ -104,7 +105,8 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
 impl<V: Vfs, I: MemIndex> RaftStage<'_, V, I> {
     /// Wraps a group's Raft messages with their destination and region range.
     fn send(&self, group: &Group, messages: Vec<RaftMessage>, output: &mut Output) {
-        let (from, own) = (group.state().peer, group.region());
+        let from = group.state().peer;
+        let own = group.region();
         for message in messages {
             let known = own.peers.iter().find(|peer| peer.id == message.to).map(|peer| peer.store);
             let Some(store) = known.or_else(|| self.directory.store_of(message.to)) else { continue };
@@ -129,7 +131,8 @@ pub(super) fn add_records<V: Vfs, I: MemIndex>(
     work: Work,
     records: &mut Vec<Record>,
 ) {
-    let (peer, vote) = (group.peer(), group.vote());
+    let peer = group.peer();
+    let vote = group.vote();
     if vote != before {
         records.push(Record::vote(peer, vote));
     }
@@ -147,7 +150,8 @@ pub(super) fn add_records<V: Vfs, I: MemIndex>(
 /// Adds a group's control messages (hibernation, wake-up and ReadIndex) to `messages`.
 pub(super) fn send_notes(group: &mut Group, messages: &mut Vec<GroupMessage>) {
     for (to, note) in group.notes() {
-        let (region, from) = (group.region(), group.state().peer);
+        let region = group.region();
+        let from = group.state().peer;
         let Some(to) = region.peers.iter().find(|peer| peer.id == to).copied() else { continue };
         messages.push(GroupMessage {
             region: region.id,

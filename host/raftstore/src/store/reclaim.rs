@@ -223,7 +223,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Call at each tick.
     pub(super) fn collect_garbage(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         self.start_probes(out)?;
-        let (mut scans, mut collecting, mut scanning) = (Vec::new(), Vec::new(), 0);
+        let mut scans = Vec::new();
+        let mut collecting = Vec::new();
+        let mut scanning = 0;
         for region in self.run_queue.running().filter(|region| !self.snapshots.is_paused(region)) {
             let Some(group) = self.groups.get_mut(region) else { continue };
             if let (bytes @ 1.., samples) = group.take_collected() {
@@ -235,7 +237,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 scanning += usize::from(group.has_gc_scan());
             }
         }
-        let (mut cost, first) = (0, self.ticks as usize % collecting.len().max(1));
+        let mut cost = 0;
+        let first = self.ticks as usize % collecting.len().max(1);
         collecting.rotate_left(first);
         for region in collecting {
             let Some(group) = self.groups.get_mut(&region).filter(|_| cost < GC_PAGE_DELETES) else {

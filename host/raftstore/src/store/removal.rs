@@ -43,7 +43,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Starts a replica created by a region split. `leads` is true if this store leads the parent region; the new
     /// replica then starts a Raft election.
     pub(super) fn start_child(&mut self, state: PeerState, seq: Seq, leads: bool) -> Result<()> {
-        let (region, peer) = (state.region.clone().unwrap_or_default().id, state.peer.unwrap_or_default().id);
+        let region = state.region.clone().unwrap_or_default().id;
+        let peer = state.peer.unwrap_or_default().id;
         let members = state.members.clone().unwrap_or_default();
         let options = self.options.raft.clone();
         let mut start = Start { options, members, ..Start::of_new_group(peer, &[], self.options.seed) };

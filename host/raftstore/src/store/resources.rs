@@ -15,7 +15,8 @@ pub(super) struct Resources {
 
 impl Resources {
     pub fn limit_memory(&mut self, memory: RaftMemory) {
-        (self.memory, self.cache_memory) = (memory, CacheMemory::new(memory.cache_bytes()));
+        self.memory = memory;
+        self.cache_memory = CacheMemory::new(memory.cache_bytes());
     }
 
     /// Sets the read pool, unless there is one.

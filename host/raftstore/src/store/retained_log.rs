@@ -54,7 +54,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// For simulators: sets the size of each replica's log cache, and whether older entries are served from the disk.
     #[doc(hidden)]
     pub fn configure_logs(&mut self, cache_bytes: usize, is_retained: bool) {
-        (self.options.raft.log_bytes_kept, self.log.is_retained) = (cache_bytes, is_retained);
+        self.options.raft.log_bytes_kept = cache_bytes;
+        self.log.is_retained = is_retained;
         self.groups.values_mut().for_each(|group| group.raft_mut().configure_log(cache_bytes, is_retained));
     }
 
@@ -84,11 +85,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Limits the logs that reach back before the segment `needed` by their regions' sizes. Returns the sum of the limits.
     fn limit_region_logs(&mut self, needed: u32) -> u64 {
-        let (index, mut sum) = (&self.log.index, 0);
+        let index = &self.log.index;
+        let mut sum = 0;
         for group in
             self.groups.values_mut().filter(|group| pinned_by(group, index).is_some_and(|at| at < needed))
         {
-            let (peer, region) = (group.peer(), group.region());
+            let peer = group.peer();
+            let region = group.region();
             let tables = self.db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region));
             let in_use = index.bytes_from(peer, group.raft().needed_after());
             let bytes_max = in_use.max(tables + self.db.options().mem_table_bytes as u64);

@@ -87,7 +87,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return;
         }
         tracing::info!(settings = ?set, "applied the cluster settings");
-        let (defaults, options) = (self.settings.defaults, &mut self.options);
+        let defaults = self.settings.defaults;
+        let options = &mut self.options;
         options.history_ms = set.gc_lifetime_ms.unwrap_or(defaults.gc_lifetime_ms());
         options.split_bytes = set.split_bytes.unwrap_or(defaults.split_bytes());
         options.split_load = set.split_load.unwrap_or(defaults.split_load());

@@ -71,7 +71,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         };
         let Some(to) = group.raft().snapshot_wanted(is_excluded) else { return Ok(()) };
         let Some(export) = Export::new(&self.db, group.peer())? else { return Ok(()) };
-        let (state, applied) = (export.head().state.clone(), export.head().applied.unwrap_or_default());
+        let state = export.head().state.clone();
+        let applied = export.head().applied.unwrap_or_default();
         let file = self.snapshots.new_file_id();
         let members = state.and_then(|state| state.members);
         if group.offer_snapshot(to, (applied.term, applied.index), members, file) {
@@ -83,7 +84,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Adds a Raft snapshot message to the outbox, together with its exported data.
     pub(super) fn send_snapshot(&mut self, mut message: GroupMessage, out: &mut Outbox<V, I>) {
-        let (region, to) = (message.region, message.to.unwrap_or_default().id);
+        let region = message.region;
+        let to = message.to.unwrap_or_default().id;
         if let Some(export) = self.snapshots.take_export(region, to) {
             // The message carries the key range that the region had when the snapshot was exported, because the range
             // may have changed since.

@@ -27,7 +27,8 @@ pub(super) fn by_size<V: Vfs, I: MemIndex>(
     evaluator: Option<&dyn Evaluator>,
     policy: &SplitPolicy,
 ) -> Result<Size> {
-    let (split_bytes, bytes_max) = (policy.split_bytes, policy.affinity_bytes_max);
+    let split_bytes = policy.split_bytes;
+    let bytes_max = policy.affinity_bytes_max;
     let region = group.region();
     let bytes = db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region));
     let size = Size { bytes, ..Size::default() };
@@ -123,7 +124,8 @@ fn near_middle<V: Vfs, I: MemIndex>(
     };
     // The midpoint need not be an existing key. Check the next row too, to see whether a split here would separate the
     // co-located rows of one Redis key.
-    let (lower, upper) = (Some(middle.clone()), upper(region).map(<[u8]>::to_vec));
+    let lower = Some(middle.clone());
+    let upper = upper(region).map(<[u8]>::to_vec);
     let mut rows = db.iter(IterOptions { lower, upper, ..Default::default() })?;
     rows.rewind()?;
     let parted = attached::split(&middle).or_else(|| attached::split(rows.key()?));

@@ -48,7 +48,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// The thresholds that are automatic under the current cluster version and settings.
     pub(super) const fn automatic_splits(&self) -> AutomaticSplits {
-        let (own, set) = (self.settings.automatic, &self.settings.set);
+        let own = self.settings.automatic;
+        let set = &self.settings.set;
         let is_enabled = Feature::LargeRegions.is_in(self.cluster_version);
         AutomaticSplits {
             size: is_enabled && own.size && set.split_bytes.is_none(),
@@ -75,7 +76,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     pub(super) fn split_policy(&self) -> SplitPolicy {
-        let (automatic, configured) = (self.automatic_splits(), self.options.split_bytes);
+        let automatic = self.automatic_splits();
+        let configured = self.options.split_bytes;
         let decided = if automatic.size { self.automatic_split_bytes() } else { Some(configured) };
         let leads_all = || {
             self.groups().all(|group| group.region().id == control::REGION || group.leader_term().is_some())

@@ -101,7 +101,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let leader =
             self.groups.get_mut(&control::REGION).and_then(|group| Some((group.serving_term()?, group)));
         let Some((term, leader)) = leader else { return refuse(Why::Busy(0)) };
-        let (count, region_version) = (request.take_timestamps, leader.region().version);
+        let count = request.take_timestamps;
+        let region_version = leader.region().version;
         let early = only_reads.then(|| leader.unconfirmed_timestamps(count, now)).flatten();
         let ticket = FIRST_TICKET + 2 * self.stamps.started;
         self.stamps.started += 1;
@@ -113,7 +114,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             None => (Step::Queued(Box::new(request)), Time { count, above: 0 }),
         };
         self.stamps.pending.insert(ticket, Pending { client, step });
-        let (region, command) = (control::REGION, Some(Command::Time(question)));
+        let region = control::REGION;
+        let command = Some(Command::Time(question));
         self.call_group(
             now,
             ticket + 1,
@@ -136,7 +138,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn on_own_reply(&mut self, now: Now, ticket: Ticket, reply: Reply, out: &mut Outbox<V, I>) {
-        let (is_of_command, ticket) = (ticket.is_multiple_of(2), ticket & !1);
+        let is_of_command = ticket.is_multiple_of(2);
+        let ticket = ticket & !1;
         let Some(Pending { client, step }) = self.stamps.pending.remove(&ticket) else { return };
         let current_term = self.groups.get(&control::REGION).and_then(|group| group.leader_term());
         let mut answer = |answer| out.replies.push((client, Reply::Answer(answer)));

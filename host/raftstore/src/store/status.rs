@@ -49,7 +49,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn replica_status(&self, id: u64, group: &Group) -> ReplicaStatus {
-        let (raft, region) = (group.raft(), group.region());
+        let raft = group.raft();
+        let region = group.region();
         let installing = self.snapshots.is_paused(&id);
         let follows = raft.leader().is_some_and(|leader| leader != group.peer());
         let bytes = match self.reports.size(id) {
@@ -83,7 +84,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             for store in control::map::stores(&self.db)? {
                 let member = members.entry(store.id).or_default();
                 member.set_state(states.get(&store.id).copied().unwrap_or_default());
-                (member.store, member.mapped) = (Some(store), true);
+                member.store = Some(store);
+                member.mapped = true;
             }
         }
         // The address book is newer than the map: it follows each store's own messages.
@@ -95,12 +97,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             member.silent_ms =
                 self.directory.heard().get(&id).map(|last| now.mono_ms.saturating_sub(last.mono_ms));
         }
-        let (own, health) =
-            (members.entry(self.options.id).or_default(), self.health.heartbeat(&self.options));
-        (own.store, own.heard) = (Some(self.info()), true);
-        (own.sick, own.free_bytes, own.stopping) =
-            (health.sick, health.free_bytes, self.lifecycle.is_announced());
-        (own.reserve_bytes, own.unreadable) = (health.reserve_bytes, self.health.is_unreadable);
+        let own = members.entry(self.options.id).or_default();
+        let health = self.health.heartbeat(&self.options);
+        own.store = Some(self.info());
+        own.heard = true;
+        own.sick = health.sick;
+        own.free_bytes = health.free_bytes;
+        own.stopping = self.lifecycle.is_announced();
+        own.reserve_bytes = health.reserve_bytes;
+        own.unreadable = self.health.is_unreadable;
         Ok(members.into_values().collect())
     }
 }

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn has_capacity_changes_only_after_lasting_saturation_or_calm() {
-        let (mut utilization, mut now_ms) = (Utilization::default(), 0);
+        let mut utilization = Utilization::default();
+        let mut now_ms = 0;
         assert!(!utilization.has_capacity(), "not measured");
         let rise = [(99, 4, true), (80, 99, true), (99, 4, true), (99, 2, false)];
         let fall = [(10, 59, false), (40, 99, false), (10, 59, false), (10, 2, true)];

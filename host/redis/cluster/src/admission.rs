@@ -79,7 +79,9 @@ mod tests {
     use super::*;
 
     fn head(flags: u8, bytes: usize) -> Vec<u8> {
-        let (ends, bytes, mut value) = (Some((5, 1)), Some(bytes as u64), Vec::new());
+        let ends = Some((5, 1));
+        let bytes = Some(bytes as u64);
+        let mut value = Vec::new();
         Head { collection: 7, count: 1, longest: 0, flags, ends, bytes }.encode(&mut value);
         value
     }

@@ -35,8 +35,8 @@ impl<N: BlockingNet> Gateway<N> {
         let Some((space, number)) = collection_of(table, lower) else {
             return Ok(None);
         };
-        let (first, end) =
-            (collection_prefix(space, number), collection_prefix(space, number.saturating_add(1)));
+        let first = collection_prefix(space, number);
+        let end = collection_prefix(space, number.saturating_add(1));
         if upper.is_none_or(|upper| upper <= lower || upper > &end[..]) {
             return Ok(None);
         }

@@ -91,7 +91,8 @@ impl<N: BlockingNet> Gateway<N> {
         bytes_max: usize,
         mutations: &mut Vec<Mutation>,
     ) -> Result<Option<Span>> {
-        let (mut rest, mut bytes) = (Some(Span { keys_only: true, ..span }), 0);
+        let mut rest = Some(Span { keys_only: true, ..span });
+        let mut bytes = 0;
         while let Some(span) = rest.take_if(|_| bytes < bytes_max) {
             let page = self.reader.wait(self.shared.cluster().scan(at, &span, 0))?;
             for pair in page.pairs {
@@ -171,7 +172,8 @@ impl<N: BlockingNet> Gateway<N> {
     /// A hash of the names, types and expiries of the keys in a range.
     fn keys_in(&self, span: &Span, at: u64) -> Result<u64> {
         use std::hash::{DefaultHasher, Hash, Hasher};
-        let (mut hasher, mut rest) = (DefaultHasher::new(), Some(span.clone()));
+        let mut hasher = DefaultHasher::new();
+        let mut rest = Some(span.clone());
         while let Some(span) = rest {
             let page = self.reader.scan(at, &span, 0)?;
             for pair in page.pairs {

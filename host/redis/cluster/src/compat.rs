@@ -28,7 +28,8 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
     }
 
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>> {
-        let (version, deadline_ms) = (self.shared_version(), self.now_ms() + self.timeout_ms());
+        let version = self.shared_version();
+        let deadline_ms = self.now_ms() + self.timeout_ms();
         let target =
             Target { region, key: (batch.space, key), needs_time: true, version, deadline_ms, client: None };
         let UnitBatch { caller, units, reports_writes, .. } = batch.into();

@@ -110,7 +110,8 @@ impl<N: BlockingNet> Gateway<N> {
     }
 
     async fn count_pages(&self, at: u64, span: Span, now: u64) -> Result<u64> {
-        let (mut rest, mut count) = (Some(Span { keys_only: true, ..span }), 0);
+        let mut rest = Some(Span { keys_only: true, ..span });
+        let mut count = 0;
         while let Some(span) = rest {
             let page = self.reader.cluster.scan(at, &span, 0).await?;
             for pair in &page.pairs {

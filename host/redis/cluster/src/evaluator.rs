@@ -50,7 +50,8 @@ impl Evaluator for Commands {
         let markers: [&[u8]; 2] = [packing::MARKER, MARKER];
         let marker = markers.into_iter().find(|marker| program.starts_with(marker)).unwrap_or_default();
         let RedisProgram { batches, attaches, .. } = RedisProgram::decode(program.clone()).ok()?;
-        let (mut programs, mut bytes) = (Vec::new(), 0);
+        let mut programs = Vec::new();
+        let mut bytes = 0;
         for mut batch in batches {
             let units = std::mem::take(&mut batch.commands);
             let commands = units.iter().flat_map(|unit| match &unit.multi {
@@ -67,8 +68,8 @@ impl Evaluator for Commands {
                     }
                     let args = args.into_iter().map(Bytes::copy_from_slice).collect();
                     let commands = vec![RedisCommand { args, ..RedisCommand::default() }];
-                    let (batches, mut part) =
-                        (vec![RedisBatch { commands, ..batch.clone() }], marker.to_vec());
+                    let batches = vec![RedisBatch { commands, ..batch.clone() }];
+                    let mut part = marker.to_vec();
                     RedisProgram { batches, code: Vec::new(), attaches }.encode_raw(&mut part);
                     bytes += part.len();
                     programs.push(part.into());
@@ -114,7 +115,8 @@ fn run_batches(
     if takes_packed {
         region.allow_packing();
     }
-    let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
+    let mut reports = Vec::new();
+    let mut number = start.checked_add(2)?;
     let mut code = units::read_code(program.code)?;
     let mut keys = Keyspace::transient(Arc::new(region.clone()), Default::default(), 0..0);
     let mut spare = Vec::new();
@@ -134,7 +136,8 @@ fn run_batches(
             None => {}
         }
         units::append_report(&mut reports, report, &batch.caller, lock);
-        (code, spare) = (batch.caller.code, batch.units);
+        code = batch.caller.code;
+        spare = batch.units;
     }
     let (rows, hints) = region.finish()?;
     // An untimed read has only an old time. The empty reply makes the gateway repeat it with a timestamp.

@@ -124,7 +124,8 @@ pub(crate) struct EventBus<N: Net> {
 
 impl<N: Net> EventBus<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
-        let (id, (answers, receiver)) = (cluster.net().random(), mpsc::channel(ANSWERS_MAX));
+        let id = cluster.net().random();
+        let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
         let (outbox, member_info, member_info_changed, releases) = Default::default();
         let shared = Arc::new(Shared {
             cluster,
@@ -142,7 +143,8 @@ impl<N: Net> EventBus<N> {
     }
 
     fn enqueue(&self, body: Bytes) {
-        let (bytes, outbox) = (NOTICE_BYTES + body.len(), &mut *self.shared.outbox.lock());
+        let bytes = NOTICE_BYTES + body.len();
+        let outbox = &mut *self.shared.outbox.lock();
         let bytes_max = within_budget(OUTBOX_BYTES_MAX).max(2 * BODY_BYTES_MAX);
         while body.len() <= BODY_BYTES_MAX && outbox.bytes + bytes > bytes_max && !outbox.posted.is_empty() {
             outbox.forget_oldest();
@@ -176,14 +178,16 @@ impl<N: Net> EventBus<N> {
     /// Asks the bus whether hashes may get field expiries. Waits while that is not yet known.
     pub(crate) async fn confirm_field_expiry(&self) -> Result<bool, ClusterError> {
         let Shared { cluster, layout, member_info, .. } = &*self.shared;
-        let (permission, mut inbox) = (&layout.field_expiry, Inbox::default());
+        let permission = &layout.field_expiry;
+        let mut inbox = Inbox::default();
         let deadline_ms = cluster.net().now_ms() + VERSION_WAIT_MS;
         while !permission.is_given() {
             let card = Some(member_info.lock().clone()).filter(|card| !card.is_empty());
             let card = card.unwrap_or_else(|| messages::write_member_info(&Peer::default()));
             let member = Some(self.shared.member(card));
             let response = cluster.listen(Listen { member, ..inbox.position.clone() }).await?;
-            let (has_version, now_ms) = (Feature::FieldExpiry.is_in(response.level), cluster.net().now_ms());
+            let has_version = Feature::FieldExpiry.is_in(response.level);
+            let now_ms = cluster.net().now_ms();
             inbox.take(response, now_ms);
             permission.update(has_version && inbox.older.is_empty(), inbox.has_gathered(now_ms));
             if now_ms >= deadline_ms {
@@ -246,10 +250,12 @@ impl<N: Net> Shared<N> {
     async fn post(self: Arc<Self>) {
         loop {
             let Some(post) = self.outbox.lock().next_post() else { return };
-            let (board, count) = (post.board, post.notices.len());
+            let board = post.board;
+            let count = post.notices.len();
             match self.cluster.post(post).await {
                 Ok(response) => {
-                    let (now_ms, outbox) = (self.cluster.net().now_ms(), &mut *self.outbox.lock());
+                    let now_ms = self.cluster.net().now_ms();
+                    let outbox = &mut *self.outbox.lock();
                     if response.board == board && outbox.board == board {
                         outbox.posted.extend(outbox.waiting.drain(..count).map(|notice| (now_ms, notice)));
                     }
@@ -281,7 +287,9 @@ impl<N: Net> Shared<N> {
 
     async fn listen(self: Arc<Self>) {
         let mut has_counted = false;
-        let (mut inbox, mut is_allowed, mut asks_at_ms) = (Inbox::default(), false, 0);
+        let mut inbox = Inbox::default();
+        let mut is_allowed = false;
+        let mut asks_at_ms = 0;
         while !self.answers.is_closed() {
             let member = Some(self.member(self.member_info.lock().clone()));
             let listening = pin!(self.cluster.listen(Listen { member, ..inbox.position.clone() }));
@@ -306,7 +314,8 @@ impl<N: Net> Shared<N> {
             self.reach.lock().clone_from(&reach);
             let has_older =
                 response.members.iter().any(|member| !member.card.ends_with(messages::KNOWS_ROLE));
-            let (level, response) = (response.level, inbox.take(response, now_ms));
+            let level = response.level;
+            let response = inbox.take(response, now_ms);
             self.version.update(&self.cluster, level);
             let all_know = Feature::FieldExpiry.is_in(level) && inbox.older.is_empty();
             self.layout.field_expiry.update(all_know, inbox.has_gathered(now_ms));
@@ -321,8 +330,8 @@ impl<N: Net> Shared<N> {
                 Feature::ColocatedRows.is_in(level) && inbox.members.values().all(|(_, knows)| *knows);
             if is_known && !is_allowed && asks_at_ms <= now_ms {
                 // Use a timeout, so that an unavailable region does not delay event delivery for long.
-                let (allow, pause) =
-                    (pin!(self.allow(inbox.has_gathered(now_ms))), pin!(self.cluster.net().sleep(ALLOW_MS)));
+                let allow = pin!(self.allow(inbox.has_gathered(now_ms)));
+                let pause = pin!(self.cluster.net().sleep(ALLOW_MS));
                 (is_allowed, asks_at_ms) = match select(allow, pause).await {
                     Either::Left((Ok(has_fence), _)) => (has_fence, inbox.gathers_until_ms),
                     _ => (false, now_ms + 2 * ALLOW_MS),

@@ -35,7 +35,8 @@ fn weight(key: &[u8], value: Value) -> u64 {
 
 /// Scans all Redis keys. Returns the timestamp of the snapshot, and its size.
 pub(crate) async fn measure<N: Net>(cluster: Cluster<N>) -> Result<(u64, u64)> {
-    let (at, mut bytes) = (cluster.timestamps(1).await?, 0);
+    let at = cluster.timestamps(1).await?;
+    let mut bytes = 0;
     let _pin = cluster.pin_snapshot(at);
     for span in spans()? {
         let mut rest = Some(span);
@@ -103,7 +104,8 @@ impl<N: Net> RedisFeed<N> {
     /// By how much `changes`, which end at `until`, have changed the size.
     async fn growth(&self, changes: &[Change], until: u64) -> Result<i64> {
         let last: BTreeMap<&Bytes, &Change> = changes.iter().map(|change| (&change.key, change)).collect();
-        let (mut after, mut unknown) = (0, Vec::new());
+        let mut after = 0;
+        let mut unknown = Vec::new();
         for Change { key, commit, deleted, value, meta, expires_at, .. } in last.values().copied().cloned() {
             // The feed shows a write of a collection as a delete.
             if deleted {

@@ -62,7 +62,8 @@ impl<N: BlockingNet> Gateway<N> {
         unchanged: &Conditions,
     ) -> std::result::Result<u64, CommitError> {
         let at = self.at().map_err(store_error)?;
-        let (mut deletes, mut left) = (Vec::new(), Vec::new());
+        let mut deletes = Vec::new();
+        let mut left = Vec::new();
         for range in changes.ranges().iter().filter(|range| is_flush(range)) {
             if !ROW_TABLES.contains(&range.table) {
                 left.extend(self.delete_first_keys(range, at, &mut deletes).map_err(store_error)?);

@@ -174,7 +174,8 @@ impl<N: BlockingNet> Gateway<N> {
     /// Creates a gateway to the cluster that `client` is connected to.
     pub fn new(client: Client<N>) -> Self {
         let cluster = client.cluster().clone();
-        let (layout, expiry_index) = (Arc::<Layout>::default(), ExpiryIndex::new(cluster.clone()));
+        let layout = Arc::<Layout>::default();
+        let expiry_index = ExpiryIndex::new(cluster.clone());
         let shared = Shared {
             snapshots: Snapshots::new(cluster.clone()),
             batcher: Batcher::new(cluster.clone(), layout.clone(), expiry_index.clone()),
@@ -280,7 +281,8 @@ impl<N: BlockingNet> Gateway<N> {
     /// Lets the snapshot of the last transaction go.
     pub(crate) fn unpin(&self) {
         let mut snapshot = self.snapshot.lock();
-        (snapshot.pin, snapshot.unused) = (None, None);
+        snapshot.pin = None;
+        snapshot.unused = None;
         self.reader.clear();
     }
 
@@ -323,9 +325,11 @@ impl<N: BlockingNet> Gateway<N> {
     }
 
     fn cursor(&self, table: Table, span: Span, skip: usize, whole: Option<Span>) -> Result<Box<dyn Cursor>> {
-        let (reader, expiry_index, at) = (self.reader.clone(), self.shared.expiry_index.clone(), self.at()?);
-        let (mut rest, mut limit) =
-            (Some(span), if whole.is_some() { FIRST_CACHED_PAGE } else { FIRST_PAGE });
+        let reader = self.reader.clone();
+        let expiry_index = self.shared.expiry_index.clone();
+        let at = self.at()?;
+        let mut rest = Some(span);
+        let mut limit = if whole.is_some() { FIRST_CACHED_PAGE } else { FIRST_PAGE };
         let ahead = if self.is_loader { LOADER_PAGE } else { FIRST_PAGE } as usize;
         // A cursor may outlive the transaction of a standalone gateway.
         let pin = (self.role == Role::Standalone).then(|| self.shared.cluster().pin_snapshot(at));
@@ -343,7 +347,8 @@ impl<N: BlockingNet> Gateway<N> {
                 }
                 _ => {}
             }
-            (rest, limit) = (page.rest, limit.saturating_mul(PAGE_GROWTH));
+            rest = page.rest;
+            limit = limit.saturating_mul(PAGE_GROWTH);
             Ok(Some(page.pairs.into_iter().map(|pair| (pair.key, pair.value.unwrap_or_default())).collect()))
         }))
     }
@@ -382,11 +387,14 @@ impl<N: BlockingNet> Backend for Gateway<N> {
 
     fn catch_up(&self) {
         if self.reader.may_wait() {
-            let (new, snapshot) = (self.begin_standalone(), &mut *self.snapshot.lock());
+            let new = self.begin_standalone();
+            let snapshot = &mut *self.snapshot.lock();
             match new {
                 Ok(new) => {
-                    (snapshot.at, snapshot.seq, snapshot.unused, snapshot.pin) =
-                        (new.at, new.seq, new.unused, new.pin)
+                    snapshot.at = new.at;
+                    snapshot.seq = new.seq;
+                    snapshot.unused = new.unused;
+                    snapshot.pin = new.pin;
                 }
                 Err(error) => snapshot.at = Err(error.into()),
             }

@@ -254,7 +254,8 @@ impl Layout {
         }
         let locations = rows.iter().map(|(row, _)| Expiry::of(row)).collect::<Result<Vec<_>>>()?;
         let stored = read(&locations.iter().map(|at| at.colocated.clone()).collect::<Vec<_>>())?;
-        let (mut mutations, mut added) = (Vec::new(), Vec::new());
+        let mut mutations = Vec::new();
+        let mut added = Vec::new();
         for (((row, put), at), old) in rows.into_iter().zip(locations).zip(stored) {
             if let Some(put) = put.as_ref().filter(|put| self.colocates_expiry(&put.value)) {
                 let new = self.put(Table::Expiries, row, put, at.colocated.clone())?;

@@ -69,7 +69,8 @@ pub(crate) fn read_member_info(bytes: Bytes) -> Option<(Peer, bool)> {
         .map_or(0, |(_, number)| u64::from_le_bytes(*number));
     let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
         RedisCard::decode(bytes).ok()?;
-    let (port, tls_port) = (port.try_into().ok()?, tls_port.try_into().ok()?);
+    let port = port.try_into().ok()?;
+    let tls_port = tls_port.try_into().ok()?;
     Some((
         Peer { run_id, host, port, tls_port, events: Class(events), blocks, number, is_behind: false },
         knows_attached,

@@ -42,8 +42,8 @@ impl<N: BlockingNet> Gateway<N> {
     }
 
     pub(crate) fn get_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
-        let (note, now) =
-            (self.reader.live(self.at()?, &[NOTES.key(name)?])?.pop().flatten(), self.snapshot_ms());
+        let note = self.reader.live(self.at()?, &[NOTES.key(name)?])?.pop().flatten();
+        let now = self.snapshot_ms();
         Ok(note
             .filter(|note| note.expires_at == 0 || Some(note.expires_at) > now)
             .map(|note| note.value.into()))
@@ -82,7 +82,9 @@ impl<N: BlockingNet> Router for Gateway<N> {
     fn count_copies(&self, wanted: u32, mut report: Box<dyn FnMut(u32) -> bool>) -> Later<()> {
         const PAUSE_MS_MAX: u64 = 100;
         let cluster = self.shared.cluster().clone();
-        let (mut copies, mut known, mut pause_ms) = (cluster.write_copies(), 0, 1);
+        let mut copies = cluster.write_copies();
+        let mut known = 0;
+        let mut pause_ms = 1;
         Box::pin(async move {
             loop {
                 match copies.count(wanted).await {
@@ -144,8 +146,8 @@ impl<N: BlockingNet> Router for Gateway<N> {
     ) -> Later<Result<Arc<dyn Transaction>>> {
         // A command reports a key that is too long itself.
         let keys = keys.iter().filter_map(|(space, key)| key_of(Table::Keys(*space), key).ok()).collect();
-        let (shared, begun) =
-            (self.shared.clone(), self.shared.snapshots.begin(keys, version, deadline_ms, meter));
+        let shared = self.shared.clone();
+        let begun = self.shared.snapshots.begin(keys, version, deadline_ms, meter);
         Box::pin(async move { Ok(Arc::new(Self::of(shared, begun.await?, version, deadline_ms)) as _) })
     }
 
@@ -207,7 +209,8 @@ impl<N: BlockingNet> Router for Gateway<N> {
                 Some(lease) => lease,
                 None if spans.is_empty() => return None,
                 None => {
-                    let (id, cluster) = (cluster.timestamps(1).await.ok()?, cluster.clone());
+                    let id = cluster.timestamps(1).await.ok()?;
+                    let cluster = cluster.clone();
                     Lease {
                         id,
                         spans: Vec::new(),
@@ -291,7 +294,8 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
     }
 
     fn expiries_read(&self) -> HashMap<Vec<u8>, u64> {
-        let (now_ms, mut earliest) = (self.snapshot_ms().unwrap_or_default(), HashMap::new());
+        let now_ms = self.snapshot_ms().unwrap_or_default();
+        let mut earliest = HashMap::new();
         for (key, time) in self.reader.expiring().into_iter().filter(|(_, time)| *time > now_ms) {
             if let Some((_, name)) = name_of(&key) {
                 let known = earliest.entry(name.to_vec()).or_insert(time);

@@ -42,7 +42,8 @@ impl<N: BlockingNet> Gateway<N> {
         if self.shared.now_ms() < until_ms {
             return Ok(known);
         }
-        let ((span, _), mut keys) = (self.layout.span(Table::Keys(space), &[], None)?, 0_u64);
+        let (span, _) = self.layout.span(Table::Keys(space), &[], None)?;
+        let mut keys = 0_u64;
         let counted = self.reader.wait(self.shared.cluster().count_keys(self.at()?, 1 << space))?;
         let regions = Regions::from_iter(counted.iter().flatten().map(|of| {
             keys = keys.saturating_add(u64::try_from(of.totals[usize::from(space)].keys).unwrap_or(0));

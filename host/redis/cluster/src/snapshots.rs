@@ -128,7 +128,8 @@ impl<N: Net> Snapshots<N> {
     }
 
     fn next_batch(&self) -> Option<Vec<Waiter>> {
-        let (queue, mut keys) = (&mut *self.queue.lock(), 0);
+        let queue = &mut *self.queue.lock();
+        let mut keys = 0;
         let fits = queue.waiting.iter().take(WAITERS_MAX).take_while(|waiter| {
             let has_room = keys < KEYS_MAX;
             keys += waiter.keys.len();
@@ -173,7 +174,8 @@ impl<N: Net> Snapshots<N> {
         ms: u64,
         reading: oneshot::Sender<()>,
     ) -> Vec<Waiter> {
-        let (begun_ms, count) = (self.cluster.net().now_ms(), waiters.len() as u32 * TIMESTAMPS);
+        let begun_ms = self.cluster.net().now_ms();
+        let count = waiters.len() as u32 * TIMESTAMPS;
         let deadline_ms =
             waiters.iter().map(|waiter| waiter.deadline_ms).fold(begun_ms.saturating_add(ms), u64::min);
         match self.cluster.until(deadline_ms).timestamps(count + 1).await {
@@ -230,7 +232,8 @@ impl<N: Net> Snapshots<N> {
         begun_ms: u64,
         reading: Arc<oneshot::Sender<()>>,
     ) {
-        let (at, current) = (timestamps.end, self.cluster.shared_version());
+        let at = timestamps.end;
+        let current = self.cluster.shared_version();
         let at = if planted::is(Bug::SnapshotsAreStale) { at - (20 << 18) } else { at };
         let mut regions = BTreeMap::<(Option<u64>, u64), Parts>::new();
         for (waiter, start) in waiters.into_iter().zip(timestamps.step_by(TIMESTAMPS as usize)) {

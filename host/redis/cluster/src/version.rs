@@ -32,7 +32,8 @@ impl VersionWatch {
         }
         known.refresh_at_ms = u64::MAX;
         drop(known);
-        let (shared, client) = (self.0.clone(), cluster.clone());
+        let shared = self.0.clone();
+        let client = cluster.clone();
         cluster.net().spawn(Box::pin(async move {
             match client.overview().await {
                 Ok(overview) => shared.lock().stores = overview.stores,

@@ -135,7 +135,8 @@ impl Budget {
         if self.source.is_none() {
             return Ok(());
         }
-        (self.used.memory, self.used.output) = (self.used.memory.max(bytes), self.used.output.max(bytes));
+        self.used.memory = self.used.memory.max(bytes);
+        self.used.output = self.used.output.max(bytes);
         if writes {
             self.check_output()?;
         }
@@ -355,7 +356,8 @@ impl Budget {
     #[inline]
     pub fn start_command(&mut self) {
         if self.read > 0 || self.reread > 0 {
-            (self.read, self.reread) = (0, 0);
+            self.read = 0;
+            self.reread = 0;
             self.read_keys.clear();
         }
     }

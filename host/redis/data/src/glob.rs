@@ -75,7 +75,8 @@ impl Matcher {
 
 /// Matches `text` against `pattern`. Returns `None` if `steps_left` runs out first.
 fn decide(pattern: &[u8], text: &[u8], ignores_case: bool, steps_left: &mut usize) -> Option<bool> {
-    let (mut p, mut t) = (0, 0);
+    let mut p = 0;
+    let mut t = 0;
     let mut star: Option<(usize, usize)> = None;
     while *steps_left > 0 {
         *steps_left -= 1;

@@ -70,7 +70,8 @@ impl LongDouble {
             None => (text, 0),
         };
         let mut number = Big::default();
-        let (mut seen, mut point) = (0i64, None);
+        let mut seen = 0i64;
+        let mut point = None;
         for byte in digits {
             match byte {
                 b'0'..=b'9' => {
@@ -369,7 +370,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn sum(a: &str, b: &str) -> Option<String> {
-        let (a, b) = (LongDouble::parse(a.as_bytes())?, LongDouble::parse(b.as_bytes())?);
+        let a = LongDouble::parse(a.as_bytes())?;
+        let b = LongDouble::parse(b.as_bytes())?;
         a.plus(&b).map(|sum| sum.to_text())
     }
 

@@ -189,7 +189,8 @@ fn unknown(args: &[&[u8]]) -> Fail {
         String::from_utf8_lossy(&bytes[..bytes.len().min(most)]).into_owned()
     };
     let name = shown(args.first().copied().unwrap_or_default(), SHOWN_BYTES_MAX);
-    let (mut rest, mut bytes) = (String::new(), 0);
+    let mut rest = String::new();
+    let mut bytes = 0;
     for arg in args.iter().skip(1) {
         let Some(room @ 1..) = SHOWN_BYTES_MAX.checked_sub(bytes) else { break };
         rest.push_str(&format!("'{}' ", shown(arg, room)));

@@ -171,7 +171,8 @@ impl Executor<'_> {
             self.keys.spare_uses();
         }
         let stream = &self.keys.effects().stream;
-        let (writes_before, changes_before) = (stream.writes, stream.changes);
+        let writes_before = stream.writes;
+        let changes_before = stream.changes;
         let result = if stream.is_on && !self.session.is_master {
             self.replicated(spec, args, |executor| executor.handle(spec, args, in_exec, ready))
         } else {
@@ -203,7 +204,8 @@ impl Executor<'_> {
         run: impl FnOnce(&mut Self) -> Answer<Reply>,
     ) -> Answer<Reply> {
         self.atomically(|executor| {
-            let (db, before) = (executor.db, executor.keys.effects().stream.writes);
+            let db = executor.db;
+            let before = executor.keys.effects().stream.writes;
             let reply = run(executor);
             let replacement = executor.keys.effects().stream.replacement.take();
             let reply = reply?;
@@ -248,7 +250,10 @@ impl Executor<'_> {
         }
         self.keys.set_chunks_all_databases(self.session.settings.chunks_all_databases);
         let selected = self.session.selected.take();
-        let (keys, session, db, host) = (&mut *self.keys, &mut *self.session, self.db, self.site.host());
+        let keys = &mut *self.keys;
+        let session = &mut *self.session;
+        let db = self.db;
+        let host = self.site.host();
         let result =
             (command.handler)(&mut data::Call { args, command, db, keys, session, host, in_exec, ready });
         self.db = self.session.selected.unwrap_or(self.db);

@@ -74,7 +74,8 @@ impl Runner {
 
     /// A new request begins: its batches share one budget.
     pub const fn begin_request(&mut self) {
-        (self.slices, self.report_bytes) = (0, 0);
+        self.slices = 0;
+        self.report_bytes = 0;
     }
 
     /// Runs the units of a batch at the time `now`. Stops early once `has_room` returns false. New collections take
@@ -90,7 +91,8 @@ impl Runner {
         let Ok(user) = self.runtime.prepare(&batch.caller) else {
             return UnitReport { stop: Stop::NeedsTransaction, ..report };
         };
-        (self.reply_bytes, self.read_bytes) = (0, 0);
+        self.reply_bytes = 0;
+        self.read_bytes = 0;
         keys.reset_transient(batch.caller.spaces, numbers);
         keys.effects().listened = batch.caller.events;
         keys.txn().leave_traces(true);
@@ -119,7 +121,9 @@ impl Runner {
         unit: &Unit,
         report: &mut UnitReport,
     ) -> Result<(), Stop> {
-        let (catalog, caller, args) = (self.catalog, &batch.caller, borrowed(&unit.args));
+        let catalog = self.catalog;
+        let caller = &batch.caller;
+        let args = borrowed(&unit.args);
         let is_known =
             |spec: &&Spec| unit.multi.is_some() || spec.runs_at_leader() || spec.flags.has(Flags::SCRIPT);
         let spec = catalog.resolve(&args).ok().filter(is_known).ok_or(Stop::NeedsTransaction)?;
@@ -127,7 +131,8 @@ impl Runner {
         let is_compound = is_script || unit.multi.is_some();
         keys.effects().is_watched = is_compound && batch.reports_writes;
         keys.set_budget(Budget::unlimited().tentative(UNIT_BYTES_MAX));
-        let (mut session, mut journal) = (Session::new(caller.settings, caller.protocol), Journal::default());
+        let mut session = Session::new(caller.settings, caller.protocol);
+        let mut journal = Journal::default();
         let needs_server = Cell::new(false);
         let site = Site::Detached(Detached {
             user,

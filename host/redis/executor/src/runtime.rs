@@ -24,7 +24,8 @@ pub struct Runtime {
 impl Runtime {
     /// With `slices_max`, loading a library fails after that many slices of steps, and reads no clock.
     pub fn new(slices_max: Option<u32>, parse_user: ParseUser) -> Self {
-        let (cache, libraries) = (ScriptCache::default(), Libraries::with_slices_max(slices_max));
+        let cache = ScriptCache::default();
+        let libraries = Libraries::with_slices_max(slices_max);
         Self { cache, libraries, parse_user, users: Vec::new() }
     }
 

@@ -127,7 +127,8 @@ impl Selector {
     }
 
     fn may_use(&self, key: &[u8], access: Access) -> bool {
-        let (reads, writes) = (key_access::reads(access), key_access::writes(access));
+        let reads = key_access::reads(access);
+        let writes = key_access::writes(access);
         let has_rights = |keys: &&super::selector::Keys| (keys.reads || !reads) && (keys.writes || !writes);
         self.keys.iter().filter(has_rights).any(|keys| glob::matches(&keys.pattern, key, false))
     }

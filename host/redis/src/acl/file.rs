@@ -43,7 +43,8 @@ impl Acl {
         if !wrong.is_empty() {
             return Err(wrong.concat());
         }
-        (self.users, self.declared) = (new.users, new.declared);
+        self.users = new.users;
+        self.declared = new.declared;
         Ok(())
     }
 

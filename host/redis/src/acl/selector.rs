@@ -80,10 +80,22 @@ impl Selector {
     pub fn apply(&mut self, rule: &[u8]) -> Result<(), String> {
         let lower = rule.to_ascii_lowercase();
         match (lower.as_slice(), rule) {
-            (b"allkeys" | b"~*", _) => (self.all_keys, self.keys) = (true, Vec::new()),
-            (b"resetkeys", _) => (self.all_keys, self.keys) = (false, Vec::new()),
-            (b"allchannels" | b"&*", _) => (self.all_channels, self.channels) = (true, Vec::new()),
-            (b"resetchannels", _) => (self.all_channels, self.channels) = (false, Vec::new()),
+            (b"allkeys" | b"~*", _) => {
+                self.all_keys = true;
+                self.keys = Vec::new();
+            }
+            (b"resetkeys", _) => {
+                self.all_keys = false;
+                self.keys = Vec::new();
+            }
+            (b"allchannels" | b"&*", _) => {
+                self.all_channels = true;
+                self.channels = Vec::new();
+            }
+            (b"resetchannels", _) => {
+                self.all_channels = false;
+                self.channels = Vec::new();
+            }
             // Valkey's per-database ACL rules. Here every user may use every database.
             (b"alldbs", _) => {}
             (b"resetdbs" | [b'd', b'b', b'=', ..], _) => return Err(NO_DATABASES.to_owned()),
@@ -121,7 +133,10 @@ impl Selector {
         }
         let pattern = checked(pattern)?;
         match self.keys.iter_mut().find(|keys| keys.pattern == pattern) {
-            Some(keys) => (keys.reads, keys.writes) = (keys.reads || reads, keys.writes || writes),
+            Some(keys) => {
+                keys.reads = keys.reads || reads;
+                keys.writes = keys.writes || writes;
+            }
             None => self.keys.push(Keys { pattern, reads, writes }),
         }
         Ok(())

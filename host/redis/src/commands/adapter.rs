@@ -163,7 +163,8 @@ impl Host for ServerHost<'_> {
         /// Channel names up to this length skip the check of pattern-matching cost. Only a pathological pattern is too
         /// expensive for them, and its subscriber then gets the error instead of the publisher.
         const SHORT_CHANNEL_BYTES: usize = 256;
-        let (state, bytes) = (&*self.state, channel.len() + message_bytes);
+        let state = &*self.state;
+        let bytes = channel.len() + message_bytes;
         let at_peers = state.remote_status.subscribers.reached(to, channel);
         let most = state.request_bytes_max().max(bytes);
         let fits = |copies: usize| bytes.saturating_mul(copies) <= most;

@@ -22,7 +22,8 @@ fn checkpoint(call: &mut Call<'_>) -> Answer<Reply> {
     if !Path::new(target).is_absolute() {
         return Err(Fail::of("ERR name the directory with its whole path"));
     }
-    let (target, backend) = (target.to_owned(), call.keys.txn().backend().clone());
+    let target = target.to_owned();
+    let backend = call.keys.txn().backend().clone();
     call.work(move || {
         let made = backend.checkpoint(&target);
         Box::new(move |_| Ok(Reply::count(made?)))

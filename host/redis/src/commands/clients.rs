@@ -355,8 +355,12 @@ pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: boo
         end(&mut found.borrow_mut());
         return Ok(1);
     }
-    let (mut id, mut of_kind, mut user, mut addr, mut local, mut spares_me) =
-        (None, None, None, None, None, true);
+    let mut id = None;
+    let mut of_kind = None;
+    let mut user = None;
+    let mut addr = None;
+    let mut local = None;
+    let mut spares_me = true;
     let mut age_min = 0;
     let (pairs, rest) = args.as_chunks::<2>();
     if pairs.is_empty() || !rest.is_empty() {

@@ -69,7 +69,8 @@ fn swapdb(call: &mut Call<'_>) -> Answer<Reply> {
         let db = u8::try_from(number).ok().filter(|db| usize::from(*db) < SPACES);
         db.ok_or(Fail::of("ERR DB index is out of range"))
     };
-    let (first, second) = (database(first)?, database(second)?);
+    let first = database(first)?;
+    let second = database(second)?;
     if first != second {
         call.swap_watched(first, second)?;
         call.keys.swap(first, second);

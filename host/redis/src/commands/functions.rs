@@ -128,8 +128,9 @@ pub const COMMANDS: &[Command] = &[
 fn refresh(call: &mut Call<'_>) -> Answer<()> {
     /// A sentinel row that is never stored. Every library change deletes it, so concurrent changes conflict.
     const GUARD: &[u8] = b"libraries";
-    let (is_standalone, libraries, txn) =
-        (call.state.is_standalone(), &mut call.state.scripts.libraries, call.keys.txn());
+    let is_standalone = call.state.is_standalone();
+    let libraries = &mut call.state.scripts.libraries;
+    let txn = call.keys.txn();
     if is_standalone || libraries.is_changed {
         return Ok(());
     }
@@ -217,7 +218,8 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     refresh(call)?;
     // ORDER: load all libraries before storing any. `EXEC` commits the writes of a command that failed.
     let libraries = &mut call.state.scripts.libraries;
-    let (before, was_changed) = (libraries.texts(), libraries.is_changed);
+    let before = libraries.texts();
+    let was_changed = libraries.is_changed;
     let removed = if how == "flush" { libraries.flush() } else { Vec::new() };
     let load = |code: &Vec<u8>| {
         if !call.client.borrow().is_master {
@@ -243,7 +245,8 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn list(call: &mut Call<'_>) -> Answer<Reply> {
-    let (mut pattern, mut has_code) = (None, false);
+    let mut pattern = None;
+    let mut has_code = false;
     let mut options = call.args[2..].iter();
     while let Some(option) = options.next() {
         if is(option, "withcode") && !has_code {
@@ -254,7 +257,8 @@ fn list(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(Fail::text(format!("ERR Unknown argument {}", String::from_utf8_lossy(option))));
         }
     }
-    let (mut matcher, mut found) = (Matcher::new(), Vec::new());
+    let mut matcher = Matcher::new();
+    let mut found = Vec::new();
     for (name, library) in call.state.scripts.libraries.all() {
         if pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, name.as_bytes(), true))? {
             found.push(call.keys.budget().reply(describe(name, library, has_code))?);

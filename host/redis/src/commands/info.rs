@@ -72,7 +72,10 @@ pub(super) fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
 
 /// This server's clients: all, blocked, tracking, blocked with a timeout, subscribed, watching. Peers rely on the order.
 pub(crate) fn client_counts(state: &State) -> [usize; 6] {
-    let (mut blocked, mut timed, mut subscribed, mut watching) = (0, 0, 0, 0);
+    let mut blocked = 0;
+    let mut timed = 0;
+    let mut subscribed = 0;
+    let mut watching = 0;
     for client in state.clients.values() {
         let client = client.borrow();
         blocked += usize::from(client.blocked.is_some() || client.is_postponed);
@@ -85,7 +88,9 @@ pub(crate) fn client_counts(state: &State) -> [usize; 6] {
 
 fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let state = &*call.state;
-    let (mut counts, mut input, mut output) = (client_counts(state), 0, 0);
+    let mut counts = client_counts(state);
+    let mut input = 0;
+    let mut output = 0;
     for answer in call.peer_answers(queries::COUNTS) {
         for (sum, count) in counts.iter_mut().zip(answer.split(' ')) {
             *sum = sum.saturating_add(count.parse().unwrap_or(0));
@@ -124,7 +129,8 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     // Include the earlier commands of this transaction or pipeline.
     let changes = call.state.saver.changes + call.keys.effects().stream.changes;
     let status = |is_good: bool| if is_good { "ok" } else { "err" };
-    let (saver, loading) = (&call.state.saver, &call.state.loading);
+    let saver = &call.state.saver;
+    let loading = &call.state.loading;
     let or_none =
         |seconds: Option<u64>| seconds.map_or(-1, |seconds| i64::try_from(seconds).unwrap_or(i64::MAX));
     line(out, format_args!("loading:{}", u8::from(loading.is_some())));
@@ -160,7 +166,8 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 
 fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let expired_fields = call.keys.counts().expired_fields;
-    let (state, counters) = (&call.state, &call.state.counters);
+    let state = &call.state;
+    let counters = &call.state.counters;
     line(out, format_args!("total_connections_received:{}", counters.connections));
     line(out, format_args!("total_commands_processed:{}", counters.commands));
     if !state.is_standalone() {
@@ -212,7 +219,8 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 }
 
 fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
-    let (state, of) = (&call.state, &call.state.replication);
+    let state = &call.state;
+    let of = &call.state.replication;
     let settings = &state.config.replicated;
     let ago = |since: Option<Instant>| since.map_or(-1, |since| since.elapsed().as_secs() as i64);
     line(
@@ -266,7 +274,9 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     }
     for (at, (of, (_, replica))) in replicas.iter().zip(state.replicas()).enumerate() {
         let state = replica.state();
-        let (port, offset, lag) = (of.port, of.offset, of.silent_seconds);
+        let port = of.port;
+        let offset = of.offset;
+        let lag = of.silent_seconds;
         line(
             out,
             format_args!("slave{at}:ip={},port={port},state={state},offset={offset},lag={lag}", of.address),

@@ -185,7 +185,8 @@ fn usage(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let (lower, upper) = collection.bounds(Table::Elements);
     let mut cursor = call.keys.txn().scan(Table::Elements, &lower, Some(&upper), false)?;
-    let (mut seen, mut bytes) = (0u64, 0u64);
+    let mut seen = 0u64;
+    let mut bytes = 0u64;
     while seen < samples && cursor.advance()? {
         seen += 1;
         bytes += cursor.key().len() as u64 + cursor.entry()?.value.len() as u64 + ENTRY_OVERHEAD;

@@ -216,7 +216,8 @@ fn channels(call: &mut Call<'_>, topic: Topic) -> Answer<Reply> {
         return super::unknown_subcommand(call);
     }
     let pattern = call.args.get(2).copied().unwrap_or(b"*");
-    let (mut matcher, mut names) = (Matcher::new(), Vec::new());
+    let mut matcher = Matcher::new();
+    let mut names = Vec::new();
     for name in call.state.subscribed_names(topic) {
         if matcher.matches(pattern, name, false)? {
             names.push(call.keys.budget().reply(Reply::bulk(name))?);

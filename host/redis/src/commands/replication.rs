@@ -154,7 +154,8 @@ fn role(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
-    let (host, port) = (call.args[1], call.args[2]);
+    let host = call.args[1];
+    let port = call.args[2];
     let is_no_one = is(host, "no") && is(port, "one");
     if call.state.is_gateway() && (is_no_one || (is(host, "abort") && is(port, "sync"))) {
         return call.change(Change::Promote { is_forced: !is_no_one }).map(|()| Reply::Ok);

@@ -111,7 +111,9 @@ pub const COMMANDS: &[Command] = &[
 
 /// The handler of all commands that run scripts. The executor does not call it, because it runs scripts itself.
 pub(super) fn run(call: &mut Call<'_>) -> Answer<Reply> {
-    let (command, args, in_exec) = (call.command, call.args, call.in_exec);
+    let command = call.command;
+    let args = call.args;
+    let in_exec = call.in_exec;
     call.with_executor(|executor| executor.script(command.name, command.flags, args, in_exec))
 }
 

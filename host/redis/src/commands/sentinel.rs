@@ -142,7 +142,8 @@ fn oldest<T>(own: &Peer, others: &[Peer], address: impl Fn(&Peer) -> Option<T>) 
 
 /// The gateway that is the master for this client.
 fn elected(call: &Call<'_>) -> Address {
-    let (state, client) = (&*call.state, call.client.borrow());
+    let state = &*call.state;
+    let client = call.client.borrow();
     let found = oldest(&state.remote_status.own, &state.sentinel.gateways, |peer| {
         topology::address_for(&client, peer)
     });
@@ -168,7 +169,8 @@ fn master(call: &mut Call<'_>) -> Option<Address> {
 
 /// The fields that all kinds of instances have, and `more`. Sentinel sends every value as a string.
 fn instance(name: &str, address: &Address, flags: &str, more: &[(&'static str, &str)]) -> Reply {
-    let (port, down_after) = (address.port.to_string(), SUSPECT_MS.to_string());
+    let port = address.port.to_string();
+    let down_after = SUSPECT_MS.to_string();
     let common: [(&'static str, &str); 11] = [
         ("name", name),
         ("ip", &address.host),
@@ -188,7 +190,8 @@ fn instance(name: &str, address: &Address, flags: &str, more: &[(&'static str, &
 }
 
 fn master_state(call: &mut Call<'_>) -> Option<Reply> {
-    let (master, others) = (master(call)?, servers(call).1.len().to_string());
+    let master = master(call)?;
+    let others = servers(call).1.len().to_string();
     let more = [
         ("role-reported", "master"),
         ("config-epoch", "0"),

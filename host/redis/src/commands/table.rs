@@ -107,7 +107,8 @@ impl Table {
         let categories = Categories::of(command, parent);
         let is_plain = command.flags.has(Flags::CHEAP);
         let Command { name, arity, flags, keys, group, .. } = *command;
-        let (is_subcommand, subcommands) = (parent.is_some(), command.subcommands.len());
+        let is_subcommand = parent.is_some();
+        let subcommands = command.subcommands.len();
         let spec = Spec {
             name,
             full: full.clone(),

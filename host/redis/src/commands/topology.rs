@@ -91,7 +91,8 @@ pub(crate) fn address_for(client: &Client, peer: &Peer) -> Option<Address> {
 
 /// This server, and the other ones that this client can reach.
 pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>) {
-    let (client, state) = (call.client.borrow(), &call.state);
+    let client = call.client.borrow();
+    let state = &call.state;
     let came_to = client.local.parse().unwrap_or(SocketAddr::from(([127, 0, 0, 1], state.tcp_port)));
     // A TLS client verifies the certificate against the host in the reply, so prefer the announced host name.
     let name = address_for(&client, &state.remote_status.own)
@@ -100,7 +101,8 @@ pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>
     let host =
         announced_host(&state.config).or(name).unwrap_or_else(|| came_to.ip().to_canonical().to_string());
     let port = announced_port(&state.config, client.is_tls).unwrap_or(came_to.port());
-    let (own, mut others) = (Address { run_id: state.run_id.clone(), host, port }, Vec::<Address>::new());
+    let own = Address { run_id: state.run_id.clone(), host, port };
+    let mut others = Vec::<Address>::new();
     for peer in peers.iter().filter(|peer| !peer.is_behind).filter_map(|peer| address_for(&client, peer)) {
         // After a restart, the old member info for the same address lingers briefly.
         if !others.iter().chain([&own]).any(|known| known.is_at(&peer)) {
@@ -112,7 +114,8 @@ pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>
 
 /// The shards, with the servers that this client can reach.
 fn shards(call: &Call<'_>, peers: &[Peer]) -> [Shard; 2] {
-    let ((own, mut all), is_cut_off) = (servers(call, peers), call.state.is_cut_off());
+    let (own, mut all) = servers(call, peers);
+    let is_cut_off = call.state.is_cut_off();
     if is_cut_off {
         let first = call.client.borrow().id % all.len().max(1) as u64;
         all.rotate_left(first as usize);
@@ -174,8 +177,8 @@ impl Shard {
         let epoch = if first == 0 { 1 } else { 2 };
         self.nodes.iter().enumerate().map(move |(nth, Node { id, host, port, is_own, has_failed })| {
             let myself = if *is_own && first == 0 { "myself," } else { "" };
-            let (start, fail) =
-                (format!("{id} {host}:{port}@0 {myself}"), if *has_failed { ",fail" } else { "" });
+            let start = format!("{id} {host}:{port}@0 {myself}");
+            let fail = if *has_failed { ",fail" } else { "" };
             match nth {
                 0 => format!("{start}master{fail} - 0 0 {epoch} connected {first}-{last}"),
                 _ => format!("{start}slave{fail} {} 0 0 {epoch} connected", self.nodes[0].id),
@@ -228,7 +231,8 @@ pub(crate) fn command(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn info(shards: &[Shard], is_cut_off: bool) -> Reply {
     let (state, ok, failed) = if is_cut_off { ("fail", 0, SLOTS) } else { ("ok", SLOTS, 0) };
-    let (nodes, size) = (shards.iter().map(|shard| shard.nodes.len()).sum::<usize>(), shards.len());
+    let nodes = shards.iter().map(|shard| shard.nodes.len()).sum::<usize>();
+    let size = shards.len();
     Reply::Verbatim(
         "txt",
         format!(
@@ -244,7 +248,8 @@ fn info(shards: &[Shard], is_cut_off: bool) -> Reply {
 fn keys_in_slot(call: &Call<'_>, most: u64, mut take: impl FnMut(&[u8])) -> Answer<u64> {
     let slot = parse_integer(call.args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let slot = u16::try_from(slot).ok().filter(|slot| *slot < SLOTS).ok_or(Fail::of("ERR Invalid slot"))?;
-    let (mut cursor, mut count) = (call.keys.keys(call.db, b"")?, 0);
+    let mut cursor = call.keys.keys(call.db, b"")?;
+    let mut count = 0;
     while count < most && cursor.advance()? {
         if slot_of(cursor.key()) == slot {
             take(cursor.key());

@@ -70,7 +70,8 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
         () if options.opts_out => Mode::OptOut,
         () => Mode::Read,
     };
-    let (redirect, no_loop) = (options.redirect.unwrap_or(0), options.no_loop);
+    let redirect = options.redirect.unwrap_or(0);
+    let no_loop = options.no_loop;
     let tracks = Tracks { redirect, is_broken: false, mode, no_loop, is_asked: false };
     call.state.tracking.start(&mut client, tracks);
     call.state.notify_remote(Event::TrackingStarted);
@@ -175,7 +176,8 @@ pub fn redirect(call: &Call<'_>) -> Reply {
 /// `CLIENT TRACKINGINFO`
 pub fn info(call: &Call<'_>) -> Reply {
     let client = call.client.borrow();
-    let (mut flags, mut prefixes) = (Vec::new(), Vec::new());
+    let mut flags = Vec::new();
+    let mut prefixes = Vec::new();
     match &client.tracks {
         None => flags.push("off"),
         Some(tracks) => {

@@ -231,7 +231,8 @@ fn is_built_in(file: &str) -> bool {
 }
 
 fn rename(config: &mut Config, old: &str, new: &str) -> Result<(), String> {
-    let (old, new) = (old.to_ascii_lowercase(), new.to_ascii_lowercase());
+    let old = old.to_ascii_lowercase();
+    let new = new.to_ascii_lowercase();
     let is_command = |name: &str| Table::shared().find(name.as_bytes()).is_some();
     if !is_command(&old) && !lacking::has_command(&old) {
         return Err(format!("rename-command: there is no command {old:?}"));

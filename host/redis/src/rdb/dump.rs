@@ -241,10 +241,8 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
         return module::write_json(&stored.value, &mut |bytes| out.push(bytes));
     }
     let head = Head::decode(&stored.value)?;
-    let (lower, upper) = (
-        redis::collection_prefix(space, head.collection),
-        redis::collection_prefix(space, head.collection + 1),
-    );
+    let lower = redis::collection_prefix(space, head.collection);
+    let upper = redis::collection_prefix(space, head.collection + 1);
     if kind == Kind::String {
         let mut chunks = source.view.scan(Table::Elements, &lower, Some(&upper))?;
         return out.string(&join_chunks(&head, &mut *chunks)?);

@@ -82,7 +82,8 @@ mod tests {
     const DUMP: &[u8] = b"REDIS0004\x00\x01k\x01v\xff";
 
     fn beside_dump() -> (tempfile::TempDir, Bench) {
-        let (dir, mut bench) = (tempfile::tempdir().expect("a directory"), Bench::new());
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut bench = Bench::new();
         std::fs::write(dir.path().join("dump.rdb"), DUMP).expect("a file");
         bench.server.state.config.dir = dir.path().to_owned();
         (dir, bench)
@@ -91,7 +92,8 @@ mod tests {
     #[test]
     fn start_names_any_dump_but_the_one_last_read_or_written() {
         let (dir, mut bench) = beside_dump();
-        let (backend, file) = (bench.server.keys.txn().backend().clone(), (dir.path(), "dump.rdb"));
+        let backend = bench.server.keys.txn().backend().clone();
+        let file = (dir.path(), "dump.rdb");
         let filled = fill(backend, file, 1000, Expired::LeftOut, &Progress::default(), |_, _| {});
         bench.server.keys = filled.expect("a load").0;
         assert_eq!(bench.server.ignore_dump().expect("a store"), None);

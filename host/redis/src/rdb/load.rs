@@ -143,7 +143,8 @@ impl Loader<'_> {
                 Record::Function(code) => {
                     let (name, _) = of_library(&code)?;
                     self.keys.txn().set(Table::System, &row_of(&name), code);
-                    (self.has_libraries, self.loaded.functions) = (true, self.loaded.functions + 1);
+                    self.has_libraries = true;
+                    self.loaded.functions += 1;
                 }
                 Record::Key(key) => self.key(&mut reader, &key)?,
             }

@@ -31,7 +31,9 @@ pub(super) fn value<R: Read>(
     let at = reader.offset();
     let wrong = |what: &'static str| Trouble::File { offset: at, what: what.into() };
     check_name(&key.name)?;
-    let (mut names, mut count, mut is_twice) = (Names::default(), 0, false);
+    let mut names = Names::default();
+    let mut count = 0;
+    let mut is_twice = false;
     let read = reader.value(key, &mut |element| {
         count += 1;
         match element {

@@ -181,7 +181,8 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
         note_started(keys)?;
     }
     let backend: Arc<dyn Backend> = keys.txn().backend().clone();
-    let (seq, stop) = (backend.seq(), Arc::new(AtomicBool::new(false)));
+    let seq = backend.seq();
+    let stop = Arc::new(AtomicBool::new(false));
     let stop_flag = stop.clone();
     let (sender, result) = channel();
     let done = state.jobs.done.clone();
@@ -263,14 +264,16 @@ impl Server {
         if let Some(result @ (Ok(_) | Err(TryRecvError::Disconnected))) = result
             && let Some(running) = saver.running.take()
         {
-            let (seconds, seq) = (running.since.elapsed().as_secs(), running.seq);
+            let seconds = running.since.elapsed().as_secs();
+            let seq = running.seq;
             let result = result.unwrap_or(Err(Fail::of("ERR the dump ended early")));
             saver.seconds = Some(seconds);
             saver.failure = result.as_ref().err().map(|fail| fail.line().into_owned());
             match &result {
                 Ok((written, known)) => {
                     saver.unrecorded = (!self.keys.is_shared()).then(|| known.clone());
-                    (saver.at_unix, saver.seq) = (now_ms() / 1000, seq);
+                    saver.at_unix = now_ms() / 1000;
+                    saver.seq = seq;
                     saver.changes -= running.changes;
                     saver.saves += 1;
                     saver.left_out = written.left_out;

@@ -42,7 +42,8 @@ pub fn warning(backend: &dyn Backend, config: &Config) -> Answer<Option<String>>
         return Ok(None);
     }
     let dump = config.dir.join(&config.dump_file);
-    let (log, shown) = (log.display(), dump.display());
+    let log = log.display();
+    let shown = dump.display();
     let what = match written(&dump).filter(|_| dump.is_file()) {
         None => format!("{log}, and the database starts empty"),
         Some(at) if at < log_at => {

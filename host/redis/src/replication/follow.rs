@@ -254,7 +254,8 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         let of = &mut server.state.replication;
         debug_assert!(of.is_anchored && of.backlog.is_some());
         of.link.state = LinkState::Up;
-        (of.link.down_since, of.link.failure) = (None, None);
+        of.link.down_since = None;
+        of.link.failure = None;
         of.link.heard = Some(Instant::now());
         let db = *of.db.get_or_insert(0);
         tracing::info!(offset = of.offset, "this replica follows its master");
@@ -289,7 +290,8 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             of.link.read_offset = of.offset + (wire.input.len() - taken) as u64;
         }
         if taken == wire.input.len() && wire.input.capacity() > KEPT_BYTES_MAX {
-            (wire.input, taken) = (Vec::new(), 0);
+            wire.input = Vec::new();
+            taken = 0;
         } else if taken * 2 >= wire.input.len() {
             wire.input.drain(..std::mem::take(&mut taken));
         }
@@ -297,7 +299,8 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         if is_asked || acked.is_none_or(|last| last.elapsed() >= ACK_EVERY) {
             acked = Some(Instant::now());
             let (offset, durable) = synced.look(&mut shared.server.borrow_mut(), is_asked);
-            let (offset, durable) = (offset.to_string(), durable.to_string());
+            let offset = offset.to_string();
+            let durable = durable.to_string();
             wire.send(&[b"REPLCONF", b"ACK", offset.as_bytes(), b"FACK", durable.as_bytes()]).await?;
         }
         if applied.is_more {

@@ -60,7 +60,8 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
             // `redis-cli --replica` acknowledges once, and has no port.
             replica.has_acked = replica.acked > 0 || replica.port != 0;
         }
-        let (acked, synced) = (replica.acked, replica.synced);
+        let acked = replica.acked;
+        let synced = replica.synced;
         call.state.serve_acked(false, before.0..=acked);
         call.state.serve_acked(true, before.1..=synced);
         return Ok(Reply::None);

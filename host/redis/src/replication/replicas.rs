@@ -236,7 +236,8 @@ impl State {
     /// Returns whether `min-replicas-to-write` is satisfied.
     pub fn has_replicas(&self) -> bool {
         let settings = &self.config.replicated;
-        let (min, lag) = (settings.replicas_min, settings.lag_seconds_max);
+        let min = settings.replicas_min;
+        let lag = settings.lag_seconds_max;
         let is_good = |replica: &&Replica| {
             replica.stage == Stage::Online && (lag == 0 || replica.heard.elapsed().as_secs() <= lag)
         };
@@ -273,7 +274,8 @@ impl State {
     /// Unblocks the `WAIT` or `WAITAOF` clients that now have enough acknowledgements. `offsets` is the range that one
     /// replica has just acknowledged.
     pub(super) fn serve_acked(&mut self, is_for_sync: bool, offsets: std::ops::RangeInclusive<u64>) {
-        let (waiting, (first, last)) = (&self.replication.waiting, offsets.into_inner());
+        let waiting = &self.replication.waiting;
+        let (first, last) = offsets.into_inner();
         let from = waiting.partition_point(|wanted| wanted.order() < (is_for_sync, first, 0));
         let passed =
             waiting[from..].iter().take_while(|wanted| wanted.order() <= (is_for_sync, last, u64::MAX));

@@ -73,8 +73,8 @@ mod tests {
         let mut bench = Bench::new();
         let operator = bench.connect();
         assert_eq!(bench.run("CLIENT SETNAME sentinel-0123abcd-cmd"), "+OK");
-        let (state, command) =
-            (&mut bench.server.state, Table::shared().find(b"slaveof").expect("a command"));
+        let state = &mut bench.server.state;
+        let command = Table::shared().find(b"slaveof").expect("a command");
         assert!(state.check_demotion(&bench.client, command).is_ok());
         state.topology = Topology::Gateway;
         assert!(state.check_demotion(&bench.client, command).is_err());

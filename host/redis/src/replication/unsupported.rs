@@ -46,7 +46,8 @@ pub struct Skipper {
 impl Skipper {
     /// The command to run instead, which is empty if there is none; `None` if the command is not skipped.
     pub fn replacement<'a>(&mut self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
-        let (of, command) = (type_of(args)?, shown(args));
+        let of = type_of(args)?;
+        let command = shown(args);
         if !self.logged.contains(&command) {
             tracing::warn!("skipped: {command} writes the unsupported type {of}");
             if self.logged.len() >= LOGGED_MAX {

@@ -98,7 +98,9 @@ impl Parser {
             rest = after;
             missing -= 1;
         }
-        (self.is_bulk, self.missing, self.at) = (true, missing, bytes.len() - rest.len());
+        self.is_bulk = true;
+        self.missing = missing;
+        self.at = bytes.len() - rest.len();
     }
 
     /// Continues any request from the parser's state.
@@ -389,7 +391,8 @@ mod tests {
         assert_eq!(whole[0], [&b"SET"[..], b"a", b"b\r\nc\n"]);
         for _ in 0..1 {
             let mut parser = Parser::default();
-            let (mut start, mut found) = (0, Vec::new());
+            let mut start = 0;
+            let mut found = Vec::new();
             for end in 1..=bytes.len() {
                 while let Some(request) =
                     parser.parse(&bytes[start..end], &Limits::USUAL).expect("good requests")
@@ -411,8 +414,9 @@ mod tests {
             let bytes = format!("*{count}\r\n${len}\r\n{value}\r\n$1\r\na\r\n").into_bytes();
             for limits in [Limits::USUAL, Limits { args_max: 10, bulk_bytes_max: 99 }] {
                 for end in 0..=bytes.len() {
-                    let (mut fast, mut general, bytes) =
-                        (Parser::default(), Parser::default(), &bytes[..end]);
+                    let mut fast = Parser::default();
+                    let mut general = Parser::default();
+                    let bytes = &bytes[..end];
                     assert_eq!(fast.parse(bytes, &limits), general.parse_rest(bytes, &limits));
                     assert_eq!((fast.at, fast.bulk, fast.args), (general.at, general.bulk, general.args));
                 }

@@ -106,7 +106,8 @@ impl Call<'_> {
     /// # Errors
     /// A storage error, an exceeded request limit, or an invocation that is not allowed.
     pub fn begin_script(&mut self, request: Request<'_>) -> Answer<Reply> {
-        let (args, in_exec) = (self.args, self.in_exec);
+        let args = self.args;
+        let in_exec = self.in_exec;
         self.with_executor(|executor| executor.begin_script(request, args, in_exec))
     }
 
@@ -127,10 +128,13 @@ impl State {
         let make = || ClientRef::new(Client::new(0, "lua".to_owned(), String::new(), common.clone()).into());
         let client = self.scripts.client.get_or_insert_with(make).clone();
         {
-            let (caller, mut client) = (caller.borrow(), client.borrow_mut());
+            let caller = caller.borrow();
+            let mut client = client.borrow_mut();
             client.user.clone_from(&caller.user);
             client.name.clone_from(&caller.name);
-            (client.db, client.protocol, client.is_master) = (db, protocol, caller.is_master);
+            client.db = db;
+            client.protocol = protocol;
+            client.is_master = caller.is_master;
             client.out.clear();
         }
         client

@@ -139,7 +139,8 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, socket: Socket
             }
         }
         Err(error) => {
-            let (id, from) = (client.borrow().id, client.borrow().peer.clone());
+            let id = client.borrow().id;
+            let from = client.borrow().peer.clone();
             // Other kinds are network errors, such as that of a port probe.
             if error.kind() == io::ErrorKind::InvalidData {
                 audit::connection_denied(&from, &format!("TLS handshake failed: {error}"));

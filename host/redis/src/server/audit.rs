@@ -127,7 +127,8 @@ impl State {
                 calls.extend(self.table.named(&args).and_then(|entry| describe(client, entry, &args, db)));
             }
         }
-        let (client, line) = (client.borrow(), failure.map(Fail::line));
+        let client = client.borrow();
+        let line = failure.map(Fail::line);
         let is_unknown = matches!(failure, Some(Fail::Store(Error::OutcomeUnknown(_))));
         for call in &calls {
             let command = self.table.entries()[call.command].command;

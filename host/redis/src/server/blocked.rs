@@ -91,7 +91,8 @@ impl Server {
     /// Queues `key` for serving, behind the other keys on which its first clients are blocked. Keys that share a client
     /// are thus served in write order.
     fn wake_turn(&self, scheduler: &Scheduler, key: &Key) -> Ticket {
-        let (space, mut progress) = (self.keys.space(key.0), Progress::default());
+        let space = self.keys.space(key.0);
+        let mut progress = Progress::default();
         let mut keys = vec![(space, key.1.clone())];
         let ids = std::iter::from_fn(|| self.state.common.waiting.next(key, &mut progress));
         for client in ids.take(LINKS_MAX).filter_map(|id| self.state.clients.get(&id)) {

@@ -50,8 +50,10 @@ impl std::fmt::Debug for Busy {
 impl Busy {
     #[doc(hidden)]
     pub fn new(client: &ClientRef, request: Request<'_>, db: u8, execution: Option<Execution>) -> Self {
-        let (client, args) = (client.borrow().id, request.args.iter().map(|arg| arg.to_vec()).collect());
-        let (entry, multi) = (request.entry, request.multi.cloned());
+        let client = client.borrow().id;
+        let args = request.args.iter().map(|arg| arg.to_vec()).collect();
+        let entry = request.entry;
+        let multi = request.multi.cloned();
         Self { client, args, entry, multi, db, execution, started: Instant::now() }
     }
 
@@ -94,7 +96,8 @@ impl Server {
         else {
             return Ok(None);
         };
-        let (command, line) = (entry.command, busy_line(is_function));
+        let command = entry.command;
+        let line = busy_line(is_function);
         let loses_nothing = command.name != "shutdown" || args[1..].iter().any(|word| is(word, "nosave"));
         // `WATCH` is refused because it would read the paused script's open transaction.
         if !command.flags.has(Flags::ALLOW_BUSY) || !loses_nothing || command.name == "watch" {

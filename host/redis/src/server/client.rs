@@ -109,7 +109,8 @@ impl Blocked {
         otherwise: Reply,
     ) -> Self {
         let owned = |parts: &[&[u8]]| parts.iter().map(|part| part.to_vec()).collect::<Vec<_>>();
-        let (args, keys) = (owned(args), owned(keys));
+        let args = owned(args);
+        let keys = owned(keys);
         let bytes = Self::size(&args, &keys);
         Self { args, db, keys, until, otherwise, since, spent: Duration::ZERO, bytes }
     }

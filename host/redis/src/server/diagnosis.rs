@@ -207,8 +207,8 @@ mod tests {
 
     #[test]
     fn log_at_its_memory_limit_drops_the_oldest_entries() {
-        let (mut limit, mut log) =
-            (LogLimit { bytes: 0, bytes_max: 4 * LogLimit::ENTRY_BYTES }, VecDeque::new());
+        let mut limit = LogLimit { bytes: 0, bytes_max: 4 * LogLimit::ENTRY_BYTES };
+        let mut log = VecDeque::new();
         (0..5).for_each(|entry| limit.push(&mut log, entry, |_| 0));
         assert_eq!(log, [4, 3, 2]);
         log.clear();

@@ -55,7 +55,8 @@ mod tests {
     #[test]
     fn a_renamed_directory_is_found_and_its_replacement_is_not_used() -> io::Result<()> {
         let top = tempfile::tempdir()?;
-        let (old, new) = (top.path().join("old"), top.path().canonicalize()?.join("new"));
+        let old = top.path().join("old");
+        let new = top.path().canonicalize()?.join("new");
         std::fs::create_dir(&old)?;
         let directory = Directory::open(&old);
         assert_eq!(directory.locate(&old)?, old);

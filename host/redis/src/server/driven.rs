@@ -69,7 +69,8 @@ impl Driven {
         let id = state.next_client();
         let mut client = Client::new(id, String::new(), String::new(), state.common.clone());
         client.user = state.acl.at_start();
-        let (shared, client) = (self.0.clone(), ClientRef::new(client.into()));
+        let shared = self.0.clone();
+        let client = ClientRef::new(client.into());
         state.clients.insert(id, client.clone());
         self.0.spawn(async move {
             serve_requests(&shared, &client, stream).await;

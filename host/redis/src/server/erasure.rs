@@ -81,7 +81,8 @@ impl Server {
         self.begin();
         let now = self.clock.unix_ms();
         self.without_blocking(|server| server.keys.sweep_all_stale_rows(now))?;
-        let (sweep, backend) = (self.keys.take_cold_sweep(), self.keys.txn().backend().clone());
+        let sweep = self.keys.take_cold_sweep();
+        let backend = self.keys.txn().backend().clone();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let backlog = self.state.erase_backlog();

@@ -55,14 +55,16 @@ impl Server {
 impl State {
     /// Compares `size` with `maxmemory`, and reports all conditions. Called on each tick, and at the end of a load.
     pub(crate) fn report_with_size(&mut self, size: Option<u64>) {
-        let (limit, size) = (self.config.eviction.bytes_max, size.unwrap_or(0));
+        let limit = self.config.eviction.bytes_max;
+        let size = size.unwrap_or(0);
         let evicts = self.config.eviction.policy != Policy::NoEviction;
         let when = match (self.is_replica(), self.loading.is_some()) {
             (true, _) => " once this replica is a master",
             (false, true) => " after the load",
             (false, false) => "",
         };
-        let (excess, evicted) = (&mut self.health.excess, self.counters.evicted);
+        let excess = &mut self.health.excess;
+        let evicted = self.counters.evicted;
         let is_over = limit != 0 && size > limit;
         let has_evicted = std::mem::replace(&mut excess.evicted, evicted) < evicted;
         excess.stuck_ticks = if is_over && !has_evicted { excess.stuck_ticks.saturating_add(1) } else { 0 };

@@ -48,8 +48,8 @@ impl State {
             return Some(Condition::new("loading", severity, "the server is loading a dump", "wait"));
         }
         let Some((host, port)) = &self.config.replicated.master else {
-            let (cause, action) =
-                ("writes are refused: too few replicas", "start them, or lower min-replicas-to-write");
+            let cause = "writes are refused: too few replicas";
+            let action = "start them, or lower min-replicas-to-write";
             return self
                 .denies_writes()
                 .map(|_| Condition::new("replicas", Severity::Warning, cause, action));

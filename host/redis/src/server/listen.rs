@@ -338,7 +338,8 @@ impl Bound {
         }
         accepting.extend(self.tls.map(|tls| tokio::task::spawn_local(tls.watch())));
         accepting.extend(self.unix.map(|unix| tokio::task::spawn_local(unix.accept(shared.clone()))));
-        let (mut stop, mut is_signalled) = (stop, false);
+        let mut stop = stop;
+        let mut is_signalled = false;
         let mut ticks = tokio::time::interval(TICK);
         // After a pause of the process, a burst of ticks would count as a long silence of the cluster.
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -405,7 +406,8 @@ fn serve_fresh(shared: &Rc<Shared>) -> io::Result<()> {
 
 /// Runs one active expiry cycle, yielding between batches.
 async fn expire(shared: &Shared) {
-    let (started, mut spent) = (Instant::now(), Duration::ZERO);
+    let started = Instant::now();
+    let mut spent = Duration::ZERO;
     while spent < EXPIRE_TIME && started.elapsed() < TICK {
         let turn = Instant::now();
         let is_done = shared.server.borrow_mut().expire_some();

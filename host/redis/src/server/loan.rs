@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn loan_grows_by_steps_to_half_and_is_recalled_at_once() {
         let caches = Arc::new(TableShared::new(1 << 20, 1));
-        let (mut loan, lent_mib) = (CacheLoan::new(caches.clone(), 32 << 20), || caches.loans().1 >> 20);
+        let mut loan = CacheLoan::new(caches.clone(), 32 << 20);
+        let lent_mib = || caches.loans().1 >> 20;
         loan.tick(0);
         assert_eq!(lent_mib(), 1);
         (0..100).for_each(|_| loan.tick(0));

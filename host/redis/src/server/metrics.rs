@@ -80,7 +80,8 @@ impl Shared {
         called.sort_by_key(|(_, counters)| std::cmp::Reverse(counters.calls));
         let times = |(entry, counters): &(&Entry, &CommandCounters)| {
             let ns = |percent| (counters.times.percentile(percent) * 1000.0) as u64;
-            let (p50_ns, p99_ns) = (ns(50.0), ns(99.0));
+            let p50_ns = ns(50.0);
+            let p99_ns = ns(99.0);
             CommandTimes { command: entry.full.clone(), calls: counters.calls, p50_ns, p99_ns }
         };
         let histogram = |(entry, counters): &(&Entry, &CommandCounters)| LatencyHistogram {

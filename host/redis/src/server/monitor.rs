@@ -101,7 +101,8 @@ fn push_escaped(line: &mut String, byte: u8) {
 impl State {
     /// Shows a command to the clients of `MONITOR`. The line does not wait for the command's writes to be durable.
     pub fn feed_monitors(&self, client: &ClientRef, command: &Command, args: &[&[u8]]) {
-        let (peer, db) = (client.borrow().peer.clone(), client.borrow().db);
+        let peer = client.borrow().peer.clone();
+        let db = client.borrow().db;
         self.show(&peer, db, command, args);
     }
 

@@ -50,7 +50,8 @@ impl Requests {
         limits: &Limits,
         table: &'static Table,
     ) -> Result<bool, ProtocolError> {
-        let (bytes, first) = (&mut input[self.end..], self.places.len());
+        let bytes = &mut input[self.end..];
+        let first = self.places.len();
         let Some(request) = parser.parse(bytes, limits).inspect_err(|_| parser.clear())? else {
             return Ok(false);
         };

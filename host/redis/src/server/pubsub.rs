@@ -110,7 +110,8 @@ impl PubSub {
 }
 
 fn push_of(to: Listeners, pattern: Option<&[u8]>, channel: &[u8], message: &[u8]) -> Reply {
-    let (channel, message) = (Reply::bulk(channel), Reply::bulk(message));
+    let channel = Reply::bulk(channel);
+    let message = Reply::bulk(message);
     Reply::Push(match (to, pattern) {
         (_, Some(pattern)) => vec![Reply::Text("pmessage"), Reply::bulk(pattern), channel, message],
         (Listeners::Channels, None) => vec![Reply::Text("message"), channel, message],

@@ -280,7 +280,8 @@ impl State {
         let is_slow = u64::try_from(self.config.slow_micros).is_ok_and(|from| micros >= from);
         if is_slow && self.config.slow_kept > 0 && !command.flags.has(Flags::SKIP_SLOWLOG) {
             let client = client.borrow();
-            let (peer, name) = (client.peer.clone(), client.name.clone());
+            let peer = client.peer.clone();
+            let name = client.name.clone();
             let at_unix = now_ms() / 1000;
             let shown = without_values(self.table, args, at_unix, micros);
             let args = cut(&monitor::shown(self.table, args));
@@ -396,7 +397,8 @@ impl State {
     /// Reserves `kept` file descriptors for the store, lowering `maxclients` if necessary.
     pub fn leave_files(&mut self, kept: usize) {
         self.files_kept = kept;
-        let (wanted, most) = (self.config.clients_max, descriptors::room_for(self.config.clients_max, kept));
+        let wanted = self.config.clients_max;
+        let most = descriptors::room_for(self.config.clients_max, kept);
         if most < wanted {
             tracing::warn!(
                 maxclients = most,

@@ -55,7 +55,8 @@ impl Tls {
     }
 
     fn read(config: &TlsConfig) -> io::Result<TlsAcceptor> {
-        let (cert, key) = (named("tls-cert-file", &config.cert)?, named("tls-key-file", &config.key)?);
+        let cert = named("tls-cert-file", &config.cert)?;
+        let key = named("tls-key-file", &config.key)?;
         // ORDER: read the CA file first. Its revocations must apply even if the server's own files are invalid.
         let ca = config.ca_cert.as_deref().filter(|_| config.clients != TlsClients::No);
         let ca = ca.map(|ca| pem::trusted(PemFile("tls-ca-cert-file", ca)));

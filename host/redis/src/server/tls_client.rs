@@ -32,7 +32,8 @@ pub(crate) struct TlsClient {
 impl TlsClient {
     pub(crate) fn new(config: &Config) -> Self {
         let named = |name: &'static str| (name, config.noted.get(name).map(PathBuf::from));
-        let (mut cert, mut key) = (named("tls-client-cert-file"), named("tls-client-key-file"));
+        let mut cert = named("tls-client-cert-file");
+        let mut key = named("tls-client-key-file");
         if cert.1.is_none() && key.1.is_none() {
             cert = ("tls-cert-file", config.tls.cert.clone());
             key = ("tls-key-file", config.tls.key.clone());

@@ -86,7 +86,8 @@ impl Waiting {
 
     /// As [`Waiting::add`], for a client that competes with others of its class.
     pub(crate) fn add_in(&self, client: u64, blocked: &Blocked, class: Class) {
-        let (mut by_key, mut clients) = (self.by_key.borrow_mut(), self.clients.borrow_mut());
+        let mut by_key = self.by_key.borrow_mut();
+        let mut clients = self.clients.borrow_mut();
         self.arrivals.set(self.arrivals.get() + 1);
         let (class, arrival, _) =
             clients.entry(client).or_insert((class, self.arrivals.get(), self.now_ms.get().max(1)));
@@ -166,7 +167,8 @@ impl Waiting {
 
     /// Marks written keys as ready, in the given order.
     pub fn note_ready(&self, keys: impl IntoIterator<Item = Key>) {
-        let (by_key, mut ready) = (self.by_key.borrow(), self.ready.borrow_mut());
+        let by_key = self.by_key.borrow();
+        let mut ready = self.ready.borrow_mut();
         for key in keys {
             self.note_missed(&key);
             if by_key.contains_key(&key) && ready.back() != Some(&key) {
@@ -247,7 +249,8 @@ impl Waiting {
 
     /// The clients that are blocked on a key, in the order of arrival.
     pub fn of(&self, db: u8, key: &[u8]) -> Vec<u64> {
-        let (key, mut progress) = ((db, key.to_vec()), Progress::default());
+        let key = (db, key.to_vec());
+        let mut progress = Progress::default();
         std::iter::from_fn(|| self.next(&key, &mut progress)).collect()
     }
 

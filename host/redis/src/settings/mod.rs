@@ -193,7 +193,8 @@ const fn sorted<const N: usize>(mut topics: &[&[Setting]]) -> [Setting; N] {
             _ => !b.is_empty(),
         }
     }
-    let (mut all, mut len) = ([const { Setting { ..TOPICS[0][0] } }; N], 0);
+    let mut all = [const { Setting { ..TOPICS[0][0] } }; N];
+    let mut len = 0;
     while let &[mut topic, ref later @ ..] = topics {
         while let [setting, rest @ ..] = topic {
             all[len] = Setting { ..*setting };
@@ -202,7 +203,8 @@ const fn sorted<const N: usize>(mut topics: &[&[Setting]]) -> [Setting; N] {
                 all.swap(at, at - 1);
                 at -= 1;
             }
-            (topic, len) = (rest, len + 1);
+            topic = rest;
+            len += 1;
         }
         topics = later;
     }

@@ -109,7 +109,8 @@ impl Lease {
         let mut owners = std::collections::BTreeMap::<u64, (u64, u64)>::new();
         for (owner, sent, answered) in seen.chain(written) {
             let (first, last) = owners.entry(owner).or_insert((answered, sent));
-            (*first, *last) = (answered.min(*first), sent.max(*last));
+            *first = answered.min(*first);
+            *last = sent.max(*last);
         }
         for gone in self.reads.iter().filter(|read| read.owner.is_none()) {
             if let Some(owner) =
@@ -144,7 +145,8 @@ mod tests {
 
     #[test]
     fn each_broken_promise_is_named() {
-        let (none, first) = (&Outages::default(), write(1, 100));
+        let none = &Outages::default();
+        let first = write(1, 100);
         assert_eq!(symptom(&[first, write(2, 600)], &[read(Some(1), 1_600), read(None, 2_000)], none), None);
         assert_eq!(symptom(&[first], &[read(None, 590)], none), Some("a key expires early"));
         assert_eq!(symptom(&[first, write(2, 590)], &[], none), Some("a lock has two owners"));

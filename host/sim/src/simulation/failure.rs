@@ -46,7 +46,8 @@ impl Failure {
 
     /// Returns the source code of a regression test that repeats this run, named after the symptom.
     pub fn test(&self) -> String {
-        let (name, Plan { seed, operations, parts }) = (self.symptom.replace(' ', "_"), &self.plan);
+        let name = self.symptom.replace(' ', "_");
+        let Plan { seed, operations, parts } = &self.plan;
         format!("\n#[test]\nfn {name}_{seed}() {{\n    holds({seed}, {operations}, &{parts:?});\n}}\n")
     }
 

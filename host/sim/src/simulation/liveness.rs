@@ -86,7 +86,8 @@ impl Simulation {
             self.expect_service(client.id, serve_all(client.clone()))?;
             self.recorder.count("liveness: ready gateways");
         }
-        let (client, before) = (&ready[0].0, self.clients.world.lost_quorums());
+        let client = &ready[0].0;
+        let before = self.clients.world.lost_quorums();
         self.expect_service(client.id, write_bulk(client.clone()))?;
         if must_all_serve && self.clients.world.lost_quorums() > before {
             return Err(("bulk data deposes a leader", String::new()));
@@ -98,7 +99,8 @@ impl Simulation {
     fn start_gateway(&mut self, id: u64, end_ms: u64) -> (Client, Arc<AtomicU64>) {
         let cluster = self.clients.client_beside(id, ClusterOptions::default());
         let client = Client { cluster: cluster.clone(), ..self.client(id, ClusterOptions::default()) };
-        let (mut user, ready_until_ms) = (client.clone(), Arc::<AtomicU64>::default());
+        let mut user = client.clone();
+        let ready_until_ms = Arc::<AtomicU64>::default();
         self.clients.spawn(listen(id, cluster.clone(), ready_until_ms.clone()));
         // A disk shows its fault only under load. Errors are expected here, and the histories record the outcomes.
         self.clients.spawn(async move {
@@ -141,8 +143,11 @@ impl Simulation {
 
     /// Returns the machines that still run, and whether all their gateways must serve.
     fn inject_lasting_faults(&mut self) -> (Vec<u64>, bool) {
-        let (minority, mut running) = (self.minority(), Vec::from_iter(1..=self.stores));
-        let (world, rng, mut links) = (&mut self.clients.world, &mut self.rng, 0);
+        let minority = self.minority();
+        let mut running = Vec::from_iter(1..=self.stores);
+        let world = &mut self.clients.world;
+        let rng = &mut self.rng;
+        let mut links = 0;
         world.limit_bandwidth(rng.chance(400).then_some(BYTES_PER_MS));
         world.delay_messages(if rng.chance(250) { 40 } else { 0 });
         if rng.chance(500) {

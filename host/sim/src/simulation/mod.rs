@@ -101,7 +101,8 @@ impl Plan {
         let mut rng = Rng::new(self.seed);
         let mut world = self.world(&mut rng);
         world.evaluator = workload.map(Workload::evaluator).or(world.evaluator);
-        let (plan, stores) = (Arc::new(self.clone()), world.stores);
+        let plan = Arc::new(self.clone());
+        let stores = world.stores;
         let mut simulation = Simulation {
             plan,
             stores,
@@ -195,7 +196,8 @@ impl Simulation {
             self.check_liveness()?;
             self.check_final_state(false)?;
         }
-        let (observed, world) = (self.recorder.observed(), &self.clients.world);
+        let observed = self.recorder.observed();
+        let world = &self.clients.world;
         let mut tally = observed.stats.clone();
         tally.add("all: simulation runs", 1);
         tally.add("all: operations", observed.answered);
@@ -210,7 +212,8 @@ impl Simulation {
     }
 
     fn client(&mut self, id: u64, options: ClusterOptions) -> Client {
-        let (cluster, rng) = (self.clients.client(options), Rng::new(self.rng.next()));
+        let cluster = self.clients.client(options);
+        let rng = Rng::new(self.rng.next());
         Client { id, cluster, plan: self.plan.clone(), recorder: self.recorder.clone(), rng }
     }
 
@@ -247,7 +250,8 @@ impl Simulation {
             let operator = self.client(0, options());
             self.clients.spawn(operator.operate(self.stores));
         }
-        let (follower, reader) = (self.client(0, options()), self.client(0, options()));
+        let follower = self.client(0, options());
+        let reader = self.client(0, options());
         if self.plan.has(Part::Feed) {
             self.clients.spawn(follower.follow(opened));
         }
@@ -275,7 +279,8 @@ impl Simulation {
             if self.rng.chance(200) {
                 self.compare()?;
             }
-            let (has_progress, world) = (self.answered() > before, &mut self.clients.world);
+            let has_progress = self.answered() > before;
+            let world = &mut self.clients.world;
             progress_ms = if has_progress { world.time() } else { progress_ms };
             if let Some(copies) = &mut copies {
                 copies.step(world, &self.recorder);

@@ -82,7 +82,8 @@ impl Plan {
 
 impl Simulation {
     pub(super) fn start_workload(&mut self, workload: &dyn Workload) {
-        let (client, operator) = (self.client(0, options()), self.client(0, options()));
+        let client = self.client(0, options());
+        let operator = self.client(0, options());
         let addresses = self.clients.world.stores().into_iter().map(|store| store.address).collect();
         let context =
             WorkloadContext { net: client.cluster.net().clone(), addresses, recorder: self.recorder.clone() };

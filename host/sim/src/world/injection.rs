@@ -108,7 +108,8 @@ impl World {
     pub fn power_cut_soon(&mut self, id: u64) {
         self.log(format!("store {id} is scheduled to lose power"));
         let most = if self.rng.chance(500) { 30 } else { 200 };
-        let (changes, seed) = (1 + self.rng.below(most), self.rng.next());
+        let changes = 1 + self.rng.below(most);
+        let seed = self.rng.next();
         if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.store.is_some()) {
             node.power_cut_within(changes, seed);
         }
@@ -120,7 +121,8 @@ impl World {
     /// Panics if the store fails to open.
     pub fn power_cut_twice(&mut self, id: u64) {
         self.power_cut(id);
-        let (changes, seed) = (1 + self.rng.below(30), self.rng.next());
+        let changes = 1 + self.rng.below(30);
+        let seed = self.rng.next();
         if let Some(node) = self.nodes.get_mut(&id) {
             node.power_cut_within(changes, seed);
         }

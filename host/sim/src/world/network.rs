@@ -72,7 +72,8 @@ impl World {
                 Ok(())
             })?;
             let to = message.to.unwrap_or_default().store;
-            let (region, peer) = (message.region, message.to.unwrap_or_default().id);
+            let region = message.region;
+            let peer = message.to.unwrap_or_default().id;
             // Delay some snapshot transfers much longer than others, to simulate large snapshots.
             let late =
                 if self.rng.chance(self.options.faults.late) { 10 * self.options.faults.late_ms } else { 20 };

@@ -58,7 +58,8 @@ impl World {
                 self.reply(ticket, answer);
             }
             Scheduled::ColdRead(job) => {
-                let (ended, after) = (Scheduled::ColdReadEnded(job.id()), self.rng.below(2));
+                let ended = Scheduled::ColdReadEnded(job.id());
+                let after = self.rng.below(2);
                 job.run();
                 self.push(after, id, ended);
             }

@@ -53,7 +53,8 @@ pub(super) fn information(file: &File) -> io::Result<Information> {
     let mut info = BY_HANDLE_FILE_INFORMATION::default();
     // SAFETY: the handle is open, and `info` is writable.
     check(unsafe { GetFileInformationByHandle(file.as_raw_handle(), &raw mut info) })?;
-    let (high, low) = (info.ftCreationTime.dwHighDateTime, info.ftCreationTime.dwLowDateTime);
+    let high = info.ftCreationTime.dwHighDateTime;
+    let low = info.ftCreationTime.dwLowDateTime;
     Ok(Information {
         len: u64::from(info.nFileSizeHigh) << 32 | u64::from(info.nFileSizeLow),
         links: info.nNumberOfLinks,
@@ -88,7 +89,8 @@ pub(super) fn unlock_byte(file: &File, offset: u32) -> io::Result<()> {
 
 /// Renames unless `to` is another file. It never copies.
 pub(super) fn rename_noreplace(from: &Path, to: &Path) -> io::Result<()> {
-    let (from, to) = (wide(from)?, wide(to)?);
+    let from = wide(from)?;
+    let to = wide(to)?;
     // SAFETY: both strings end in a zero.
     check(unsafe { MoveFileExW(from.as_ptr(), to.as_ptr(), 0) })
 }

@@ -149,7 +149,8 @@ fn metadata(path: &str) -> IoResult<fs::Metadata> {
 }
 
 pub(crate) fn rename(from: &str, to: &str) -> IoResult<()> {
-    let (from, to) = (native(from), native(to));
+    let from = native(from);
+    let to = native(to);
     if fs::symlink_metadata(&to).is_ok_and(|meta| meta.is_dir()) && from.is_file() {
         return Err(IoError::new(IoErrorKind::InvalidInput));
     }
@@ -161,7 +162,8 @@ pub(crate) fn rename_noreplace(from: &str, to: &str) -> IoResult<()> {
     if metadata(from).and_then(|_| metadata(to)).is_ok() {
         return Err(IoError::new(IoErrorKind::AlreadyExists));
     }
-    let (from, to) = (native(from), native(to));
+    let from = native(from);
+    let to = native(to);
     retry(|| api::rename_noreplace(&from, &to)).map_err(at(&to))
 }
 
@@ -169,7 +171,8 @@ pub(crate) fn link(from: &str, to: &str) -> IoResult<()> {
     if metadata(from).and_then(|_| metadata(to)).is_ok() {
         return Err(IoError::new(IoErrorKind::AlreadyExists));
     }
-    let (from, to) = (native(from), native(to));
+    let from = native(from);
+    let to = native(to);
     retry(|| fs::hard_link(&from, &to)).map_err(at(&to))
 }
 
@@ -185,7 +188,9 @@ pub(crate) fn list(dir: &str) -> IoResult<Vec<DirEntry>> {
     if dir.is_file() {
         return Err(IoError::new(IoErrorKind::InvalidInput));
     }
-    let (mut entries, mut files, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut files = Vec::new();
+    let mut hidden = Vec::new();
     for entry in fs::read_dir(&dir).map_err(at(&dir))? {
         let entry = entry.map_err(from_io)?;
         let Ok(name) = entry.file_name().into_string() else { continue };

@@ -102,7 +102,8 @@ fn replace_in_two_steps(from: &Path, to: &Path) -> io::Result<()> {
 pub(super) fn recover(dir: &Path, depth: u32) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         let Some(name) = name.to_str() else { continue };
         if entry.file_type()?.is_dir() {
             match (depth < DEPTH_MAX).then(|| recover(&path, depth + 1)) {

@@ -127,7 +127,8 @@ impl Vfs for Overlay {
     }
 
     fn create(&self, path: &str) -> IoResult<File> {
-        let (mut names, content) = (self.names.lock(), SharedContent::default());
+        let mut names = self.names.lock();
+        let content = SharedContent::default();
         self.check_free(&mut names, path)?;
         names.insert(path.to_owned(), Name::File(content.clone()));
         self.handle(content)
@@ -171,7 +172,8 @@ impl Vfs for Overlay {
     }
 
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
-        let (names, prefix) = (self.names.lock(), join(dir, ""));
+        let names = self.names.lock();
+        let prefix = join(dir, "");
         let is_new = matches!(names.get(dir.trim_end_matches('/')), Some(Name::Dir));
         let mut entries = if is_new { Vec::new() } else { self.below.list(dir)? };
         entries.retain(|entry| !names.contains_key(&join(dir, &entry.name)));
@@ -265,7 +267,8 @@ impl VfsFile for File {
         {
             scratch.set_len(len)?;
         }
-        (content.len, content.original_len) = (len, content.original_len.min(len));
+        content.len = len;
+        content.original_len = content.original_len.min(len);
         Ok(())
     }
 

@@ -70,7 +70,8 @@ impl<'a> Source<'a> {
     fn entries(&self, table: &'a DeTable<'a>) -> Vec<Entry<'a>> {
         let mut pairs: Vec<_> = table.iter().collect();
         pairs.sort_by_key(|(key, _)| key.span().start);
-        let (mut at, mut line) = (0, 1);
+        let mut at = 0;
+        let mut line = 1;
         let mut entries = Vec::new();
         for (key, value) in pairs {
             let start = key.span().start;
@@ -171,7 +172,9 @@ pub(crate) fn split(text: &str, name: &str) -> Result<(NodeKeys, String)> {
     let source = Source { text, name };
     let mut root = help::command();
     root.build();
-    let (mut node, mut rest, mut rest_line) = (NodeKeys::default(), String::new(), 1);
+    let mut node = NodeKeys::default();
+    let mut rest = String::new();
+    let mut rest_line = 1;
     for entry in source.entries(table.get_ref()) {
         match (entry.value, find(&root, entry.key).cloned()) {
             #[cfg(feature = "redis")]

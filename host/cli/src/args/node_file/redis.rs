@@ -53,7 +53,8 @@ pub(super) fn read<'a>(
                 "docs/redis-compatibility.md lists the Redis settings",
             )
         };
-        let (key, name) = (entry.key.escape_debug(), name_of(entry.key));
+        let key = entry.key.escape_debug();
+        let name = name_of(entry.key);
         if !is_setting(&name) {
             if find(root, entry.key).is_some() || OptionField::find(entry.key).is_some() {
                 return Err(source.wrong(&entry, "is not a Redis setting: move it above the line [redis]"));

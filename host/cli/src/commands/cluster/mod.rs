@@ -296,7 +296,8 @@ fn names_database(cli: &Cli) -> bool {
     let is_process = matches!(&cli.command, Command::Top(args) if args.expvar.is_some());
     // The command reads the file again and reports its errors, which a pipe would not allow.
     let is_pipe = cli.config.as_deref().is_some_and(|path| !path.is_file());
-    let (mut out, mut err) = (std::io::sink(), std::io::sink());
+    let mut out = std::io::sink();
+    let mut err = std::io::sink();
     let mut session =
         crate::session::Session::new(&crate::store::db::Files, (&mut out, &mut err), false, false);
     cli.workdir.is_some() || is_process || is_pipe || session.load_config(cli) != Ok(None)

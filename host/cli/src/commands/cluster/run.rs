@@ -109,7 +109,9 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &st
     let refused =
         |error: ClusterError| Failure::new(error.to_string(), location, "see the logs of the nodes");
     let end = Instant::now() + START_TIMEOUT;
-    let (mut are_new, mut silent, mut events) = (true, stores.clone(), Vec::new());
+    let mut are_new = true;
+    let mut silent = stores.clone();
+    let mut events = Vec::new();
     while let Some(store) = silent.pop() {
         match client.wait(client.cluster().status(&store.address)) {
             Ok(status) => are_new &= status.empty,

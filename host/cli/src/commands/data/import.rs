@@ -51,7 +51,8 @@ pub struct Report {
 /// # Errors
 /// Fails on conflicting flags, an undetectable format or an invalid first record.
 pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReader>> {
-    let (input_bytes, max) = (source.bytes_read(), args.max_record_bytes);
+    let input_bytes = source.bytes_read();
+    let max = args.max_record_bytes;
     let Source { reader: input, head, name, .. } = source;
     let field = args.key.as_deref();
     let detect = || detect::format_of(&head, field).or_else(|| detect::nearest_format(&head, field));
@@ -319,7 +320,8 @@ impl<'s, S: Store> Writer<'s, S> {
             return Ok(0);
         }
         let mut in_batch = HashSet::with_capacity(self.entries.len());
-        let (mut repeated, mut open) = (0, Vec::new());
+        let mut repeated = 0;
+        let mut open = Vec::new();
         for entry in &self.entries {
             let key = &self.bytes[entry.start..entry.key_end];
             match (in_batch.insert(key), entry.may_repeat) {

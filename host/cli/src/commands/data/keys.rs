@@ -97,11 +97,14 @@ impl<B: Backend> Session<'_, B> {
         }
         let store = self.open_records(dir, Access::Write)?;
         let mut progress = Meter::new("del", Unit::Records);
-        let (mut batch, mut bytes, mut deleted) = (Vec::new(), 0, 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut deleted = 0;
         let range = IterOptions { prefix: Some(prefix), key_only: true, ..IterOptions::default() };
         store.scan_range(range, &mut |key, _| {
             batch.push(key.to_vec());
-            (bytes, deleted) = (bytes + key.len(), deleted + 1);
+            bytes += key.len();
+            deleted += 1;
             if batch.len() >= DELETE_KEYS || bytes >= DELETE_BYTES {
                 store.remove_many(&std::mem::take(&mut batch))?;
                 bytes = 0;
@@ -201,7 +204,8 @@ impl<B: Backend> Session<'_, B> {
 /// Reads the value of `set`, byte for byte.
 fn value_from_stdin() -> Result<Vec<u8>> {
     let fail = |what: String, next| Failure::new(what, "standard input", next);
-    let (stdin, mut value) = (io::stdin().lock(), Vec::new());
+    let stdin = io::stdin().lock();
+    let mut value = Vec::new();
     if !stdin.is_terminal() {
         let read = stdin.take(RECORD_BYTES_DEFAULT + 1).read_to_end(&mut value);
         read.map_err(|error| fail(format!("the value cannot be read ({error})"), "check the input"))?;

@@ -24,7 +24,9 @@ impl<B: Backend> Session<'_, B> {
         {
             return self.import_rdb(dir, args, source);
         }
-        let (name, total, read) = (source.name.clone(), source.bytes_total, source.bytes_read());
+        let name = source.name.clone();
+        let total = source.bytes_total;
+        let read = source.bytes_read();
         if let Some(note) = import::header_note(args, &source.head) {
             self.note(note)?;
         }

@@ -39,7 +39,8 @@ struct Watched<'p> {
 
 impl<'p> Watched<'p> {
     fn new(source: Source, progress: &'p Progress) -> Self {
-        let (read, total) = (source.bytes_read(), source.bytes_total);
+        let read = source.bytes_read();
+        let total = source.bytes_total;
         Self { input: source.reader, read, seen: 0, total, progress }
     }
 }
@@ -179,7 +180,8 @@ impl<B: Backend> Session<'_, B> {
             }));
         }
         let rate = if seconds > 0.0 { keys as f64 / seconds } else { 0.0 };
-        let (count, size) = (output::plural(keys, "key"), output::bytes(bytes));
+        let count = output::plural(keys, "key");
+        let size = output::bytes(bytes);
         writeln!(self.out, "{count}, {size}, in {seconds:.1} s ({rate:.0} keys/s)")
             .map_err(|error| Failure::output(&error))?;
         if functions > 0 {
@@ -276,7 +278,8 @@ mod tests {
 
     /// Exit code, output and messages of `nokv ARGS`.
     fn nokv(args: &[&str]) -> (Exit, String, String) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let args = std::iter::once("nokv").chain(args.iter().copied()).map(Into::into);
         let exit = crate::run(&Files, args, &mut out, &mut err, false);
         (exit, String::from_utf8_lossy(&out).into_owned(), String::from_utf8_lossy(&err).into_owned())
@@ -286,7 +289,9 @@ mod tests {
     fn a_dump_is_imported_whole_or_not_at_all() {
         let dir = tempfile::tempdir().expect("a directory");
         let at = |name: &str| dir.path().join(name).to_str().expect("text").to_owned();
-        let (file, cut, db) = (at("dump.rdb"), at("cut.rdb"), at("db"));
+        let file = at("dump.rdb");
+        let cut = at("cut.rdb");
+        let db = at("db");
         // A string, a set, and a string that has expired.
         let bytes = b"REDIS0004\x00\x01k\x01v\x02\x01s\x01\x01m\xfd\x01\x00\x00\x00\x00\x01x\x01y\xff";
         std::fs::write(&file, bytes).expect("a file");

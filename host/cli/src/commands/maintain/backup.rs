@@ -103,7 +103,8 @@ pub(crate) fn require_outside(address: &str, dir: &Path) -> Result<()> {
 /// Adds a prune, or its dry run, to the answer of a command.
 pub(crate) fn add_pruned((text, json): (&mut String, &mut Json), pruned: Pruned, is_dry_run: bool) {
     let (verb, key) = if is_dry_run { ("a prune would remove", "prunable") } else { ("removed", "pruned") };
-    let (backups, files) = (output::plural(pruned.bases, "old backup"), output::plural(pruned.files, "file"));
+    let backups = output::plural(pruned.bases, "old backup");
+    let files = output::plural(pruned.files, "file");
     *text += &format!("\n{verb} {backups}: {files}, {}", output::bytes(pruned.bytes));
     json[key] = json!({"backups": pruned.bases, "files": pruned.files, "bytes": pruned.bytes});
 }
@@ -114,7 +115,9 @@ fn metered<T>(what: &'static str, work: impl FnOnce(&mut dyn FnMut(u64, u64)) ->
 }
 
 fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
-    let (mut lines, mut backups, mut periods) = (Vec::new(), Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut backups = Vec::new();
+    let mut periods = Vec::new();
     let mut hosts = Vec::new();
     for ((base, bytes), host) in catalog.plan.bases.iter().zip(&catalog.base_bytes).zip(&catalog.base_hosts) {
         if !host.is_empty() && hosts.last().is_none_or(|(last, _)| *last != host) {
@@ -148,17 +151,16 @@ const UNFINISHED: &str =
 impl<B: Backend> Session<'_, B> {
     pub(crate) fn back_up(&mut self, dir: &Path, args: &Backup) -> Result<()> {
         require_outside(&args.to, dir)?;
-        let (place, store) = (
-            Place::open(&args.to, args.key.encryption_key.as_deref())?,
-            self.open_records(dir, Access::Write)?,
-        );
+        let place = Place::open(&args.to, args.key.encryption_key.as_deref())?;
+        let store = self.open_records(dir, Access::Write)?;
         let db = store.database().ok_or_else(crate::session::unnamed)?;
         let policy = Policy { base_interval_ms: u64::MAX, retention_ms: args.retention.map(millis_of) };
         policy.retention_ms.iter().try_for_each(|ms| self.note(&retention_note(*ms)))?;
         let mut writer = Writer::open(&place.archive, db, policy).map_err(|error| place.fail(&error))?;
         let at =
             metered("uploaded", |progress| writer.take_base(progress)).map_err(|error| place.fail(&error))?;
-        let (sent, pruned) = (writer.written_bytes(), writer.pruned().clone());
+        let sent = writer.written_bytes();
+        let pruned = writer.pruned().clone();
         drop(writer);
         store.close()?;
         let mut text = format!("backup at {}: uploaded {}", exact_date(at), output::bytes(sent));
@@ -173,7 +175,8 @@ impl<B: Backend> Session<'_, B> {
 
     pub(crate) fn list_backups(&mut self, args: &Backups) -> Result<()> {
         let place = Place::open(&args.from, args.key.encryption_key.as_deref())?;
-        let (archive, fail) = (&place.archive, |error: Error| place.fail(&error));
+        let archive = &place.archive;
+        let fail = |error: Error| place.fail(&error);
         let catalog = if args.verify {
             metered("verified", |progress| archive.verify(progress))
         } else {
@@ -183,8 +186,8 @@ impl<B: Backend> Session<'_, B> {
         if catalog.latest.is_none() {
             return Err(place.no_backup());
         }
-        let ((mut lines, mut json), is_whole) =
-            (describe(&catalog), args.verify && catalog.damage.is_empty());
+        let (mut lines, mut json) = describe(&catalog);
+        let is_whole = args.verify && catalog.damage.is_empty();
         lines.extend(is_whole.then(|| "all files are whole".to_owned()));
         json["verified"] = is_whole.into();
         let mut text = lines.join("\n");
@@ -220,8 +223,8 @@ impl<B: Backend> Session<'_, B> {
         if is_url(&dir) {
             return Err(Failure::new("a database needs a local directory", "--workdir", "name a directory"));
         }
-        let (dir, place) =
-            (crate::store::db::text_of(&dir)?, Place::open(&args.from, args.key.encryption_key.as_deref())?);
+        let dir = crate::store::db::text_of(&dir)?;
+        let place = Place::open(&args.from, args.key.encryption_key.as_deref())?;
         let fail = |error: Error| place.fail(&error);
         if args.at.is_none() && !place.archive.exists().map_err(fail)? {
             return self.restore_checkpoint(&place.location, &args.from, dir);
@@ -261,7 +264,8 @@ impl<B: Backend> Session<'_, B> {
         };
         // Only empty directories are left there, and they do no harm.
         let _ = std::fs::remove_dir_all(Path::new(dir).join(STAGING_DIR));
-        let (base, count) = (date(restored.base_unix_ms), output::plural(restored.changes, "later change"));
+        let base = date(restored.base_unix_ms);
+        let count = output::plural(restored.changes, "later change");
         let moment = json!({"unix_ms": at, "date": exact_date(at), "changes": restored.changes});
         let mut text = format!("restored the backup of {base}, and {count} up to {}", exact_date(at));
         if !restored.host.is_empty() {

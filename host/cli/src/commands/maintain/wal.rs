@@ -117,7 +117,9 @@ impl<B: Backend> Session<'_, B> {
             None => each_line(&mut io::stdin().lock(), |line| appender.append(line).map_err(fail)),
         };
         // Close and sync even after an error, so that the records appended so far are durable.
-        let (records, first, last) = (appender.records, appender.first, appender.last);
+        let records = appender.records;
+        let first = appender.first;
+        let last = appender.last;
         let closed = log.close().map_err(fail);
         done.and(closed.map(|_| ())).map_err(|mut failure| {
             let were = if records == 1 { "was" } else { "were" };
@@ -219,7 +221,8 @@ fn no_segments(log: &WalDir) -> Failure {
 
 /// Returns the file system, after checking that the log directory exists.
 fn listed(log: &WalDir) -> Result<StdFs> {
-    let (fs, dir) = (StdFs::new(), text_of(&log.dir)?);
+    let fs = StdFs::new();
+    let dir = text_of(&log.dir)?;
     match fs.list(dir) {
         Ok(_) => Ok(fs),
         Err(e) => Err(failure(dir, &Error::io("list", dir, e))),

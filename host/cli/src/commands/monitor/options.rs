@@ -116,7 +116,8 @@ fn doc(field: &OptionField) -> String {
 }
 
 fn as_json(field: &OptionField, options: &Options) -> Json {
-    let (value, default) = (field.value(options), field.default_value());
+    let value = field.value(options);
+    let default = field.default_value();
     json!({
         "name": field.name,
         "group": field.group,
@@ -151,7 +152,8 @@ fn unquoted(value: &str) -> String {
 }
 
 fn print_field(out: &mut dyn Write, field: &OptionField, options: &Options) -> io::Result<()> {
-    let (value, default) = (field.value(options), field.default_value());
+    let value = field.value(options);
+    let default = field.default_value();
     let mut notes = Vec::new();
     match value == default {
         true => notes.push("default".to_string()),
@@ -216,7 +218,8 @@ mod tests {
     use crate::store::db::Files;
 
     fn nokv(args: &[&str]) -> (Exit, String, String) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let args = std::iter::once("nokv").chain(args.iter().copied()).map(OsString::from);
         let exit = run(&Files, args, &mut out, &mut err, false);
         let text = |bytes| String::from_utf8(bytes).expect("text");
@@ -302,7 +305,8 @@ mod tests {
         use std::os::unix::ffi::OsStringExt;
         let args = ["nokv", "options", "--toml", "--workdir"].map(OsString::from);
         let args = args.into_iter().chain([OsString::from_vec(vec![b'd', 0xff])]);
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         assert_eq!(run(&Files, args, &mut out, &mut err, false), Exit::Error);
         assert!(out.is_empty() && err.starts_with(b"nokv: the name is not UTF-8: "));
     }

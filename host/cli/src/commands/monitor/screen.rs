@@ -194,7 +194,8 @@ impl Screen {
         let line = |cell: &dyn Fn(&Column) -> String| {
             let mut line = String::new();
             for column in columns {
-                let (text, width) = (cell(column), column.width);
+                let text = cell(column);
+                let width = column.width;
                 line.push_str("  ");
                 line.push_str(&if column.is_text {
                     format!("{text:width$}")

@@ -118,7 +118,8 @@ impl<'a> Client<'a> {
     }
 
     fn exchange(&mut self, command: &[&[u8]]) -> io::Result<Reply> {
-        let (mut request, mut line) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut line = Vec::new();
         push_command(&mut request, command);
         self.stream.get_mut().write_all(&request)?;
         if (&mut self.stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? == 0 {

@@ -84,7 +84,8 @@ fn file_name(command: &Command) -> String {
 
 /// Title, name and synopsis.
 fn start(command: &Command) -> io::Result<Vec<u8>> {
-    let (name, source) = (file_name(command), concat!("nokv ", env!("CARGO_PKG_VERSION")));
+    let name = file_name(command);
+    let source = concat!("nokv ", env!("CARGO_PKG_VERSION"));
     let about = command.get_about().map_or_else(String::new, ToString::to_string);
     let mut page = Vec::new();
     Roff::new()

@@ -9,7 +9,8 @@ fn area() -> Option<(usize, usize)> {
     let stat = String::from_utf8_lossy(&stat);
     // The second field is the program's name in parentheses, which may contain anything.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(48 - 3).map(str::parse::<usize>);
-    let (start, end) = (fields.next()?.ok()?, fields.next()?.ok()?);
+    let start = fields.next()?.ok()?;
+    let end = fields.next()?.ok()?;
     (start != 0).then_some((start, end.checked_sub(start)?))
 }
 

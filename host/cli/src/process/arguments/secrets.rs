@@ -56,7 +56,8 @@ fn mask_url(text: &mut [u8]) {
 
 /// Replaces each byte of a secret by `*`. Zero bytes separate the arguments, and stay.
 pub(super) fn mask(command_line: &mut [u8]) {
-    let (mut secret, mut needs_value) = (Secret::None, false);
+    let mut secret = Secret::None;
+    let mut needs_value = false;
     for arg in command_line.split_mut(|byte| *byte == 0) {
         // The first value of a setting may start with `--`. Further ones follow up to the next flag.
         if std::mem::take(&mut needs_value) || !arg.starts_with(b"--") {

@@ -134,7 +134,8 @@ mod tests {
         let relay = Relay::start(writer).expect("a thread");
         let sent = 4 * QUEUE_BYTES_MAX / 1000;
         (0..sent).for_each(|number| relay.send(format!("{number:0999}\n").as_bytes()));
-        let (mut seen, mut last) = (0, None);
+        let mut seen = 0;
+        let mut last = None;
         let mut lines = BufReader::new(reader).lines();
         while seen < sent {
             let line = lines.next().expect("a line").expect("text");
@@ -145,7 +146,8 @@ mod tests {
             }
             let number = line.parse::<usize>().ok();
             assert!(line.len() == 999 && number > last, "{line}");
-            (seen, last) = (seen + 1, number);
+            seen += 1;
+            last = number;
         }
         assert!(seen == sent && last < Some(sent - 1), "{seen} {last:?}");
     }

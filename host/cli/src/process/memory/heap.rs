@@ -65,14 +65,18 @@ mod allocator {
     /// Trimmed pages must be faulted in again, so a busy process trims only above half of its budget, and after it has grown
     /// by a sixteenth of that. It trims once more when it becomes quiet.
     fn watch(budget_bytes: u64) {
-        let (mut faults, mut lowest, mut quiet) = (0, 0, QUIET_CHECKS);
+        let mut faults = 0;
+        let mut lowest = 0;
+        let mut quiet = QUIET_CHECKS;
         loop {
             std::thread::sleep(CHECK_EVERY);
             quiet = quiet.saturating_add(1);
             let mut is_due = quiet == QUIET_CHECKS;
             if glibc::page_faults() >= faults + FAULTS_MIN {
                 let Some(heap) = heap_bytes() else { return };
-                (faults, lowest, quiet) = (glibc::page_faults(), heap.min(lowest), 0);
+                faults = glibc::page_faults();
+                lowest = heap.min(lowest);
+                quiet = 0;
                 is_due = heap > (budget_bytes / 2).max(lowest + budget_bytes / 16);
             }
             if is_due {

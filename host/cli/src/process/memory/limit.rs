@@ -17,7 +17,8 @@ pub(super) fn of_cgroup(root: &Path) -> Option<u64> {
     // Unrelated mount points need not be UTF-8.
     let read =
         |name| std::fs::read(root.join(name)).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    let (groups, mounts) = (read("proc/self/cgroup")?, read("proc/self/mountinfo")?);
+    let groups = read("proc/self/cgroup")?;
+    let mounts = read("proc/self/mountinfo")?;
     mounts
         .lines()
         .filter_map(|mount| of_mount(root, mount, &groups))
@@ -44,7 +45,8 @@ fn of_mount(root: &Path, mount: &str, groups: &str) -> Option<u64> {
         (if is_v2 { controllers.is_empty() } else { has_memory(controllers) }).then_some(path)
     })?;
     let mut fields = mount.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
-    let (mounted, mount_point) = (fields.next()?, fields.next()?);
+    let mounted = fields.next()?;
+    let mount_point = fields.next()?;
     // A container may see only its own subtree of the hierarchy.
     let below = Path::new(path).strip_prefix(mounted).ok().filter(|below| !below.starts_with(".."))?;
     let top = root.join(mount_point.trim_start_matches('/'));

@@ -178,8 +178,10 @@ impl Parts {
 
     fn engine(self, options: &Options, explicit: BTreeSet<String>, memtable_bytes_min: u64) -> Self {
         let given = |name: &str, value: u64| explicit.contains(name).then_some(value);
-        let (size, count) = (options.mem_table_bytes as u64, options.sealed_mem_tables_max as u64 + 1);
-        let (block, bloom) = (options.block_cache_bytes as u64, options.bloom_cache_bytes as u64);
+        let size = options.mem_table_bytes as u64;
+        let count = options.sealed_mem_tables_max as u64 + 1;
+        let block = options.block_cache_bytes as u64;
+        let bloom = options.bloom_cache_bytes as u64;
         let mut parts = self
             .with(Part::Memtables, 2 * memtable_bytes_min, 0, None)
             .with(Part::BlockCache, 8 * MIB, block, given("block_cache_bytes", block))
@@ -216,7 +218,8 @@ impl Parts {
     pub(crate) fn divide(self, budget: Budget) -> Result<Shares> {
         let total = budget.bytes(BASE_BYTES + self.least, self.default_bytes())?;
         if total < self.min() {
-            let (budget, needed) = (show(total / MIB * MIB), show(self.min()));
+            let budget = show(total / MIB * MIB);
+            let needed = show(self.min());
             tracing::warn!(
                 target: LOG_TARGET,
                 budget,
@@ -229,7 +232,8 @@ impl Parts {
             let ranges = self.ranges.iter().filter(|(part, _)| is_engine(part) == of_engine);
             sum(ranges.map(|(_, range)| range.default - range.min))
         };
-        let (engine_wants, buffers_want) = (wanted(true), wanted(false));
+        let engine_wants = wanted(true);
+        let buffers_want = wanted(false);
         let spare = total.saturating_sub(self.min());
         let engine = engine_wants.min((spare / 2).max(spare.saturating_sub(buffers_want)));
         let buffers = buffers_want.min(spare - engine);

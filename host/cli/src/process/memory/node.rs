@@ -21,7 +21,8 @@ impl Parts {
         // A request is held twice: as it arrived, and decoded.
         let requests = |bytes: usize| (bytes as u64).saturating_mul(2);
         let connections = |count: usize| (count as u64).saturating_mul(CONNECTION_BYTES as u64);
-        let (bytes, count) = (options.client_bytes.map(requests), options.max_clients.map(connections));
+        let bytes = options.client_bytes.map(requests);
+        let count = options.max_clients.map(connections);
         let mut database = options.database.clone();
         database.mem_table_bytes = database.mem_table_bytes.max(MEM_TABLE_BYTES_MIN);
         self.engine(&database, explicit, MEM_TABLE_BYTES_MIN as u64)

@@ -298,7 +298,8 @@ impl<R: BufRead> Reader<R> {
             let what = format!("the column names are longer than {} MiB", NAMES_BYTES_MAX >> 20);
             return Err(ReadError::new(line, what, "shorten them, or check --format"));
         }
-        let (mut names, mut seen) = (Vec::with_capacity(self.cells), HashSet::new());
+        let mut names = Vec::with_capacity(self.cells);
+        let mut seen = HashSet::new();
         for at in 0..self.cells {
             let Ok(name) = std::str::from_utf8(self.cell(at).trim_ascii()) else {
                 return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));

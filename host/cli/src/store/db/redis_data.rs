@@ -79,7 +79,8 @@ pub(super) fn check(db: &Db, report: Report<'_>) -> nokv_db::Result<Option<Summa
 
 /// Adds the repair of the Redis data to `report`, and performs it if `apply`. The engine's files must be sound.
 pub(super) fn add_repair(dir: &str, apply: bool, report: &mut RepairReport) -> nokv_db::Result<()> {
-    let (mut listed, db) = (Listed::default(), open_read_only(dir)?);
+    let mut listed = Listed::default();
+    let db = open_read_only(dir)?;
     let is_pending = db.engine().repair_losses()?.is_some();
     if !(apply && is_pending) {
         (listed, _) = Listed::of(false, |report| check(&db, report))?;

@@ -134,7 +134,8 @@ impl Store for FileStore {
     }
 
     fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
-        let (mut batch, has_redis) = (WriteBatch::new(), self.db.cf(FAMILY_ELEMENTS).is_some());
+        let mut batch = WriteBatch::new();
+        let has_redis = self.db.cf(FAMILY_ELEMENTS).is_some();
         for (key, value) in pairs {
             let old = if has_redis {
                 self.db.measure(CfId::DEFAULT, key).map_err(|e| self.fail(&e))?
@@ -284,7 +285,8 @@ impl Store for FileStore {
         let tables: Vec<Json> = state
             .tables()
             .map(|(level, ingest, meta)| {
-                let (first, last) = (&meta.props.smallest, &meta.props.largest);
+                let first = &meta.props.smallest;
+                let last = &meta.props.largest;
                 json!({
                     "level": level,
                     "ingest": ingest,
@@ -352,7 +354,8 @@ impl Store for FileStore {
         let segments = self.db.engine().value_log().segments();
         watch(progress, before.0, measure, || self.db.compact()).map_err(fail)?;
         self.db.wait_idle().map_err(fail)?;
-        let (after, left) = (size(), self.db.engine().value_log().segments());
+        let after = size();
+        let left = self.db.engine().value_log().segments();
         let collected =
             segments.iter().filter(|old| left.iter().all(|segment| segment.id() != old.id())).count();
         Ok(json!({
@@ -442,7 +445,8 @@ impl FileStore {
 
     /// Returns an iterator over the keys of `lower..upper`, positioned at the first.
     fn rows(&self, cf: CfId, lower: &[u8], upper: &[u8]) -> nokv_db::Result<Iter<StdFs, BuiltinIndex>> {
-        let (lower, upper) = (Some(lower.to_vec()), Some(upper.to_vec()));
+        let lower = Some(lower.to_vec());
+        let upper = Some(upper.to_vec());
         let mut iter =
             self.db.iter(IterOptions { cf, lower, upper, key_only: true, ..IterOptions::default() })?;
         iter.rewind()?;

@@ -89,7 +89,8 @@ impl Reader<'_> {
             Token::ObjectBegin | Token::ListBegin => {
                 self.depth += 1;
                 if self.depth > self.heap.json.get(Setting::DecodeDepth).min(DEPTH_MAX) {
-                    let (depth, place) = (self.depth, self.at);
+                    let depth = self.depth;
+                    let place = self.at;
                     let message =
                         format!("Found too many nested data structures ({depth}) at character {place}");
                     return Err(message.into());

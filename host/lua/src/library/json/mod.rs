@@ -49,7 +49,8 @@ fn refused(value: Value, why: &str) -> Error {
 
 fn value(of: Value, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
     out.reserve(0)?;
-    let (heap, into) = (out.heap, &mut out.bytes);
+    let heap = out.heap;
+    let into = &mut out.bytes;
     match of {
         Value::Nil | Value::Null => into.extend_from_slice(b"null"),
         Value::Bool(is) => into.extend_from_slice(if is { b"true" } else { b"false" }),
@@ -80,7 +81,9 @@ fn list_len(heap: &Heap, table: TableId) -> Result<Option<usize>, Error> {
     if heap.event(Value::Table(table), Event::JsonArray).is_some_and(Value::is_true) {
         return Ok(Some(heap.len(table)));
     }
-    let (mut key, mut items, mut max) = (Value::Nil, 0usize, 0);
+    let mut key = Value::Nil;
+    let mut items = 0usize;
+    let mut max = 0;
     while let Some((next, _)) = heap.next(table, key)
         && !next.is_nil()
     {
@@ -92,10 +95,12 @@ fn list_len(heap: &Heap, table: TableId) -> Result<Option<usize>, Error> {
             }
             _ => return Ok(None),
         }
-        (key, items) = (next, items + 1);
+        key = next;
+        items += 1;
     }
     let max = usize::try_from(max).unwrap_or(0);
-    let (ratio, safe) = (heap.json.get(Setting::SparseRatio), heap.json.get(Setting::SparseSafe));
+    let ratio = heap.json.get(Setting::SparseRatio);
+    let safe = heap.json.get(Setting::SparseSafe);
     if ratio > 0 && max > safe && max > items.saturating_mul(ratio) {
         return if heap.json.is_on(Setting::ConvertsSparse) {
             Ok(None)

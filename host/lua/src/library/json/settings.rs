@@ -90,7 +90,8 @@ fn choice(args: &mut Args<'_>, at: usize, setting: Setting, names: &[&str]) -> R
 
 /// `(settings, name, ...)`: calls a function of `cjson` with the settings that a table holds. An empty one holds the defaults.
 pub(in crate::library) fn call_with_settings(args: &mut Args<'_>) -> Result<(), Error> {
-    let (table, name) = (args.table(0)?, args.text(1)?);
+    let table = args.table(0)?;
+    let name = args.text(1)?;
     let (name, function) =
         FUNCTIONS.iter().find(|(known, _)| *known.as_bytes() == *name).ok_or("no such function")?;
     let key = |at: usize| Value::Number(at as f64 + 1.0);
@@ -100,7 +101,9 @@ pub(in crate::library) fn call_with_settings(args: &mut Args<'_>) -> Result<(), 
             args.heap.json.0[at] = number as usize;
         }
     }
-    (args.from, args.count, args.name) = (args.from + 2, args.count - 2, name);
+    args.from += 2;
+    args.count -= 2;
+    args.name = name;
     let result = function(args);
     for (at, number) in std::mem::replace(&mut args.heap.json, global).0.into_iter().enumerate() {
         args.heap.set(table, key(at), Value::Number(number as f64));

@@ -51,7 +51,9 @@ pub fn restore_condition() -> Condition {
 impl Survey {
     /// What the lagging voters or learners of a store have yet to receive, as the end of a sentence.
     pub(super) fn progress_of(&self, store: &StoreView, votes: bool) -> String {
-        let (mut snapshots, mut snapshot_bytes, mut log_bytes) = (0_u64, 0_u64, 0_u64);
+        let mut snapshots = 0_u64;
+        let mut snapshot_bytes = 0_u64;
+        let mut log_bytes = 0_u64;
         for view in &self.regions {
             let own = view.replica_on(store.id());
             if let Some(replica) =
@@ -118,7 +120,8 @@ impl Survey {
         if let Some(free) =
             store.free_bytes.filter(|_| store.is_low_on_space() && store.sick < Sickness::Full)
         {
-            let (free, reserve) = (size(free), size(store.reserve_bytes));
+            let free = size(free);
+            let reserve = size(store.reserve_bytes);
             let cause = format!("{node} is low on disk space: {free} free, and full below {reserve}");
             all.push(Condition::new("disk_space", Severity::Warning, cause, FREE_SPACE));
         }

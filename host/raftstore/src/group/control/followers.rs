@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_silent_follower_is_reported_by_the_next_leader_until_it_is_forgotten() {
-        let (mut followers, at) = (Followers::default(), |ms: u64| ms << COUNTER_BITS);
+        let mut followers = Followers::default();
+        let at = |ms: u64| ms << COUNTER_BITS;
         for (follower, ms) in [(7, 1000), (8, 1000), (8, 1400)] {
             followers.report(
                 &Hold { at: at(ms), follower, lag_ms_max: 500, purpose: 0 },

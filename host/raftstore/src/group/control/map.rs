@@ -140,7 +140,8 @@ pub fn locate(data: &dyn Data, key: &[u8]) -> Result<Option<Region>> {
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.
 pub fn update_map(from: &StoreInfo, led: &[Region], data: &dyn Data, ops: &mut Vec<u8>) -> Result<()> {
-    let (key, row) = (store_key(from.id), from.encode_to_vec());
+    let key = store_key(from.id);
+    let row = from.encode_to_vec();
     if data.plain(&key)?.as_ref() != Some(&row) {
         put(ops, &key, &row);
     }

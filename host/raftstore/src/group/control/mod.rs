@@ -256,7 +256,8 @@ impl Control {
         self.scheduler.on_store_heartbeat(from, heartbeat, ctx.now.mono_ms);
         if is_own && (!heartbeat.brief || self.scheduler.has_recent_change(ctx.now.mono_ms)) {
             let stores = map::stores(ctx.data)?;
-            let (states, replicas) = (map::states(ctx.data)?, map::replicas(ctx.data)?);
+            let states = map::states(ctx.data)?;
+            let replicas = map::replicas(ctx.data)?;
             self.scheduler.replace_after_ms =
                 settings::get(crate::settings::Setting::ReplaceAfter, ctx.data)?;
             self.scheduler.schedule(&stores, &states, ctx, replicas);
@@ -297,7 +298,8 @@ impl Control {
         let status = match command {
             Command::Overview(_) if self.scheduler.is_warming_up(now_ms) => AdminStatus::Pending,
             Command::Overview(_) => {
-                let (stores, replicas) = (map::stores(ctx.data)?, map::replicas(ctx.data)?);
+                let stores = map::stores(ctx.data)?;
+                let replicas = map::replicas(ctx.data)?;
                 let states = map::states(ctx.data)?;
                 let overview = self.scheduler.overview(stores, &states, now_ms);
                 let overview = v1::OverviewAnswer {

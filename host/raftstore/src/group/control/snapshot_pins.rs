@@ -67,7 +67,8 @@ fn lease_ms(history_ms: u64) -> u64 {
 
 /// Creates or renews the pin for the snapshot at timestamp `at`. `now` is the current timestamp.
 pub fn pin(at: u64, now: u64, history_ms: u64, ops: &mut Vec<u8>) -> Held {
-    let (at_ms, now_ms) = (unix_ms(at), unix_ms(now));
+    let at_ms = unix_ms(at);
+    let now_ms = unix_ms(now);
     let step_ms = (history_ms / 4).max(1);
     if (step_ms..SNAPSHOT_PIN_MS_MAX).contains(&now_ms.saturating_sub(at_ms)) {
         let shared = (at_ms - at_ms % step_ms) << COUNTER_BITS;
@@ -96,7 +97,8 @@ pub fn safe_point(now: u64, history_ms: u64, ctx: &StoreContext<'_>, ops: &mut V
         let (Ok(at), Ok(until)) = (key[PINS.len()..].try_into(), row.try_into()) else {
             return Err(Error::corrupt("control region", 0, "a snapshot pin"));
         };
-        let (until, until_max) = (u64::from_le_bytes(until), unix_ms(now) + lease_ms(history_ms));
+        let until = u64::from_le_bytes(until);
+        let until_max = unix_ms(now) + lease_ms(history_ms);
         if history_ms < ctx.history_ms && until > until_max {
             put(ops, &key, &until_max.to_le_bytes());
         }

@@ -160,7 +160,8 @@ impl Oracle {
         (count, above): (u32, u64),
     ) -> std::result::Result<Option<TimeRange>, u64> {
         let has_passed = count == 0 && (1..=self.last).contains(&above);
-        let (count, time_ms) = (count.clamp(1, COUNT_MAX), self.time_ms(now));
+        let count = count.clamp(1, COUNT_MAX);
+        let time_ms = self.time_ms(now);
         let time = time_ms << COUNTER_BITS;
         let arrived = self.waiting.remove(&ticket).map_or(time, |waiter| waiter.arrived);
         let highest = self.last.max(time + (BOUND_MS << COUNTER_BITS));
@@ -213,7 +214,8 @@ impl Oracle {
     /// Appends the writes that reserve the next timestamp window to `ops`, if a renewal is due. The caller must pass
     /// the wall time of the majority of stores in `now.unix_ms`.
     pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
-        let (time_ms, old) = (self.time_ms(now), self.window);
+        let time_ms = self.time_ms(now);
+        let old = self.window;
         let clock_offset_ms = self.offset(time_ms, now.unix_ms);
         if let Some(since_ms) = self.proposed_ms.take_if(|_| self.proposed.is_none()) {
             self.commit_ms = [self.commit_ms[1], time_ms.saturating_sub(since_ms)];
@@ -252,12 +254,15 @@ impl Oracle {
             TimeWindow { limit, bound, term: self.term, time_ms, wall_ms: now.unix_ms, clock_offset_ms };
         put(ops, WINDOW, &window.encode_to_vec());
         put(ops, BOUND, &bound.to_le_bytes());
-        (self.proposed, self.is_used, self.is_exhausted) = (Some(window), false, false);
+        self.proposed = Some(window);
+        self.is_used = false;
+        self.is_exhausted = false;
     }
 
     /// The clock offset to store in the next window.
     fn offset(&mut self, time_ms: u64, wall_ms: u64) -> i64 {
-        let (offset, measured) = (self.window.clock_offset_ms, wall_ms.wrapping_sub(time_ms).cast_signed());
+        let offset = self.window.clock_offset_ms;
+        let measured = wall_ms.wrapping_sub(time_ms).cast_signed();
         let may_change =
             Feature::ClockOffset.is_in(self.cluster_version) && !planted::is(Bug::ClockCorrectionsAreIgnored);
         if !may_change || measured.abs_diff(offset) < OFFSET_ERROR_MS {
@@ -276,7 +281,9 @@ impl Oracle {
         if let Some(proposed) = self.proposed
             && last_window(data)? == proposed
         {
-            (self.window, self.proposed, self.is_exhausted) = (proposed, None, false);
+            self.window = proposed;
+            self.proposed = None;
+            self.is_exhausted = false;
         }
         Ok(())
     }

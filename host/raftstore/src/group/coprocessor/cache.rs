@@ -102,7 +102,8 @@ struct Locks {
 impl Locks {
     /// Records whether `key` is locked. Returns false if the set has become too large.
     fn set(&mut self, key: &[u8], is_locked: bool) -> bool {
-        let (mut bytes, size) = (self.reservation.bytes, LOCK_BYTES + key.len());
+        let mut bytes = self.reservation.bytes;
+        let size = LOCK_BYTES + key.len();
         if is_locked && self.keys.insert(Bytes::copy_from_slice(key)) {
             bytes += size;
         } else if !is_locked && self.keys.remove(key) {
@@ -141,7 +142,9 @@ impl LeaderCache {
 
     /// Forgets the locks and the indexes.
     pub(crate) fn clear(&mut self) {
-        (self.locks, self.locks_retry_ms, self.locks_attempts) = (None, 0, 0);
+        self.locks = None;
+        self.locks_retry_ms = 0;
+        self.locks_attempts = 0;
         self.indexes.clear();
         self.dead = DeadRanges::default();
     }
@@ -208,7 +211,8 @@ impl LeaderCache {
         let mut locks = Locks { keys: BTreeSet::new(), reservation: self.memory.reservation() };
         let mut all = page.found.iter().map(|lock| (&lock.key, true)).chain(overlay.locks());
         if page.next.is_none() && all.all(|(key, is_locked)| locks.set(key, is_locked)) {
-            (self.locks, self.locks_attempts) = (Some(locks), 0);
+            self.locks = Some(locks);
+            self.locks_attempts = 0;
         }
         Ok(())
     }
@@ -266,7 +270,8 @@ mod tests {
 
     #[test]
     fn indexes_do_not_overlap_and_release_their_memory_when_idle() {
-        let (mut cache, memory) = (LeaderCache::default(), CacheMemory::default());
+        let mut cache = LeaderCache::default();
+        let memory = CacheMemory::default();
         cache.share(&memory);
         assert!(cache.open((b"c", b"e")).is_some() && cache.open((b"e", b"f")).is_some());
         for (start, end) in [(b"a", b"d"), (b"c", b"d"), (b"d", b"e"), (b"a", b"z")] {

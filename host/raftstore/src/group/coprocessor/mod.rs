@@ -185,7 +185,8 @@ impl Group {
         let Some(evaluator) = ctx.evaluator.filter(|_| Feature::Coprocessor.is_in(ctx.level)) else {
             return declined();
         };
-        let (room, run_at) = (self.room(ctx), run_at.max(run.start));
+        let room = self.room(ctx);
+        let run_at = run_at.max(run.start);
         // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at the
         // newest one can then still commit at its start timestamp + 1.
         let known = self.timestamps.max_issued_ts().saturating_sub(1).max(run_at);
@@ -265,7 +266,8 @@ impl Group {
             return Ok(super::leases::refusal(range, false));
         }
         self.prepare_counters(replaced, unread.iter(), ctx)?;
-        let (index, data) = (self.next_index(), ctx.data);
+        let index = self.next_index();
+        let data = ctx.data;
         let rows = &mut Evaluation {
             overlay: &mut self.leader.overlay,
             data,

@@ -47,7 +47,8 @@ impl ColdRanges {
 
     /// Reads the rows that one request would add to these indexes, which brings them into the caches.
     pub(crate) fn read(&self, applied: &dyn Applied) -> nokv_db::Result<()> {
-        let (mut budget, mut seen) = (BUILD_BYTES, BTreeSet::new());
+        let mut budget = BUILD_BYTES;
+        let mut seen = BTreeSet::new();
         for (from, end) in self.0.iter().filter(|range| seen.insert(*range)) {
             if budget == 0 {
                 break;
@@ -98,7 +99,8 @@ impl RangeIndex {
     }
 
     fn abandon(&mut self) {
-        (self.rows, self.progress) = (SortedRows::default(), Progress::Abandoned);
+        self.rows = SortedRows::default();
+        self.progress = Progress::Abandoned;
         self.reserve();
     }
 
@@ -132,7 +134,9 @@ impl RangeIndex {
         if *budget == 0 {
             return Ok(());
         }
-        let (from, end, mut next) = (from.clone(), self.end.clone(), None);
+        let from = from.clone();
+        let end = self.end.clone();
+        let mut next = None;
         let read = applied.values((&from, &end), false, &mut |key, version| {
             if *budget == 0 {
                 next = Some(key);

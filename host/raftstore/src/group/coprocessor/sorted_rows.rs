@@ -50,7 +50,8 @@ impl Block {
 
     fn insert(&mut self, entry: usize, (key, value): Row<'_>) {
         let value = value.filter(|value| value.len() <= VALUE_BYTES_MAX);
-        let (start, before) = (self.start(entry), self.bytes.len());
+        let start = self.start(entry);
+        let before = self.bytes.len();
         self.bytes.push(value.map_or(NO_VALUE, |value| value.len() as u8));
         self.bytes.extend_from_slice(value.unwrap_or_default());
         self.bytes.extend_from_slice(key);
@@ -170,7 +171,8 @@ impl SortedRows {
 
     /// The rows whose keys are in `range`.
     pub(super) fn range(&self, range: Range<&[u8]>) -> impl DoubleEndedIterator<Item = Row<'_>> + use<'_> {
-        let ((first, from, _), (last, to, _)) = (self.search(range.start), self.search(range.end));
+        let (first, from, _) = self.search(range.start);
+        let (last, to, _) = self.search(range.end);
         (first..self.blocks.len().min(last + 1)).flat_map(move |at| {
             let block = &self.blocks[at];
             let entries =
@@ -194,7 +196,8 @@ mod tests {
             (state >> 33) % limit
         };
         let key_of = |n: u64| n.to_string().repeat(if n.is_multiple_of(97) { 3000 } else { 20 }).into_bytes();
-        let (mut rows, mut model) = (SortedRows::default(), BTreeMap::new());
+        let mut rows = SortedRows::default();
+        let mut model = BTreeMap::new();
         for step in 0..6000 {
             let key = key_of(below(600));
             if below(6000) > step {
@@ -206,7 +209,8 @@ mod tests {
                 model.remove(&key);
             }
             let (a, b) = (key_of(below(600)), key_of(below(600)));
-            let (start, end) = (a.as_slice().min(&b), a.as_slice().max(&b));
+            let start = a.as_slice().min(&b);
+            let end = a.as_slice().max(&b);
             let rank = model.range(..start.to_vec()).count();
             assert_eq!(rows.rank(start), (rank as u64, model.contains_key(start)));
             assert_eq!(rows.key_at(rank as u64), model.keys().nth(rank).map(Vec::as_slice));

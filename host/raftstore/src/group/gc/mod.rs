@@ -141,7 +141,8 @@ impl Group {
         self.propose_change();
         let gc_progress = (Feature::ReplicatedGcProgress.is_in(ctx.level) && self.gc.seen > 0)
             .then_some(GcProgress { seen: self.gc.seen, expires_at: self.gc.expires_at });
-        let (state, collected_bytes) = (self.applied.state(), self.gc.bytes_to_report());
+        let state = self.applied.state();
+        let collected_bytes = self.gc.bytes_to_report();
         let garbage_samples = if collected_bytes > 0 { self.gc.sampler.keys.clone() } else { Vec::new() };
         if (from > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
             && self.propose_region_step(&RegionStep {
@@ -207,7 +208,8 @@ impl Group {
             return Ok(None);
         };
         let index = self.next_index();
-        let (overlay, ops) = (&mut self.leader.overlay, &mut Vec::new());
+        let overlay = &mut self.leader.overlay;
+        let ops = &mut Vec::new();
         let rows = Evaluation { overlay, data: ctx.data, ops, index, reply: Default::default() };
         Ok(rows.outcome(first, start)?.is_none().then_some(Why::RolledBack(true)))
     }
@@ -215,7 +217,8 @@ impl Group {
     /// Reports this leader's region if it holds nothing that was deleted or overwritten up to the timestamp `up_to`, and
     /// no older snapshot of it is on its way. Status records count too, because they hold replies.
     pub(crate) fn collected_up_to(&self, up_to: u64) -> Option<CollectedRegion> {
-        let (Bounds { versions, outcomes }, index) = (self.gc.collected, self.applied.index());
+        let Bounds { versions, outcomes } = self.gc.collected;
+        let index = self.applied.index();
         let is_collected = (versions.min(outcomes) > up_to || !self.gc.was_written_above(outcomes))
             && self.gc.deletes_index <= index
             && self.state().tombstones.iter().all(|tombstone| tombstone.commit > up_to);
@@ -280,12 +283,14 @@ impl Group {
         let expired_keys = std::mem::take(&mut pass.findings.expired_keys);
         self.load_spaces(ctx)?;
         if finished.contains(&CfId::LOCK) {
-            (self.gc.settled, self.gc.locks) = (pass.oldest_lock, std::mem::take(&mut pass.locks));
+            self.gc.settled = pass.oldest_lock;
+            self.gc.locks = std::mem::take(&mut pass.locks);
         }
         if finished.contains(&CfId::DEFAULT) {
             self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != u64::MAX);
             self.gc.expiring = std::mem::take(&mut pass.findings.expiring);
-            (self.gc.seen, self.gc.seen_seq) = (pass.oldest_lock, pass.findings.seqs.next);
+            self.gc.seen = pass.oldest_lock;
+            self.gc.seen_seq = pass.findings.seqs.next;
         }
         let bytes_by_key = std::mem::take(&mut pass.findings.bytes_by_key);
         if Feature::GcReports.is_in(ctx.level) {
@@ -323,7 +328,8 @@ impl Group {
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
         if let (0, Some(GcProgress { seen, expires_at })) = (self.gc.seen, self.applied.state().gc_progress) {
-            (self.gc.seen, self.gc.expires_at) = (seen, expires_at);
+            self.gc.seen = seen;
+            self.gc.expires_at = expires_at;
             self.gc.expiring = ExpiringKeys::Anywhere;
         }
         let to = Bounds {

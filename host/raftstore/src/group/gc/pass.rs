@@ -76,7 +76,9 @@ impl GcPass {
         (budget, haste): (usize, u32),
         find: impl Fn(&GarbageScan<'_>, &mut Findings) -> Result<Page<(Vec<u8>, u64)>>,
     ) -> Result<GcPage> {
-        let (mut deletes, mut finished, mut cost) = (Vec::new(), Vec::new(), 0);
+        let mut deletes = Vec::new();
+        let mut finished = Vec::new();
+        let mut cost = 0;
         while cost < budget
             && let Some(&family) = self.families.last()
         {

@@ -69,7 +69,8 @@ fn reached(progress: &Progress) -> u64 {
 impl Raft {
     /// Sets the size of the cache, and whether the caller fetches evicted entries.
     pub(crate) fn configure_log(&mut self, cache_bytes: usize, is_retained: bool) {
-        (self.log_bytes_kept, self.node.mut_store().is_retained) = (cache_bytes, is_retained);
+        self.log_bytes_kept = cache_bytes;
+        self.node.mut_store().is_retained = is_retained;
         self.trim(cache_bytes, false);
     }
 

@@ -138,7 +138,8 @@ pub(super) fn check_entries(
 }
 
 fn check_snapshot(at: &raft::Raft<Log>, snapshot: &RaftSnapshot, term: u64) -> Result<(), &'static str> {
-    let (index, committed) = (snapshot.index, at.raft_log.committed);
+    let index = snapshot.index;
+    let committed = at.raft_log.committed;
     if index == 0 || index > NUMBER_MAX || snapshot.term == 0 || snapshot.term > term {
         return Err("the snapshot's term or index is out of range");
     }

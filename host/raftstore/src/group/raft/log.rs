@@ -136,7 +136,8 @@ impl Log {
     pub fn restart(&mut self, before: LogPosition) {
         self.entries.clear();
         self.bytes = 0;
-        (self.terms, self.evicted) = (Terms::new(before), before.index);
+        self.terms = Terms::new(before);
+        self.evicted = before.index;
     }
 
     /// The cached entries in `from..=to` that fit into `bytes_max`. The first is returned regardless of its size.

@@ -104,7 +104,8 @@ mod tests {
     #[test]
     fn a_round_needs_a_majority_of_both_sets_of_voters_and_no_learner() {
         let reached = |voters: &[u64], outgoing: &[u64], rounds: [u64; 6]| {
-            let (voters, voters_outgoing) = (voters.to_vec(), outgoing.to_vec());
+            let voters = voters.to_vec();
+            let voters_outgoing = outgoing.to_vec();
             let members =
                 RaftMembers { voters, voters_outgoing, learners: vec![6], ..RaftMembers::default() };
             let raft = Raft::new(Start { members, ..Start::of_new_group(1, &[], 0) }).expect("a member");

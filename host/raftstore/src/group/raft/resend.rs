@@ -34,13 +34,16 @@ impl Raft {
         let is_short = !message.entries.is_empty()
             && message.entries.iter().map(|entry| entry.data.len()).sum::<usize>() <= PROBE_BYTES_MAX;
         if !is_short && Self::is_append(message) && message.index < self.last_index() && is_probe() {
-            (message.entries, message.context) = (Vec::new(), WITHHELD.into());
+            message.entries = Vec::new();
+            message.context = WITHHELD.into();
         }
     }
 
     /// Passes a validated message to raft-rs.
     pub(super) fn step_checked(&mut self, message: Message) {
-        let (kind, from, index) = (message.get_msg_type(), message.from, message.index);
+        let kind = message.get_msg_type();
+        let from = message.from;
+        let index = message.index;
         let follower = self.node.raft.prs().get(from).filter(|_| self.leads() && message.term == self.term());
         let full_window = follower
             .filter(|progress| kind == MessageType::MsgHeartbeatResponse && progress.ins.full())

@@ -43,7 +43,8 @@ impl Raft {
         if !self.leads() {
             return None;
         }
-        let (first, offers) = (self.first_index(), &self.node.store().offers);
+        let first = self.first_index();
+        let offers = &self.node.store().offers;
         let members = self.node.raft.prs().iter().filter(|(id, progress)| {
             progress.next_idx < first
                 && progress.state != ProgressState::Snapshot

@@ -96,7 +96,8 @@ impl Start {
         if self.id == 0 {
             return bad("the member id is 0");
         }
-        let (members, before) = (&self.members, self.before);
+        let members = &self.members;
+        let before = self.before;
         if *members == RaftMembers::default() {
             if before != LogPosition::default() || !self.entries.is_empty() || self.applied != before {
                 return bad("there is a log, but no members");

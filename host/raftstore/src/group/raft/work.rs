@@ -128,7 +128,8 @@ impl Raft {
         let vote = (hard.term, hard.vote);
         let promises = vote != self.durable;
 
-        let (mut early, mut messages) = (ready.take_messages(), ready.take_persisted_messages());
+        let mut early = ready.take_messages();
+        let mut messages = ready.take_persisted_messages();
         if promises {
             messages.append(&mut early);
         } else {
@@ -194,7 +195,8 @@ impl Raft {
             self.durable = ready.vote;
             self.node.on_persist_ready(ready.number);
             if let Some((index, members)) = ready.snapshot {
-                (self.members, self.committed) = (members, self.committed.max(index));
+                self.members = members;
+                self.committed = self.committed.max(index);
                 self.node.advance_apply_to(index);
             }
             if messages.is_empty() {

@@ -99,7 +99,8 @@ pub(super) fn may_lead(view: &RegionView<'_>, store: &StoreView) -> bool {
 
 /// The peer that should take over from a leader whose store leads far more than its share.
 pub(super) fn relieving_leader(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64> {
-    let (share, leader) = (view.leader_share?, stores.get(&view.leader)?);
+    let share = view.leader_share?;
+    let leader = stores.get(&view.leader)?;
     if leader.led_load <= share / 100 * SHED_PERCENT || 4 * view.load * leader.led < leader.led_load {
         return None;
     }

@@ -130,7 +130,8 @@ impl<'a> Roles<'a> {
 
     /// Removes two voters in one change, unless the caught-up voters would not be a majority of the rest.
     fn remove_pair(&self) -> Option<Action> {
-        let (mut rest, mut removed) = (self.voters.to_vec(), Vec::new());
+        let mut rest = self.voters.to_vec();
+        let mut removed = Vec::new();
         for _ in 0..2 {
             let extra = self.most_dispensable(&rest, false)?;
             rest.retain(|peer| peer.id != extra.id);

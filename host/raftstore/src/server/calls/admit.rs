@@ -44,7 +44,8 @@ impl Batch<'_> {
             // Sending fails only if the store has stopped, which ends the stream.
             self.inputs.send(input);
         }
-        (self.count, self.came) = (0, None);
+        self.count = 0;
+        self.came = None;
     }
 
     /// Awaits `work`, and flushes the batch if that takes a wait.
@@ -67,7 +68,8 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
     mut requests: R,
     stream: mpsc::UnboundedSender<(Reply, Share)>,
 ) -> Result<(), Status> {
-    let (own, backlog) = (Pool::new(limits::STREAM_BYTES_WAITING), Arc::<Backlog>::default());
+    let own = Pool::new(limits::STREAM_BYTES_WAITING);
+    let backlog = Arc::<Backlog>::default();
     let mut recorded = audit::Recorded::default();
     let compare_only = !authorize::covers_all(caller, Level::Write);
     let mut batch = Batch { inputs: &calls.inputs, admitted: Vec::new(), count: 0, came: None };

@@ -64,8 +64,11 @@ impl ReadQueue {
     }
 
     fn start<V: Vfs, I: MemIndex>(&mut self, calls: &Calls<V, I>, permit: Permit, mut share: Share) {
-        let (readers, reads) = (&calls.readers, calls.inputs.reads.clone());
-        let (db, permits, pool) = (calls.db.clone(), readers.permits.clone(), readers.blocking.clone());
+        let readers = &calls.readers;
+        let reads = calls.inputs.reads.clone();
+        let db = calls.db.clone();
+        let permits = readers.permits.clone();
+        let pool = readers.blocking.clone();
         let long_permits = is_long(&permit).then(|| readers.long_permits.clone());
         // Reserve memory quota for the response before the read runs, so that under memory pressure client streams stop
         // starting reads before their responses exceed the limit.

@@ -171,8 +171,8 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
         bytes: usize,
         readers: Readers,
     ) -> Self {
-        let (commands, slots) =
-            (Pool::new(bytes / 4), Pool::new(bytes / limits::CLIENT_BYTES_PER_COPROCESSOR));
+        let commands = Pool::new(bytes / 4);
+        let slots = Pool::new(bytes / limits::CLIENT_BYTES_PER_COPROCESSOR);
         Self { db, inputs, resolver, commands, slots, readers }
     }
 

@@ -119,7 +119,8 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
             .into_iter()
             .partition(|(reply, _)| matches!(reply, Reply::Read(Permit { read: Read::Get(_), .. })));
         while reads.len() >= 2 * CHUNK_READS && self.points.has_room(self.account) {
-            let (db, chunk) = (self.calls.db.clone(), reads.split_off(reads.len() - CHUNK_READS));
+            let db = self.calls.db.clone();
+            let chunk = reads.split_off(reads.len() - CHUNK_READS);
             let reserved = self.account.charge(limits::ANSWER_BYTES);
             let read = async move {
                 let _reserved = reserved;
@@ -200,7 +201,8 @@ fn read_cached<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Option<An
 /// Replaces the reads that hit memory by their answers. It stops at the limits of one turn, and returns the other reads
 /// as they are.
 fn read_chunk<V: Vfs, I: MemIndex>(db: &Db<V, I>, mut chunk: Replies) -> Replies {
-    let (mut bytes, mut keys) = (0, 0);
+    let mut bytes = 0;
+    let mut keys = 0;
     for (reply, share) in &mut chunk {
         let Reply::Read(permit) = reply else { continue };
         keys += keys_of(permit);

@@ -49,7 +49,8 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
         let raw =
             timeout(2 * self.budget.stall_timeout, RawMessage::next(call, 0)).await.unwrap_or(Ok(None))?;
         let raw = raw.ok_or_else(|| Status::data_loss("the snapshot ended too early"))?;
-        let ((piece, _held), cluster) = (raw.decode::<SnapshotPiece>()?, inputs.cluster());
+        let (piece, _held) = raw.decode::<SnapshotPiece>()?;
+        let cluster = inputs.cluster();
         if piece.cluster != cluster || cluster == 0 {
             return Err(Status::failed_precondition("this node belongs to another cluster"));
         }
@@ -62,7 +63,8 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
     }
 
     fn write(&self, parts: &mut BTreeMap<u64, Part<V>>, piece: &SnapshotPiece) -> nokv_db::Result<()> {
-        let (peer, file) = (piece.to_peer, piece.file);
+        let peer = piece.to_peer;
+        let file = piece.file;
         if parts.get(&peer).is_none_or(|part| part.file != file) {
             // The file is already complete, and the sender is retrying because the last acknowledgements were lost.
             if snapshot::is_here(&self.db, peer, file) {

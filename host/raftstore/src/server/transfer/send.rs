@@ -96,7 +96,8 @@ impl Transfer<'_> {
             Err(status) if status.code() == Code::Unimplemented => return self.in_one_stream(client).await,
             answer => answer?.into_inner(),
         };
-        let (budget, mut is_resuming) = (self.budget, self.progress.is_some());
+        let budget = self.budget;
+        let mut is_resuming = self.progress.is_some();
         // The number of unacknowledged chunks that have been sent on this connection.
         let mut sent = 0;
         loop {

@@ -91,7 +91,8 @@ impl Lane {
     }
 
     pub(super) fn push(&mut self, region: u64, waiter: Waiter) {
-        (self.arrived, self.has_work) = (self.arrived + waiter.commands, true);
+        self.arrived += waiter.commands;
+        self.has_work = true;
         self.queues.entry(region).or_default().waiting.push_back(waiter);
     }
 
@@ -130,7 +131,9 @@ impl Lane {
         if !self.is_due() {
             return programs;
         }
-        (self.arrived, self.has_work, self.last_wave) = (0, false, self.last_wave + 1);
+        self.arrived = 0;
+        self.has_work = false;
+        self.last_wave += 1;
         for (&region, queue) in &mut self.queues {
             while queue.running < self.in_flight_max && !queue.waiting.is_empty() {
                 queue.running += 1;
@@ -148,8 +151,11 @@ impl Lane {
 impl Queue {
     /// Dequeues the batches that fit in one request, at least one, with their code.
     fn take(&mut self) -> (Vec<Waiter>, Vec<Code>) {
-        let (mut count, mut code) = (0, Vec::<Code>::new());
-        let (mut commands, mut bytes, mut numbers) = (0, 0, 0_u32);
+        let mut count = 0;
+        let mut code = Vec::<Code>::new();
+        let mut commands = 0;
+        let mut bytes = 0;
+        let mut numbers = 0_u32;
         for waiter in &self.waiting {
             let is_new = |new: &&Code| !code.iter().any(|known| Arc::ptr_eq(&known.text, &new.text));
             let new: Vec<Code> = waiter.code.iter().filter(is_new).cloned().collect();

@@ -175,9 +175,11 @@ impl<N: Net> Batcher<N> {
         let (sender, receiver) = oneshot::channel();
         let db = (batch.caller.db, batch.caller.spaces[usize::from(batch.caller.db) % SPACES]);
         let Target { region, version, deadline_ms, needs_time, client, .. } = target;
-        let (writes, commands) = (batch.writes, batch.units.len());
+        let writes = batch.writes;
+        let commands = batch.units.len();
         let numbers = u32::try_from(batch.numbers()).unwrap_or(u32::MAX);
-        let (code, encoded) = (std::mem::take(&mut batch.caller.code), units::write_batch(batch, numbers));
+        let code = std::mem::take(&mut batch.caller.code);
+        let encoded = units::write_batch(batch, numbers);
         let waiter = Waiter {
             key,
             version,
@@ -218,7 +220,8 @@ impl<N: Net> Batcher<N> {
     /// call.
     async fn drive(self: Arc<Self>) {
         let mut requests = pin!(FuturesUnordered::new());
-        let (mut reap, mut pace) = (self.timer(REAP_MS), None::<Job>);
+        let mut reap = self.timer(REAP_MS);
+        let mut pace = None::<Job>;
         let is_over =
             |timer: &mut Job, context: &mut Context<'_>| Pin::as_mut(timer).poll(context).is_ready();
         poll_fn(|context| {
@@ -234,7 +237,8 @@ impl<N: Net> Batcher<N> {
                     continue;
                 }
                 pace.take_if(|timer| is_over(timer, context));
-                let (now_ms, mut state) = (self.cluster.net().now_ms(), self.state.lock());
+                let now_ms = self.cluster.net().now_ms();
+                let mut state = self.state.lock();
                 let waves = state.lanes.each_mut().map(|lane| lane.next_wave(now_ms));
                 let starts_pacing = pace.is_none() && state.lanes.iter().any(Lane::is_held_back);
                 state.is_pacing = pace.is_some() || starts_pacing;
@@ -255,7 +259,8 @@ impl<N: Net> Batcher<N> {
 
     /// Fails the batches whose deadline has passed while they were queued. Returns false if the task is to end.
     fn reap(&self) -> bool {
-        let (now_ms, mut state) = (self.cluster.net().now_ms(), self.state.lock());
+        let now_ms = self.cluster.net().now_ms();
+        let mut state = self.state.lock();
         for (region, waiter) in state.lanes.iter_mut().flat_map(|lane| lane.take_late(now_ms)) {
             waiter.answer(Err(self.cluster.queue_timeout(region).into()));
         }
@@ -346,9 +351,10 @@ impl<N: Net> Batcher<N> {
         };
         let cluster =
             self.watched.guard(cluster, waiters.iter().filter_map(|waiter| waiter.client.clone()).collect());
-        let (key, numbers) = (waiters[0].key.clone(), waiters.iter().map(|waiter| waiter.numbers).sum());
-        let (program, needs_time) =
-            (Bytes::from(program), writes || waiters.iter().any(|waiter| waiter.needs_time));
+        let key = waiters[0].key.clone();
+        let numbers = waiters.iter().map(|waiter| waiter.numbers).sum();
+        let program = Bytes::from(program);
+        let needs_time = writes || waiters.iter().any(|waiter| waiter.needs_time);
         let mut reply = None;
         if !needs_time {
             reply = cluster.read_coprocessor(key.clone(), program.clone()).await?;

@@ -98,8 +98,8 @@ impl Backlog {
 
     /// Records a step of the cleanup. Returns a report for the others, if one is due.
     pub(super) fn pay(&self, deleted: usize, lag_ms: u64, now_ms: u64) -> Option<Report> {
-        let (owed, since_ms) =
-            (self.owed().saturating_sub(deleted), self.owed_since_ms.get().unwrap_or(now_ms));
+        let owed = self.owed().saturating_sub(deleted);
+        let since_ms = self.owed_since_ms.get().unwrap_or(now_ms);
         self.owed.set(owed);
         self.owed_since_ms.set((owed > 0).then_some(since_ms));
         let is_unpaid = owed > OWED_MAX || owed > 0 && now_ms > since_ms + DEBT_MS_MAX;

@@ -47,14 +47,16 @@ pub(crate) struct Census {
 impl Census {
     /// Keys were flushed or replaced, so the next `INFO` counts again.
     pub(crate) const fn invalidate(&mut self) {
-        (self.until_ms, self.is_outdated) = (0, true);
+        self.until_ms = 0;
+        self.is_outdated = true;
     }
 
     /// The best known counts.
     pub(super) fn counts(&self) -> Counts {
         let partial = *self.partial.lock();
         std::array::from_fn(|space| {
-            let (last, partial) = (self.counts[space], partial[space]);
+            let last = self.counts[space];
+            let partial = partial[space];
             if !self.is_exact && partial.keys > last.keys { partial } else { last }
         })
     }
@@ -66,14 +68,17 @@ impl Census {
 }
 
 fn count(transaction: &Arc<dyn Transaction>, partial: &Mutex<Counts>) -> Result<Counts> {
-    let (mut counts, now) = (Counts::default(), transaction.snapshot_ms().unwrap_or_default());
+    let mut counts = Counts::default();
+    let now = transaction.snapshot_ms().unwrap_or_default();
     let spaces = transaction.nonempty_spaces()?;
     // A database that waits for its turn must not look empty.
     for space in &spaces {
         partial.lock()[usize::from(*space) % SPACES].keys = 1;
     }
     for space in spaces {
-        let (index, mut count, mut left_ms) = (usize::from(space) % SPACES, KeyCount::default(), 0_u128);
+        let index = usize::from(space) % SPACES;
+        let mut count = KeyCount::default();
+        let mut left_ms = 0_u128;
         let with_mean = |count: KeyCount, left_ms: u128| KeyCount {
             mean_ttl_ms: u64::try_from(left_ms / u128::from(count.expiring.max(1))).unwrap_or(u64::MAX),
             ..count
@@ -115,7 +120,8 @@ impl Task {
             if census.until_ms > started_ms {
                 return Ok(());
             }
-            (census.begun, census.is_outdated) = (census.begun + 1, false);
+            census.begun += 1;
+            census.is_outdated = false;
             census.partial = Arc::default();
             (census.begun, census.partial.clone())
         };
@@ -133,10 +139,11 @@ impl Task {
         let counted =
             async { self.scheduler.worker(false).await?.run(move || count(&transaction, &partial)).await };
         let counts = counted.await.ok_or(Fail::of("ERR the count of keys ended early"))??;
-        let (now_ms, is_small) =
-            (self.router.now_ms(), counts.iter().map(|count| count.keys).sum::<u64>() <= SMALL);
+        let now_ms = self.router.now_ms();
+        let is_small = counts.iter().map(|count| count.keys).sum::<u64>() <= SMALL;
         let census = &mut *self.census.borrow_mut();
-        (census.counts, census.last) = (counts, Some((number, started_ms)));
+        census.counts = counts;
+        census.last = Some((number, started_ms));
         census.until_ms = if is_small || census.is_outdated {
             0
         } else {

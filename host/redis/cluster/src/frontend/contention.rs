@@ -122,7 +122,8 @@ impl Frontend {
         if region(low) == region(high) || 4 * crossing < units.len() {
             return;
         }
-        let (contention, now_ms) = (&mut *self.contention.borrow_mut(), self.router.now_ms());
+        let contention = &mut *self.contention.borrow_mut();
+        let now_ms = self.router.now_ms();
         if contention.note_crossing(declared, now_ms) {
             self.router.report_crossing(low, high, crossing);
         }

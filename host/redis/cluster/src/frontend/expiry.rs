@@ -157,7 +157,8 @@ impl Task {
 
     /// Pauses after a step that began at `began_ms`, and `deleted` keys that expired at `due_ms`.
     pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64, deleted: usize) {
-        let (lag_ms, owed) = (self.expiry_lag_ms(due_ms), self.backlog.owed());
+        let lag_ms = self.expiry_lag_ms(due_ms);
+        let owed = self.backlog.owed();
         if let Some(report) = self.backlog.pay(deleted, lag_ms, self.router.now_ms()) {
             let cleaner = cleaner_id(&self.server());
             self.signal(&Signal::Cleaning(cleaner, report));
@@ -285,7 +286,8 @@ fn expiry_batch<'k>(
     keys: &[&'k [u8]],
     deadline_ms: u64,
 ) -> Option<(Target<'k>, UnitBatch<Cow<'static, Unit>>)> {
-    let (key, version) = ((space, *keys.first()?), server.state.remote_status.version);
+    let key = (space, *keys.first()?);
+    let version = server.state.remote_status.version;
     let spaces = server.keys.spaces();
     let caller = Caller {
         db: spaces.iter().position(|other| *other == space)? as u8,

@@ -100,7 +100,8 @@ impl Frontend {
     ) -> Next {
         let done = report.replies.len().min(count);
         let mut execution = server.state.execution(&server.keys, client, false);
-        (execution.session.hits, execution.session.misses) = (report.hits, report.misses);
+        execution.session.hits = report.hits;
+        execution.session.misses = report.misses;
         // A leader does not report its changes, so each successful write command counts as one.
         for (name, calls) in report.calls {
             let entry = server.state.table.by_full_name(&name);
@@ -202,7 +203,8 @@ fn batch<'u>(
 ) -> (Target<'u>, UnitBatch<Cow<'u, Unit>>) {
     let first = &units[0];
     let (db, key) = first.keys.first().map_or((first.db, &[][..]), |(db, key)| (*db, &key[..]));
-    let (key, needs_time) = ((server.keys.space(db), key), units.iter().any(needs_time));
+    let key = (server.keys.space(db), key);
+    let needs_time = units.iter().any(needs_time);
     let writer = first.writes().then(|| client.borrow());
     let cancellation = writer.as_ref().map(|client| client.request.cancellation.clone());
     let target =

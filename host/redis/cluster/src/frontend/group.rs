@@ -65,7 +65,8 @@ fn execute(
                 let Some(responses) = responses else { continue };
                 let progress =
                     |keys: &mut Keyspace| (keys.txn().changes().bytes(), keys.effects().notices.len());
-                let (before, ranges) = (progress(keys), keys.txn().changes().ranges().len());
+                let before = progress(keys);
+                let ranges = keys.txn().changes().ranges().len();
                 let result = job.execute(keys, Some(TRIAL_SLICES));
                 let is_clean = progress(keys) == before && keys.budget().check().is_ok();
                 match result {
@@ -147,7 +148,8 @@ impl Task {
         mut gathered: Gathered,
         lease: &mut Option<Lease>,
     ) -> Option<()> {
-        let (version, deadline_ms) = (group[0].0.units[0].version, group[0].0.deadline_ms);
+        let version = group[0].0.units[0].version;
+        let deadline_ms = group[0].0.deadline_ms;
         let is_mixed = gathered.is_mixed;
         if !is_mixed && self.contention.borrow_mut().needs_lease(&gathered.keys, self.router.now_ms()) {
             *lease = self.router.lease(None, &gathered.keys, Vec::new(), deadline_ms).await;
@@ -156,7 +158,8 @@ impl Task {
             if !is_mixed {
                 gathered = self.gather(group, false);
             }
-            let (keys, now_ms) = (&gathered.keys, self.router.now_ms());
+            let keys = &gathered.keys;
+            let now_ms = self.router.now_ms();
             if group.len() == 1
                 || group
                     .iter()
@@ -186,7 +189,8 @@ impl Task {
                     Default::default(),
                 )
             };
-            let (mut jobs, own) = (Vec::from_iter(group.iter_mut().map(job)), transaction.clone());
+            let mut jobs = Vec::from_iter(group.iter_mut().map(job));
+            let own = transaction.clone();
             let clients =
                 group.iter().map(|(member, _)| member.client.borrow().request.cancellation.clone()).collect();
             let work = move || {

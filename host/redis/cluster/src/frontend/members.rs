@@ -128,7 +128,8 @@ impl Frontend {
 
     pub(super) fn receive(&self, server: &mut Server, BusUpdate { peers, events, reach }: BusUpdate) {
         let status = &mut server.state.remote_status;
-        (status.missed_nodes, status.own.is_behind) = (reach.missed, reach.is_behind);
+        status.missed_nodes = reach.missed;
+        status.own.is_behind = reach.is_behind;
         if peers.is_some() {
             self.note_contact();
             if server.state.remote_status.peers.is_none() {

@@ -172,7 +172,8 @@ impl Task {
             let route = match admitted {
                 Ok(admitted) => self.route(&mut self.server(), client, &units[..admitted], next),
                 Err(fail) => {
-                    let (server, unit) = (&mut *self.server(), units.remove(0));
+                    let server = &mut *self.server();
+                    let unit = units.remove(0);
                     server.state.note_rejected(unit.entry);
                     server.write_response(client, &unit, Response::Answer(Err(fail)));
                     continue;
@@ -360,7 +361,8 @@ impl Frontend {
 
     /// The region whose leader can run a unit, as far as this gateway knows.
     fn region_of(&self, server: &Server, unit: &Pending) -> Result<u64, Reason> {
-        let (state, is_script) = (&server.state, unit.flags.has(Flags::SCRIPT));
+        let state = &server.state;
+        let is_script = unit.flags.has(Flags::SCRIPT);
         // A leader reports no single commands, and knows neither `rename-command` nor the replica settings.
         let is_traced =
             unit.is_compound() && (state.monitors > 0 || state.slow_from() == Some(Duration::ZERO));
@@ -390,9 +392,11 @@ impl Frontend {
     /// How many units go to the leader of `region` in one batch; at least the first one.
     fn run_length(&self, server: &Server, units: &[Pending], region: u64) -> usize {
         let weight_of = |unit: &Pending| if unit.is_compound() { COMPOUND_WEIGHT } else { 1 };
-        let (mut bytes, mut weight) = (units[0].size(), weight_of(&units[0]));
+        let mut bytes = units[0].size();
+        let mut weight = weight_of(&units[0]);
         let follows = units.windows(2).take_while(|pair| {
-            (bytes, weight) = (bytes + pair[1].size(), weight + weight_of(&pair[1]));
+            bytes += pair[1].size();
+            weight += weight_of(&pair[1]);
             // A batch that begins with a read takes no write, so that its replies are not stored.
             (units[0].writes() || !pair[1].writes())
                 && weight <= BATCH_MAX
@@ -412,7 +416,8 @@ fn invalidates(state: &State, unit: &Pending) -> bool {
 
 /// How many of the first units neither register a key for the client's own cache, nor invalidate one.
 fn untracked(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
-    let (state, client) = (&server.state, client.borrow());
+    let state = &server.state;
+    let client = client.borrow();
     let Some(tracks) = &client.tracks else { return units.len() };
     let is_broadcast = matches!(tracks.mode, nokv_redis::server::tracking::Mode::Broadcast(_));
     let is_tracked = |unit: &Pending| {
@@ -459,7 +464,8 @@ fn try_inline(server: &mut Server, client: &ClientRef, unit: &Pending) -> bool {
         return false;
     }
     server.refresh_clock();
-    let (args, mode) = (borrowed(&unit.unit.args), Mode { is_tentative: true, ..Mode::default() });
+    let args = borrowed(&unit.unit.args);
+    let mode = Mode { is_tentative: true, ..Mode::default() };
     client.borrow_mut().hold_pushes();
     let Ok(answer) = server.run_inline(client, unit.request(&args), mode, false) else {
         client.borrow_mut().answer_later();
@@ -492,7 +498,8 @@ fn related(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
 
 /// How many units may share one transaction.
 fn shareable(server: &Server, units: &[Pending]) -> usize {
-    let (mut bytes, mut goes_on) = (0, true);
+    let mut bytes = 0;
+    let mut goes_on = true;
     let shareable = units.iter().take(SHARED_MAX).take_while(|unit| {
         bytes += unit.bytes;
         let is_simple = !unit.is_compound()

@@ -76,14 +76,21 @@ impl Signal {
         Some(match tag {
             1 => Self::Flushed(number()?),
             2 => {
-                let (evictor, at, bytes, limit) = (number()?, number()?, number()?, number()?);
-                let (freed, evicted, flags) = (number()?, number()?, number()?);
-                let (is_full, is_behind) = (flags & 1 != 0, flags & 2 != 0);
+                let evictor = number()?;
+                let at = number()?;
+                let bytes = number()?;
+                let limit = number()?;
+                let freed = number()?;
+                let evicted = number()?;
+                let flags = number()?;
+                let is_full = flags & 1 != 0;
+                let is_behind = flags & 2 != 0;
                 Self::Size(Size { evictor, at, bytes, limit, freed, evicted, is_full, is_behind })
             }
             3 => Self::Measure,
             4 => {
-                let (poll, mut keys) = (number()?, Vec::new());
+                let poll = number()?;
+                let mut keys = Vec::new();
                 while let Some(space) = rest.split_off_first() {
                     let length = usize::try_from(take_number(&mut rest)?).ok()?;
                     keys.push((*space, rest.split_off(..length)?.to_vec()));

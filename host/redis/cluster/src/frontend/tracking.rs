@@ -126,7 +126,8 @@ impl Frontend {
         let Some(mut log) = self.log().filter(|_| !planted::is(Bug::WatchesOvertakeInvalidations)) else {
             return;
         };
-        let (sent, mut written) = (log.delivered.max(log.flushed), Vec::new());
+        let sent = log.delivered.max(log.flushed);
+        let mut written = Vec::new();
         for (version, (space, key)) in versions.into_iter().filter(|(version, _)| *version > sent) {
             let hash = log.note(version, &key);
             // Without the feed, nothing would ever remove the entry.
@@ -218,7 +219,8 @@ impl Frontend {
 impl Task {
     /// Follows the feed until no client tracks.
     async fn follow_changes(&self, after: u64) {
-        let (mut after, mut feed) = (Some(after), None);
+        let mut after = Some(after);
+        let mut feed = None;
         while self.server().state.tracking.is_on() {
             let began_ms = self.router.now_ms();
             let polled = self.router.within(LAG_MS_MAX, self.poll_changes(&mut feed, after.take())).await;

@@ -66,7 +66,8 @@ impl Task {
         (all, count): (&mut Vec<Pending>, usize),
         deadline_ms: u64,
     ) -> Option<Next> {
-        let (started, keys) = (Instant::now(), declared_keys(&all[..count], &self.server().keys));
+        let started = Instant::now();
+        let keys = declared_keys(&all[..count], &self.server().keys);
         let ticket =
             all[..count].iter().any(Pending::writes).then(|| Rc::new(self.scheduler.owners.enqueue(&keys)));
         // The commands of a plain pipeline have nothing in common. Under contention their leaders are faster.
@@ -165,7 +166,8 @@ impl Task {
                 self.backlog.add_rows(ended.ran.keys.txn_ref().changes());
             }
             self.announce_changes(&mut ended.ran.keys, &mut ended.committed).await;
-            let (Ran { keys: fork, units: ran, .. }, mut contended) = (&ended.ran, Vec::new());
+            let Ran { keys: fork, units: ran, .. } = &ended.ran;
+            let mut contended = Vec::new();
             match ended.committed {
                 _ if is_pipeline || ended.ran.responses.is_err() || fork.txn_ref().changes().is_empty() => {}
                 Ok(_) => {
@@ -269,7 +271,8 @@ impl Task {
         transaction.allow_blocking();
         let mut fork = fork;
         let job = self.server().job(client, &mut fork, units, control.control.clone());
-        let (begin_commit, transaction) = (self.commit_for(client, transaction), transaction.clone());
+        let begin_commit = self.commit_for(client, transaction);
+        let transaction = transaction.clone();
         let work = move || {
             let mut ran = run_on_worker(&*transaction, job, fork);
             let committed = begin_commit().and_then(|()| commit(&mut ran));
@@ -293,7 +296,8 @@ impl Task {
         transaction: &Arc<dyn Transaction>,
     ) -> impl FnOnce() -> Result<(), CommitError> + use<> {
         let meter = self.server().state.meter(&mut client.borrow_mut());
-        let (transaction, cancellation) = (transaction.clone(), client.borrow().request.cancellation.clone());
+        let transaction = transaction.clone();
+        let cancellation = client.borrow().request.cancellation.clone();
         move || {
             meter.close();
             transaction.commit_for(vec![cancellation]);
@@ -320,7 +324,8 @@ impl Task {
         if shows_counts {
             self.update_census(super::route::FRESH_WAIT_MS).await;
         }
-        let (mut fetches, mut blocks) = (0, false);
+        let mut fetches = 0;
+        let mut blocks = false;
         let user = client.borrow().user.clone().filter(|_| needs_server);
         loop {
             self.host.until_resumed(false).await;

@@ -156,13 +156,16 @@ impl Frontend {
 
     /// Moves waiters into `group`, which has at least its leader. Only if it `may_mix` does it take unrelated ones.
     pub(super) fn gather(&self, group: &mut Vec<Waiter>, mut may_mix: bool) -> Gathered {
-        let (waiters, now_ms) = (&mut *self.waiters.borrow_mut(), self.router.now_ms());
+        let waiters = &mut *self.waiters.borrow_mut();
+        let now_ms = self.router.now_ms();
         let mut keys: BTreeSet<SpaceKey> = group.iter().flat_map(|(member, _)| member.keys.clone()).collect();
         let add = |size: (usize, usize), member: &Member| {
             member.units.iter().fold(size, |(units, bytes), unit| (units + 1, bytes + unit.bytes))
         };
-        let (mut size, mut taken) = (group.iter().map(|(member, _)| member).fold((0, 0), add), Vec::new());
-        let (mut is_mixed, mut is_full) = (group[0].0.is_pipeline, false);
+        let mut size = group.iter().map(|(member, _)| member).fold((0, 0), add);
+        let mut taken = Vec::new();
+        let mut is_mixed = group[0].0.is_pipeline;
+        let mut is_full = false;
         for (id, ((member, _), ticket)) in waiters.queue.iter().take(CANDIDATES_MAX) {
             if size.0 >= UNITS_MAX || size.1 >= BYTES_MAX {
                 is_full = true;
@@ -181,7 +184,9 @@ impl Frontend {
                 member.keys.iter().filter(|key| !keys.contains(*key)).map(|(space, key)| (*space, &key[..]));
             if self.scheduler.owners.owned_by_others(added, Some(&**ticket)).is_empty() {
                 keys.extend(member.keys.iter().cloned());
-                (size, is_mixed, may_mix) = (add(size, member), mixes, all_may_mix);
+                size = add(size, member);
+                is_mixed = mixes;
+                may_mix = all_may_mix;
                 taken.push(*id);
             }
         }

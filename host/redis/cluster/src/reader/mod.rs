@@ -159,7 +159,8 @@ impl<N: BlockingNet> Reader<N> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut cache, count) = (self.cache.lock(), keys.len());
+        let mut cache = self.cache.lock();
+        let count = keys.len();
         if !self.is_blocking() || cache.trial.guesses(&keys, count >= LARGE_READ_ROWS)? {
             cache.missing.rows.entry(at).or_default().extend(keys);
             return if self.is_blocking() {
@@ -209,7 +210,8 @@ impl<N: BlockingNet> Reader<N> {
 
     /// One page of a scan at `at`.
     pub(crate) fn scan(&self, at: u64, span: &Span, limit: u32) -> Result<Page> {
-        let (id, mut cache) = ((at, span.clone(), limit), self.cache.lock());
+        let id = (at, span.clone(), limit);
+        let mut cache = self.cache.lock();
         if let Some((_, page)) = cache.pages.iter().find(|(known, _)| *known == id) {
             return Ok(page.clone()?);
         }
@@ -262,8 +264,10 @@ impl<N: BlockingNet> Reader<N> {
 
     /// Fetches what a trial has guessed, until the cache is full. Each round may take `wait_ms`.
     async fn fetch_guessed(&self, missing: Missing, wait_ms: u64) -> ClusterResult<()> {
-        let (mut rows, mut ranges) = (missing.rows, missing.ranges.into_values());
-        let (mut factor, mut cached_bytes) = (1, self.cache.lock().bytes);
+        let mut rows = missing.rows;
+        let mut ranges = missing.ranges.into_values();
+        let mut factor = 1;
+        let mut cached_bytes = self.cache.lock().bytes;
         while (!rows.is_empty() || ranges.len() > 0) && cached_bytes <= CACHE_BYTES_MAX {
             let keys = rows.first_entry().map(|mut entry| {
                 let keys = std::iter::from_fn(|| entry.get_mut().pop_first()).take(factor * ROUND_ROWS);
@@ -316,7 +320,8 @@ impl<N: BlockingNet> Reader<N> {
         deadline_ms: u64,
     ) -> Option<impl Future<Output = ()> + use<N>> {
         let Missing { rows, pages, .. } = std::mem::take(&mut self.cache.lock().missing);
-        let (reader, cluster) = (self.clone(), self.cluster.until(deadline_ms));
+        let reader = self.clone();
+        let cluster = self.cluster.until(deadline_ms);
         (!rows.is_empty() || !pages.is_empty()).then_some(async move {
             let rows = rows.into_iter().map(async |(at, keys)| {
                 let keys = Vec::from_iter(keys);

@@ -37,7 +37,8 @@ impl Ranges {
     /// Up to `limit` rows from the beginning of `span`, if that is covered.
     pub(super) fn page(&self, at: u64, span: &Span, limit: usize) -> Option<Page> {
         let (start, covered) = self.around(if span.reverse { &span.end } else { &span.start })?;
-        let (start, end) = (start.max(&span.start), (&covered.end).min(&span.end));
+        let start = start.max(&span.start);
+        let end = (&covered.end).min(&span.end);
         let mut rows = (start < end).then(|| self.rows.range::<Bytes, _>(start..end))?;
         let pair = |(key, value): (&Bytes, &Value)| Pair { key: key.clone(), value: Some(value.clone()) };
         let (pairs, rest) = if span.reverse {
@@ -65,7 +66,9 @@ impl Ranges {
             && old.end >= start
         {
             let first = first.clone();
-            (start, end, rows) = (start.min(first.clone()), end.max(old.end.clone()), rows + old.rows);
+            start = start.min(first.clone());
+            end = end.max(old.end.clone());
+            rows += old.rows;
             self.covered.remove(&first);
         }
         self.covered.insert(start, Covered { end, rows });
@@ -87,7 +90,8 @@ mod tests {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let stored: Vec<Bytes> = (0..60).filter(|_| rng.one_in(2)).map(key).collect();
-            let (mut store, mut cache) = (Ranges::default(), Ranges::default());
+            let mut store = Ranges::default();
+            let mut cache = Ranges::default();
             let pairs = stored.iter().map(|key| Pair { key: key.clone(), value: None }).collect();
             store.add(
                 Span { start: key(0), end: key(99), ..Span::default() },
@@ -108,7 +112,8 @@ mod tests {
                     expected.reverse();
                 }
                 for may_fetch in [true, false] {
-                    let (mut found, mut rest) = (Vec::new(), Some(span.clone()));
+                    let mut found = Vec::new();
+                    let mut rest = Some(span.clone());
                     while let Some(span) = rest.clone() {
                         if let Some(page) = cache.page(1, &span, 1 + rng.index(4)) {
                             found.extend(page.pairs.into_iter().map(|pair| pair.key));

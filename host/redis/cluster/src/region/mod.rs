@@ -57,7 +57,8 @@ pub(crate) struct Region {
 impl Region {
     /// Creates the backend of one request. `colocates` says whether new rows are stored next to their Redis key.
     pub(crate) fn new(rows: CoprocessorRows, colocates: bool) -> Self {
-        let (timestamp, clock_offset_ms) = (rows.timestamp(), rows.clock_offset_ms());
+        let timestamp = rows.timestamp();
+        let clock_offset_ms = rows.clock_offset_ms();
         let state =
             ProgramState { rows: Some(rows), has_missed: false, depends_on_time: false, hints: Vec::new() };
         let layout = Arc::<Layout>::default();
@@ -198,7 +199,8 @@ impl Scan {
         }
         let page = rows.scan(range, self.reverse, self.limit)?;
         self.is_sparse = self.limit >= SPARSE_PAGE && page.rows.len() <= self.limit / 2;
-        (self.rest, self.limit) = (page.rest, self.limit.saturating_mul(2));
+        self.rest = page.rest;
+        self.limit = self.limit.saturating_mul(2);
         Ok(Some(page.rows))
     }
 }

@@ -87,12 +87,16 @@ fn row_of(table: Table, key: &[u8], stored: &Value) -> Row {
 impl<N: BlockingNet> Snapshot<'_, N> {
     /// Scans a span, with expired values, and keeps what `convert` turns into a row.
     fn rows<'s>(&'s self, span: Span, convert: impl Fn(&[u8], &Value) -> Option<Row> + 's) -> Rows<'s> {
-        let (mut rest, mut page) = (Some(Span { with_expired: true, ..span }), Vec::new().into_iter());
+        let mut rest = Some(Span { with_expired: true, ..span });
+        let mut page = Vec::new().into_iter();
         Box::new(std::iter::from_fn(move || {
             loop {
                 let Some(nokv_client::Pair { key, value }) = page.next() else {
                     match self.client.wait(self.client.cluster().scan(self.at, &rest.take()?, 0)) {
-                        Ok(next) => (rest, page) = (next.rest, next.pairs.into_iter()),
+                        Ok(next) => {
+                            rest = next.rest;
+                            page = next.pairs.into_iter();
+                        }
                         Err(error) => return Some(Err(error.into())),
                     }
                     continue;
@@ -164,7 +168,8 @@ impl<N: BlockingNet> Source for Snapshot<'_, N> {
             Some(home) => Ok(attached::key(&owner_of(space, home)?, tag, row).into()),
             None => key_of(table, row),
         };
-        let (start, end): (Bytes, Bytes) = (locate(&lower)?, locate(&upper)?);
+        let start: Bytes = locate(&lower)?;
+        let end: Bytes = locate(&upper)?;
         let skip = start.len() - lower.len() + COLLECTION_PREFIX_BYTES;
         let span = Span { start, end, with_attached: true, keys_only: !with_values, ..Span::default() };
         Ok(self.rows(span, move |key, value| Some(row_of(table, key.get(skip..)?, value))))

@@ -157,7 +157,8 @@ impl Expiry {
 
     /// Derives both keys from the cluster key of a co-located expiry row.
     pub fn of_colocated(key: &[u8]) -> Option<Self> {
-        let (time, (space, name)) = (attached::expiry(key)?, name_of(attached::owner(key))?);
+        let time = attached::expiry(key)?;
+        let (space, name) = name_of(attached::owner(key))?;
         Self::of(&redis::expiry_key(space, time, name)).ok().filter(|_| name.len() <= redis::NAME_BYTES_MAX)
     }
 }

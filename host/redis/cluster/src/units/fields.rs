@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn a_unit_is_encoded_like_the_generated_message() {
         for len in [0, 1, 120, 127, 128, 16_383, 16_384] {
-            let (arg, bytes) = (vec![7; len], Bytes::from(vec![7; len]));
+            let arg = vec![7; len];
+            let bytes = Bytes::from(vec![7; len]);
             let condition = Unchanged { table: Table::Keys(3), key: arg.clone(), since: 9 };
             let watched = Watched { db: 2, condition, existed: true, is_dirty: false };
             let multi = RedisMulti {

@@ -101,7 +101,8 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
 /// Decodes a batch without its code. Also returns the number of timestamps that it is assigned. Reuses the buffers
 /// of `units`, which an earlier batch has left.
 pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(UnitBatch, u64)> {
-    let (db, mut spaces) = (space(batch.db)?, unswapped());
+    let db = space(batch.db)?;
+    let mut spaces = unswapped();
     spaces.swap(db.into(), space(batch.space)?.into());
     let caller = batch.caller.unwrap_or_else(|| RedisCaller {
         bulk_bytes_max: STRING_BYTES_MAX as u64,
@@ -169,7 +170,8 @@ fn read_unit(RedisCommand { args, multi, ready }: RedisCommand, unit: &mut Unit)
         buffer.clear();
         buffer.extend_from_slice(arg);
     }
-    (unit.multi, unit.ready) = (multi, ready.map(Vec::from));
+    unit.multi = multi;
+    unit.ready = ready.map(Vec::from);
     Some(())
 }
 
@@ -253,7 +255,9 @@ pub(crate) fn read_report(report: RedisReport, (db, own_space): (u8, u8)) -> Opt
         replies: each(report.replies),
         stop: match report.wait {
             Some(RedisWait { args, keys, micros }) => {
-                let (args, keys, seconds) = (each(args), each(keys), micros as f64 / 1e6);
+                let args = each(args);
+                let keys = each(keys);
+                let seconds = micros as f64 / 1e6;
                 Stop::Blocks(Wait { args, keys, seconds, otherwise: Reply::NilArray, is_for_count: false })
             }
             None if report.needs_bytes > 0 => {

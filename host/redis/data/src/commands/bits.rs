@@ -102,7 +102,8 @@ fn setbit(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let key = call.args[1];
     let mut string = call.keys.parts(call.db, key)?;
-    let ((index, byte), mask) = (byte_of(call, &string, at)?, 0x80u8 >> (at % 8));
+    let (index, byte) = byte_of(call, &string, at)?;
+    let mask = 0x80u8 >> (at % 8);
     let old = byte & mask != 0;
     if grow(call, &mut string, at)? || old != on {
         string.write(call.keys, index, &[if on { byte | mask } else { byte & !mask }])?;
@@ -127,7 +128,8 @@ fn span(len: usize, start: i64, end: i64, in_bits: bool) -> Option<(u64, u64)> {
     if start > end {
         return None;
     }
-    let (start, end) = (u64::try_from(start).ok()?, u64::try_from(end).ok()?);
+    let start = u64::try_from(start).ok()?;
+    let end = u64::try_from(end).ok()?;
     Some(if in_bits { (start, end) } else { (8 * start, 8 * end + 7) })
 }
 
@@ -148,7 +150,8 @@ fn bytes_of(
     (start, end): (u64, u64),
     outside: u8,
 ) -> Answer<impl Iterator<Item = (u64, u8)> + use<>> {
-    let (first, last) = (start / 8, end / 8);
+    let first = start / 8;
+    let last = end / 8;
     let bytes = string.read(call.keys, first as usize..last as usize + 1)?;
     Ok((first..).zip(bytes).map(move |(at, byte)| {
         let mut mask = 0xffu8;
@@ -235,7 +238,8 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
 fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
     let names = ["and", "or", "xor", "not", "diff", "diff1", "andor", "one"];
     let op = *names.iter().find(|name| is(call.args[1], name)).ok_or(Fail::SYNTAX)?;
-    let (to, from) = (call.args[2], &call.args[3..]);
+    let to = call.args[2];
+    let from = &call.args[3..];
     if op == "not" && from.len() != 1 {
         return Err(Fail::of("ERR BITOP NOT must be called with a single source key."));
     }

@@ -144,7 +144,8 @@ fn reserve(call: &mut Call<'_>) -> Answer<Reply> {
     if capacity <= 0 {
         return Err(Fail::of("ERR (capacity should be larger than 0)"));
     }
-    let (mut growth, mut is_fixed) = (None, false);
+    let mut growth = None;
+    let mut is_fixed = false;
     let mut rest = &args[4..];
     while !rest.is_empty() {
         rest = match rest {
@@ -215,7 +216,8 @@ fn madd(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn insert(call: &mut Call<'_>) -> Answer<Reply> {
     let mut wanted = USUAL;
-    let (mut creates, mut is_fixed) = (true, false);
+    let mut creates = true;
+    let mut is_fixed = false;
     let mut rest = &call.args[2..];
     let items = loop {
         rest = match rest {
@@ -338,7 +340,8 @@ fn scandump(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn loadchunk(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, data) = (call.args[1], call.args[3]);
+    let key = call.args[1];
+    let data = call.args[3];
     let next = iterator(call.args[2])?;
     let bloom = match open(call, key)? {
         None if next == 1 => {

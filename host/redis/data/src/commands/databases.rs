@@ -35,7 +35,9 @@ pub(super) fn size(keys: &mut Keyspace, db: u8, enough: u64) -> Answer<Option<u6
     if !keys.is_shared() {
         return counted(keys, db);
     }
-    let (table, now, txn) = (Table::Keys(keys.space(db)), keys.now(), keys.txn_ref());
+    let table = Table::Keys(keys.space(db));
+    let now = keys.now();
+    let txn = keys.txn_ref();
     if enough == u64::MAX
         && let Some(count) = txn.count_keys(table, now)?
     {

@@ -65,7 +65,8 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
             elements =
                 Some(call.keys.txn().scan(Table::Elements, &of.element(b""), Some(&of.end()), false)?);
         }
-        let (mut value, budget) = (vec![rdb::TYPE_MODULE], call.keys.budget());
+        let mut value = vec![rdb::TYPE_MODULE];
+        let budget = call.keys.budget();
         let out = &mut |bytes: &[u8]| {
             value.extend_from_slice(bytes);
             grown(budget, value.len(), bytes.len())
@@ -86,7 +87,8 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         let mut value = vec![rdb::TYPE_OF_STREAMS];
         let (txn, budget) = call.keys.txn_and_budget();
         let mut scan = |lower: &[u8], upper: &[u8]| {
-            let (lower, upper) = (collection.element(lower), collection.element(upper));
+            let lower = collection.element(lower);
+            let upper = collection.element(upper);
             txn.scan(Table::Elements, &lower, Some(&upper), false)
         };
         rdb::write_stream(&collection.head, &collection.stream, &mut scan, &mut |bytes| {
@@ -98,7 +100,8 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
     let target = call.session.settings.rdb_target;
     if let Some(of) = hash_expiry::written_type(&collection.head, target) {
         let offset_ms = call.keys.clock_offset_ms();
-        let (mut value, (txn, budget)) = (vec![of], call.keys.txn_and_budget());
+        let mut value = vec![of];
+        let (txn, budget) = call.keys.txn_and_budget();
         let scan =
             |table, from: &[u8]| txn.scan(table, &collection.element(from), Some(&collection.end()), false);
         let to_unix = |time: u64| time.saturating_add_signed(offset_ms).max(1);
@@ -164,7 +167,8 @@ impl Options {
 }
 
 fn restore(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, payload) = (call.args[1], call.args[3]);
+    let key = call.args[1];
+    let payload = call.args[3];
     let options = Options::parse(&call.args[4..])?;
     let slot = call.keys.metadata_slot(call.db, key)?;
     if slot.found.is_some() && !options.replaces {
@@ -217,7 +221,8 @@ fn store(
     (kind, body): (Kind, rdb::Body<'_>),
     expires_at: u64,
 ) -> Answer<()> {
-    let (keys, db) = (&mut *call.keys, call.db);
+    let keys = &mut *call.keys;
+    let db = call.db;
     if kind.is_single() {
         return rdb::each(body, |element| {
             let Element::Single(value) = element else { return Ok(()) };

@@ -184,7 +184,8 @@ impl<'c> Query<'c> {
         (form, of): (Form, Option<&Collection<'_>>),
     ) -> Answer<()> {
         let searches = !matches!(form, Form::Radius { .. });
-        let (mut from_member, mut from_place) = (false, false);
+        let mut from_member = false;
+        let mut from_place = false;
         while !rest.is_empty() {
             rest = match rest {
                 [word, after @ ..] if is(word, "withdist") => {

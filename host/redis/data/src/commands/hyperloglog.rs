@@ -129,7 +129,8 @@ fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn pfmerge(call: &mut Call<'_>) -> Answer<Reply> {
-    let (to, from) = (call.args[1], &call.args[2..]);
+    let to = call.args[1];
+    let from = &call.args[2..];
     let mut slot = call.keys.string(call.db, to)?;
     call.note_read(to, slot.found.is_some());
     let mut hll = taken(&mut slot)?.unwrap_or_default();

@@ -182,7 +182,8 @@ pub(super) fn to_change<'k>(call: &mut Call<'_>, key: &'k [u8]) -> Answer<(Slot<
 /// A storage operation failed, or the document is too deep or too large.
 pub(super) fn save(call: &mut Call<'_>, slot: Slot<'_>, root: &Value, event: &'static str) -> Answer<()> {
     let text = text_to_store(call, &slot, root)?;
-    let (key, expires_at) = (slot.key, slot.expires_at());
+    let key = slot.key;
+    let expires_at = slot.expires_at();
     call.keys.put_as(slot, Kind::Json, text, expires_at)?;
     call.event(Class::MODULE, event, key);
     Ok(())
@@ -270,7 +271,9 @@ fn charge_copies(of: &Given, copies: usize, work: &mut Work<'_>) -> Answer<()> {
 
 fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (mut adds, mut replaces, mut precision) = (true, true, None);
+    let mut adds = true;
+    let mut replaces = true;
+    let mut precision = None;
     let mut options = args[4..].iter();
     while let Some(word) = options.next() {
         if is(word, "nx") && adds && replaces {
@@ -284,7 +287,8 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(Fail::SYNTAX);
         }
     }
-    let (path, mut new) = (json::parse(args[2])?, value(call, args[3])?);
+    let path = json::parse(args[2])?;
+    let mut new = value(call, args[3])?;
     if let Some(precision) = precision {
         // Rounding prints and parses each number several times.
         call.keys.budget().spend(8 * args[3].len() * PARSE_EFFORT)?;
@@ -317,7 +321,8 @@ fn mset(call: &mut Call<'_>) -> Answer<Reply> {
         by_key.entry(key).or_default().push((nth, charged_path(call, path)?, value(call, text)?));
     }
     // Each document is parsed once, and all are finished before the first is stored: an error changes nothing.
-    let (mut texts, mut has_changed) = (BTreeMap::new(), vec![false; threes.len()]);
+    let mut texts = BTreeMap::new();
+    let mut has_changed = vec![false; threes.len()];
     for (key, changes) in by_key {
         let (slot, root) = to_change(call, key)?;
         if root.is_none() && !changes.iter().any(|(_, path, _)| path.is_root()) {
@@ -348,7 +353,8 @@ fn mset(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn merge(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (path, patch) = (json::parse(args[2])?, value(call, args[3])?);
+    let path = json::parse(args[2])?;
+    let patch = value(call, args[3])?;
     let (slot, root) = to_change(call, args[1])?;
     let Some(mut root) = root else {
         if !path.is_root() {
@@ -415,7 +421,8 @@ fn text(
 }
 
 fn get(call: &mut Call<'_>) -> Answer<Reply> {
-    let (mut style, mut paths) = (Style::default(), Vec::new());
+    let mut style = Style::default();
+    let mut paths = Vec::new();
     let mut args = call.args[2..].iter().copied();
     while let Some(word) = args.next() {
         let option = match word {
@@ -441,7 +448,8 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
     // If any path uses JSONPath syntax, none is treated as legacy.
     let are_old = paths.iter().all(|path| path.is_old);
     paths.iter_mut().for_each(|path| path.is_old = are_old);
-    let (mut printer, mut work) = (Printer::new(style), Work::new(call.keys.budget(), document.1));
+    let mut printer = Printer::new(style);
+    let mut work = Work::new(call.keys.budget(), document.1);
     let mut seen = BTreeSet::new();
     for (at, path) in paths.iter().filter(|path| seen.insert(&path.text)).enumerate() {
         printer.element(b'{', at == 0, work.budget)?;

@@ -105,7 +105,8 @@ fn clamp_index(index: i64, len: usize) -> usize {
 }
 
 fn arrappend(call: &mut Call<'_>) -> Answer<Reply> {
-    let (path, mut more) = (path(call.args.get(2))?, Added::parse(call, &call.args[3..])?);
+    let path = path(call.args.get(2))?;
+    let mut more = Added::parse(call, &call.args[3..])?;
     each(call, &path, (ARRAY, "json.arrappend"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         items.extend(more.copy(work)?);
@@ -114,8 +115,9 @@ fn arrappend(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn arrinsert(call: &mut Call<'_>) -> Answer<Reply> {
-    let (path, index, mut more) =
-        (path(call.args.get(2))?, integer(call.args[3])?, Added::parse(call, &call.args[4..])?);
+    let path = path(call.args.get(2))?;
+    let index = integer(call.args[3])?;
+    let mut more = Added::parse(call, &call.args[4..])?;
     each(call, &path, (ARRAY, "json.arrinsert"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         if index.unsigned_abs() > items.len() as u64 {
@@ -129,7 +131,8 @@ fn arrinsert(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
-    let (path, wanted) = (path(call.args.get(2))?, value(call, call.args[3])?.value);
+    let path = path(call.args.get(2))?;
+    let wanted = value(call, call.args[3])?.value;
     let (start, stop) = match call.args[4..] {
         [] => (0, 0),
         [start] => (integer(start)?, 0),
@@ -168,7 +171,8 @@ fn arrpop(call: &mut Call<'_>) -> Answer<Reply> {
     each(call, &path, (ARRAY, "json.arrpop"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let Some(last) = items.len().checked_sub(1) else { return Ok(Some((Reply::Nil, false))) };
-        let (at, mut text) = (clamp_index(index, items.len()).min(last), Vec::new());
+        let at = clamp_index(index, items.len()).min(last);
+        let mut text = Vec::new();
         spend_on_shift(items, at, work)?;
         json::print(&items.remove(at), &json::Style::default(), &mut text);
         Ok(Some((Reply::Bulk(text), true)))
@@ -176,7 +180,9 @@ fn arrpop(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn arrtrim(call: &mut Call<'_>) -> Answer<Reply> {
-    let (path, start, stop) = (path(call.args.get(2))?, integer(call.args[3])?, integer(call.args[4])?);
+    let path = path(call.args.get(2))?;
+    let start = integer(call.args[3])?;
+    let stop = integer(call.args[4])?;
     each(call, &path, (ARRAY, "json.arrtrim"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let len = items.len();

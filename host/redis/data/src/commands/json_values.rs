@@ -146,7 +146,8 @@ pub(super) fn each(
     let mut root = root.ok_or(NO_KEY)?;
     let mut work = work_on(call, &slot);
     let places = path.locate_within(&root, &mut work)?;
-    let (mut replies, mut has_changed) = (Vec::with_capacity(places.len()), false);
+    let mut replies = Vec::with_capacity(places.len());
+    let mut has_changed = false;
     for place in &places {
         let changed = at_mut(&mut root, place).map(|value| change(value, &mut work)).transpose()?.flatten();
         has_changed |= changed.as_ref().is_some_and(|(_, changed)| *changed);

@@ -50,7 +50,8 @@ impl Keys {
         match *self {
             Self::None => Some(Vec::new()),
             Self::Range { first, last: 0, step } => {
-                let (first, step) = (usize::try_from(first).ok()?, step.max(1) as usize);
+                let first = usize::try_from(first).ok()?;
+                let step = step.max(1) as usize;
                 let keys: usize = std::str::from_utf8(args.get(first.checked_sub(1)?)?).ok()?.parse().ok()?;
                 let end = keys.checked_mul(step)?.checked_add(first)?;
                 (keys > 0 && end <= args.len()).then(|| (first..end).step_by(step).collect())
@@ -90,7 +91,8 @@ impl Keys {
                 (keys < args.len() - count).then(|| (count + 1..count + 1 + keys).collect())
             }
             Self::FirstAndStores(options) => {
-                let (mut at, mut keys) = (options, vec![1]);
+                let mut at = options;
+                let mut keys = vec![1];
                 while let Some(word) = args.get(at) {
                     if at + 1 < args.len()
                         && (word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist"))
@@ -103,7 +105,8 @@ impl Keys {
                 Some(keys)
             }
             Self::FirstAndStore => {
-                let (mut at, mut store) = (2, None);
+                let mut at = 2;
+                let mut store = None;
                 while let Some(word) = args.get(at) {
                     at += match word.to_ascii_lowercase().as_slice() {
                         b"store" => {

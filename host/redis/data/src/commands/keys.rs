@@ -156,7 +156,8 @@ fn renamenx(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn give_name(call: &mut Call<'_>, replaces: bool) -> Answer<bool> {
-    let (from, to) = (call.args[1], call.args[2]);
+    let from = call.args[1];
+    let to = call.args[2];
     let slot = call.keys.stored_slot(call.db, from)?;
     if slot.found.is_none() {
         return Err(Fail::NO_SUCH_KEY);
@@ -188,8 +189,10 @@ fn database(arg: &[u8]) -> Answer<u8> {
 const SAME: Fail = Fail::of("ERR source and destination objects are the same");
 
 fn copy(call: &mut Call<'_>) -> Answer<Reply> {
-    let (from, to) = (call.args[1], call.args[2]);
-    let (mut db, mut replaces) = (call.db, false);
+    let from = call.args[1];
+    let to = call.args[2];
+    let mut db = call.db;
+    let mut replaces = false;
     let mut rest = &call.args[3..];
     while let [word, after @ ..] = rest {
         rest = after;
@@ -223,7 +226,8 @@ fn copy(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn move_key(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, db) = (call.args[1], database(call.args[2])?);
+    let key = call.args[1];
+    let db = database(call.args[2])?;
     if db == call.db {
         return Err(SAME);
     }

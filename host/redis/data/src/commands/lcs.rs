@@ -31,7 +31,10 @@ fn lcs(call: &mut Call<'_>) -> Answer<Reply> {
             found => *text = found.map_or_else(Vec::new, |found| found.value.into_vec()),
         }
     }
-    let (mut only_len, mut with_indexes, mut with_lens, mut shortest) = (false, false, false, 0);
+    let mut only_len = false;
+    let mut with_indexes = false;
+    let mut with_lens = false;
+    let mut shortest = 0;
     let mut rest = &call.args[3..];
     while let [word, after @ ..] = rest {
         rest = after;
@@ -127,7 +130,8 @@ impl Table {
     /// Backtracks through the table and returns the matching runs of the LCS, last run first.
     fn runs(&self, a: &[u8], b: &[u8]) -> Vec<Run> {
         let mut runs = Vec::new();
-        let (mut i, mut j) = (a.len(), b.len());
+        let mut i = a.len();
+        let mut j = b.len();
         let mut len = 0;
         while i > 0 && j > 0 {
             if a[i - 1] == b[j - 1] {

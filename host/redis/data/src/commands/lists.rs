@@ -306,7 +306,8 @@ fn llen(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn lrange(call: &mut Call<'_>) -> Answer<Reply> {
-    let (start, stop) = (integer(call.args[2])?, integer(call.args[3])?);
+    let start = integer(call.args[2])?;
+    let stop = integer(call.args[3])?;
     let Some(of) = read(call, call.args[1], Kind::List)? else { return Ok(Reply::Array(Vec::new())) };
     let Some(range) = args::range(start, stop, of.head.count) else { return Ok(Reply::Array(Vec::new())) };
     let count = range.1 - range.0 + 1;
@@ -373,7 +374,8 @@ fn lrem(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn ltrim(call: &mut Call<'_>) -> Answer<Reply> {
-    let (start, stop) = (integer(call.args[2])?, integer(call.args[3])?);
+    let start = integer(call.args[2])?;
+    let stop = integer(call.args[3])?;
     let Some(mut of) = call.keys.collection(call.db, call.args[1], Kind::List)? else { return Ok(Reply::Ok) };
     let count = of.head.count;
     match args::range(start, stop, count) {
@@ -389,7 +391,9 @@ fn ltrim(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn lpos(call: &mut Call<'_>) -> Answer<Reply> {
-    let (mut rank, mut count, mut looks_max) = (1, None, 0);
+    let mut rank = 1;
+    let mut count = None;
+    let mut looks_max = 0;
     let mut rest = &call.args[3..];
     while let [word, after @ ..] = rest {
         let [number, after @ ..] = after else { return Err(Fail::SYNTAX) };

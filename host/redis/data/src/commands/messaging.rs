@@ -32,7 +32,8 @@ pub const COMMANDS: &[Command] = &[
 
 /// A message is an effect of its transaction: it is sent after the commit, in order with the keyspace events.
 fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
-    let (channel, message) = (call.args[1], call.args[2]);
+    let channel = call.args[1];
+    let message = call.args[2];
     let count = call.host.subscribers(to, channel, message.len())?;
     // The count may miss subscribers on other servers, and those who get an error because their pattern is too
     // expensive. So a message without known receivers is dropped only in a transaction or script, which can

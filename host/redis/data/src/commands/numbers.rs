@@ -98,7 +98,8 @@ fn add(call: &mut Call<'_>, by: i64) -> Answer<Reply> {
 }
 
 fn incrbyfloat(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, by) = (call.args[1], call.args[2]);
+    let key = call.args[1];
+    let by = call.args[2];
     let slot = call.keys.string(call.db, key)?;
     let old = match &slot.found {
         Some(found) => LongDouble::parse(&found.value).ok_or(Fail::NOT_A_FLOAT)?,

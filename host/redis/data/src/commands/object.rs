@@ -164,7 +164,8 @@ fn idletime(call: &mut Call<'_>) -> Answer<Reply> {
              policies at runtime LRU and LFU data will take some time to adjust.",
         ));
     }
-    let (space, now) = (call.keys.space(call.db), call.keys.now());
+    let space = call.keys.space(call.db);
+    let now = call.keys.now();
     Ok(Reply::count(call.keys.uses().idle_seconds(space, call.args[2], now)))
 }
 
@@ -172,7 +173,8 @@ fn freq(call: &mut Call<'_>) -> Answer<Reply> {
     if found(call)?.is_none() {
         return Ok(Reply::Nil);
     }
-    let (space, now) = (call.keys.space(call.db), call.keys.now());
+    let space = call.keys.space(call.db);
+    let now = call.keys.now();
     let counter = call.keys.uses().counter_of(space, call.args[2], now);
     counter.map(|counter| Reply::Int(i64::from(counter))).ok_or(Fail::of(
         "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \

@@ -85,7 +85,8 @@ impl Call<'_> {
             return Ok(Some(position));
         }
         let mut names = walk(self.keys, &cursors.paused_search(scope, cursor).unwrap_or_default())?;
-        let (cursor_of, mut searched) = (scope.cursor_of(form), 0);
+        let cursor_of = scope.cursor_of(form);
+        let mut searched = 0;
         while names.advance()? {
             let name = if matches!(scope, Scope::Keys { .. }) { names.key() } else { part_of(names.key()) };
             if cursor_of(name) == cursor {

@@ -116,7 +116,9 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::Array(vec![Reply::bulk(number.to_string()), Reply::Array(Vec::new())]));
     };
     let mut cursor = call.keys.all_keys_with(call.db, prefix, &from, wanted.kind.is_some())?;
-    let (mut given, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
+    let mut given = Vec::new();
+    let mut bytes = 0;
+    let mut looked_at = 0;
     let mut matcher = Matcher::within(call.keys.budget());
     let next = loop {
         if !call.keys.next_live(call.db, &mut *cursor)? {

@@ -93,7 +93,8 @@ fn piece(
     limit: u64,
     options: &Options<'_>,
 ) -> Answer<(Vec<Reply>, Option<Vec<u8>>)> {
-    let (mut found, mut matcher) = (Vec::new(), Matcher::within(call.keys.budget()));
+    let mut found = Vec::new();
+    let mut matcher = Matcher::within(call.keys.budget());
     let mut cursor = walk(call.keys, of, from)?;
     let mut looked = 0;
     while cursor.advance()? {
@@ -120,7 +121,8 @@ fn piece(
 
 /// Returns a small sorted set in one reply, in score order.
 fn whole_by_score(call: &mut Call<'_>, of: &Collection<'_>, options: &Options<'_>) -> Answer<Vec<Reply>> {
-    let (mut found, mut matcher) = (Vec::new(), Matcher::within(call.keys.budget()));
+    let mut found = Vec::new();
+    let mut matcher = Matcher::within(call.keys.budget());
     let mut walk = Members::of(call.keys, of, Which::Ranks(0, -1), false, (0, u64::MAX))?;
     while walk.advance()? {
         let (member, score) = walk.member()?;

@@ -33,8 +33,9 @@ pub struct Settings {
 impl Settings {
     /// The settings for a region leader. Its commands depend only on these and on `chunks_all_databases`.
     pub fn for_leader(bulk_bytes_max: usize, hll_sparse_bytes_max: usize, stream_node_entries: u64) -> Self {
-        let (request_bytes_max, small, eviction) =
-            (crate::budget::REQUEST_BYTES, Encodings::default(), Eviction::default());
+        let request_bytes_max = crate::budget::REQUEST_BYTES;
+        let small = Encodings::default();
+        let eviction = Eviction::default();
         let rdb_target = Target::default();
         Self {
             bulk_bytes_max,

@@ -252,7 +252,9 @@ fn srem(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn smove(call: &mut Call<'_>) -> Answer<Reply> {
-    let (from, to, member) = (call.args[1], call.args[2], call.args[3]);
+    let from = call.args[1];
+    let to = call.args[2];
+    let member = call.args[3];
     check_name(member)?;
     let Some(mut source) = call.keys.collection(call.db, from, Kind::Set)? else { return Ok(Reply::Int(0)) };
     // Check the destination's type before changing anything.

@@ -134,7 +134,9 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
     let mut is_sorted = options.by.is_none_or(|by| by.contains(&b'*'));
     if !is_sorted && kind == Kind::Set && options.store.is_some() {
         // Sets are unordered, so sort anyway to make the stored result deterministic.
-        (is_sorted, options.is_alpha, options.by) = (true, true, None);
+        is_sorted = true;
+        options.is_alpha = true;
+        options.by = None;
     }
     let mut elements = Vec::new();
     if let Some(found) = found {
@@ -178,7 +180,8 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
         }
         for pattern in &options.get {
             let found = look_up(call, pattern, &element)?;
-            let (bytes, budget) = (found.as_ref().map_or(0, Vec::len), call.keys.budget());
+            let bytes = found.as_ref().map_or(0, Vec::len);
+            let budget = call.keys.budget();
             if options.store.is_some() { budget.work_item(bytes) } else { budget.reply_item(bytes) }?;
             given.push(found);
         }
@@ -261,7 +264,8 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
     }
     call.keys.budget().read_again(pattern.len())?;
     let Some(star) = pattern.iter().position(|b| *b == b'*') else { return Ok(None) };
-    let (before, behind) = (&pattern[..star], &pattern[star + 1..]);
+    let before = &pattern[..star];
+    let behind = &pattern[star + 1..];
     let arrow = behind.windows(2).position(|pair| pair == b"->").filter(|at| at + 2 < behind.len());
     let (behind, field) = match arrow {
         Some(at) => (&behind[..at], Some(&behind[at + 2..])),

@@ -99,7 +99,8 @@ impl Options {
 
 fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (key, name) = (args[1], args[2]);
+    let key = args[1];
+    let name = args[2];
     let (of, mut group) = with_group(call, key, name)?.ok_or_else(|| no_group(key, name, ""))?;
     let idle = least_idle(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let wanted: Vec<Id> = args[5..].iter().map_while(|arg| ids::id(arg).ok()).collect();
@@ -162,10 +163,12 @@ fn shown(
 
 fn xautoclaim(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (key, name) = (args[1], args[2]);
+    let key = args[1];
+    let name = args[2];
     let idle = least_idle(args[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let first = ids::range_start(args[5])?;
-    let (mut count, mut only_ids) = (COUNT, false);
+    let mut count = COUNT;
+    let mut only_ids = false;
     let mut rest = &args[6..];
     while let [word, after @ ..] = rest {
         rest = if is(word, "justid") {
@@ -185,7 +188,8 @@ fn xautoclaim(call: &mut Call<'_>) -> Answer<Reply> {
     super::args::check_name(args[3])?;
     let now = call.keys.now();
     let mut consumer = consumer_of(call, &of, &mut group, args[3])?;
-    let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
+    let mut claimed = Vec::new();
+    let mut deleted = Vec::new();
     let mut looks = count * LOOKS;
     let mut walk = Walk::all(call.keys, &of, &group, first)?;
     let mut next = walk.next()?;

@@ -52,7 +52,8 @@ type Args<'a> = &'a [&'a [u8]];
 
 /// `[KEEPREF | DELREF | ACKED] IDS numids id ...`, in any order.
 fn policy_and_ids(mut args: Args<'_>) -> Answer<(Policy, Args<'_>)> {
-    let (mut policy, mut wanted) = (None, None);
+    let mut policy = None;
+    let mut wanted = None;
     while let [word, rest @ ..] = args {
         args = if let (None, Some(named)) = (policy, Policy::named(word)) {
             policy = Some(named);
@@ -147,7 +148,9 @@ impl Release {
             b"fatal" => |_| DELIVERIES_MAX,
             _ => return Err(Fail::of("ERR mode must be SILENT, FAIL, or FATAL")),
         };
-        let (mut wanted, mut deliveries, mut forces) = (None, None, false);
+        let mut wanted = None;
+        let mut deliveries = None;
+        let mut forces = false;
         while let [word, rest @ ..] = args {
             args = if is(word, "force") {
                 forces = true;
@@ -173,7 +176,8 @@ impl Release {
 
 fn xnack(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (key, name) = (args[1], args[2]);
+    let key = args[1];
+    let name = args[2];
     let (of, mut group) = with_group(call, key, name)?.ok_or_else(|| no_group(key, name, ""))?;
     let release = Release::read(args[3], &args[4..])?;
     let mut holder = match groups::consumer(call.keys, &of, &group, RELEASED)? {

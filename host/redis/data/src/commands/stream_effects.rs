@@ -38,7 +38,8 @@ pub(super) fn given(
     consumer: &[u8],
     (id, at_ms, deliveries): (Id, u64, u64),
 ) -> Words {
-    let (at_ms, deliveries) = (at_ms.to_string(), deliveries.to_string());
+    let at_ms = at_ms.to_string();
+    let deliveries = deliveries.to_string();
     let options: &[&[u8]] =
         &[b"TIME", at_ms.as_bytes(), b"RETRYCOUNT", deliveries.as_bytes(), b"FORCE", b"JUSTID"];
     [words(&[b"XCLAIM", key, &group.name, consumer, b"0", &text(id)]), words(options)].concat()

@@ -105,7 +105,8 @@ pub(super) fn wrong_arguments(call: &Call<'_>, parent: &str) -> Fail {
 
 /// Parses `[MKSTREAM] [ENTRIESREAD entries-read]`. An entries-read value of -1 becomes `None`.
 fn options(call: &Call<'_>, creates: bool) -> Answer<(bool, Option<u64>)> {
-    let (mut makes_stream, mut read) = (false, None);
+    let mut makes_stream = false;
+    let mut read = None;
     let mut rest = &call.args[5..];
     while let [word, after @ ..] = rest {
         if creates && is(word, "mkstream") {
@@ -127,7 +128,8 @@ fn options(call: &Call<'_>, creates: bool) -> Answer<(bool, Option<u64>)> {
 }
 
 fn create(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, name) = (call.args[2], call.args[3]);
+    let key = call.args[2];
+    let name = call.args[3];
     let (makes_stream, read) = options(call, true)?;
     let found = call.keys.collection(call.db, key, Kind::Stream)?;
     if found.is_none() && !makes_stream {
@@ -182,7 +184,8 @@ fn set_id(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn destroy(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, name) = (call.args[2], call.args[3]);
+    let key = call.args[2];
+    let name = call.args[3];
     let mut of = call.keys.collection(call.db, key, Kind::Stream)?.ok_or(NO_STREAM)?;
     let Some(group) = groups::find(call.keys, &of, name)? else { return Ok(Reply::Int(0)) };
     groups::destroy(call.keys, &mut of, &group)?;
@@ -262,7 +265,8 @@ impl<'a> Range<'a> {
 }
 
 fn xpending(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, name) = (call.args[1], call.args[2]);
+    let key = call.args[1];
+    let name = call.args[2];
     let range = match &call.args[3..] {
         [] => None,
         range => Some(Range::read(range)?),

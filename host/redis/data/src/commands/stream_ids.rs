@@ -177,13 +177,15 @@ pub fn with_group<'k>(
 
 /// The `NOGROUP` error for a missing key or group. `rest` is appended to the message.
 pub fn no_group(key: &[u8], group: &[u8], rest: &str) -> Fail {
-    let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
+    let key = String::from_utf8_lossy(key);
+    let group = String::from_utf8_lossy(group);
     Fail::text(format!("NOGROUP No such key '{key}' or consumer group '{group}'{rest}"))
 }
 
 /// The `NOGROUP` error for a stream that exists but lacks the group.
 pub fn no_such_group(key: &[u8], group: &[u8]) -> Fail {
-    let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
+    let key = String::from_utf8_lossy(key);
+    let group = String::from_utf8_lossy(group);
     Fail::text(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
 }
 

@@ -161,7 +161,8 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
     while !is_full(&pending)
         && let Some(entry) = walk.next()?
     {
-        let (delivered, deliveries) = (call.keys.wall_time(entry.delivered), entry.deliveries);
+        let delivered = call.keys.wall_time(entry.delivered);
+        let deliveries = entry.deliveries;
         pending.push(call.keys.budget().reply(Reply::Array(vec![
             ids::shown(entry.id),
             Reply::Bulk(entry.into_owner()),

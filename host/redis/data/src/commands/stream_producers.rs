@@ -68,7 +68,8 @@ impl Idempotency {
 fn xcfgset(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let of = call.keys.collection(call.db, args[1], Kind::Stream)?.ok_or(Fail::NO_SUCH_KEY)?;
-    let (mut duration_s, mut window) = (None, None);
+    let mut duration_s = None;
+    let mut window = None;
     for option in args[2..].chunks(2) {
         let (setting, name, most, unit) = match option {
             [word, _] if is(word, "idmp-duration") => (&mut duration_s, "IDMP-DURATION", 86_400, "seconds"),
@@ -111,7 +112,8 @@ fn xidmprecord(call: &mut Call<'_>) -> Answer<Reply> {
     if !stream::has(call.keys, &of, id)? {
         return Err(Fail::of("ERR No such message in stream"));
     }
-    let (mut producers, names) = (Producers::load(call.keys, &of)?, (name_of(args[2]), name_of(args[3])));
+    let mut producers = Producers::load(call.keys, &of)?;
+    let names = (name_of(args[2]), name_of(args[3]));
     match producers.find(call.keys, &of, names)? {
         Some(known) if known == id => {}
         Some(_) if !call.session.is_master => {

@@ -341,7 +341,8 @@ fn idle_entries(
     let mut oldest = BTreeSet::new();
     let mut walk = Walk::all(call.keys, of, group, Id::MIN)?;
     while let Some(pending) = walk.next()? {
-        let (place, is_full) = ((pending.delivered, pending.id), count != 0 && oldest.len() as u64 >= count);
+        let place = (pending.delivered, pending.id);
+        let is_full = count != 0 && oldest.len() as u64 >= count;
         let left = idle.saturating_sub(now.saturating_sub(pending.delivered));
         if left > 0 {
             *claimable_in = Some(claimable_in.map_or(left, |ms| ms.min(left)));
@@ -364,7 +365,8 @@ fn news(
     request: &Request<'_, '_>,
     claimable_in: &mut Option<u64>,
 ) -> Answer<Option<Vec<Reply>>> {
-    let (now, count) = (call.keys.now(), request.count);
+    let now = call.keys.now();
+    let count = request.count;
     let shown = |id, fields, idle: u64, deliveries: u64| match request.claim {
         Some(_) => Reply::Array(vec![
             ids::shown(id),

@@ -225,7 +225,8 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let mut request = None;
     if let Some(idempotency) = options.idempotency {
-        let (mut producers, names) = (Producers::load(call.keys, &of)?, idempotency.names(fields));
+        let mut producers = Producers::load(call.keys, &of)?;
+        let names = idempotency.names(fields);
         // A master sends the ID of a new entry, and `*` for a duplicate. Follow its decision: the idempotency
         // records of this replica may differ.
         let original = match call.session.is_master {
@@ -348,7 +349,8 @@ fn range(call: &mut Call<'_>, (first, last): (&[u8], &[u8]), reverse: bool) -> A
 fn xsetid(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     let id = ids::id(call.args[2])?;
-    let (mut added, mut deleted) = (None, Id::MIN);
+    let mut added = None;
+    let mut deleted = Id::MIN;
     let mut rest = &call.args[3..];
     while !rest.is_empty() {
         rest = if let Some((value, after)) = option(rest, "entriesadded") {

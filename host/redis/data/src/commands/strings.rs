@@ -252,7 +252,8 @@ struct Options<'a> {
 impl<'a> Options<'a> {
     /// An option may be repeated; the last one counts.
     fn parse(mut rest: &[&'a [u8]], form: Form) -> Answer<Self> {
-        let (mut of, sets) = (Self::default(), form != Form::Getex);
+        let mut of = Self::default();
+        let sets = form != Form::Getex;
         while let [word, after @ ..] = rest {
             rest = after;
             if sets && is(word, "nx") {
@@ -296,7 +297,8 @@ impl<'a> Options<'a> {
 }
 
 fn set(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, value) = (call.args[1], call.args[2]);
+    let key = call.args[1];
+    let value = call.args[2];
     let options = Options::parse(&call.args[3..], Form::Set)?;
     let at = options.expiry.map(|expiry| expiry.deadline(call)).transpose()?;
     let slot = match options.get || options.condition.is_some() {
@@ -448,7 +450,8 @@ fn msetex(call: &mut Call<'_>) -> Answer<Reply> {
     let (pairs, options) = args[2..]
         .split_at_checked(2 * count as usize)
         .ok_or(Fail::of("ERR wrong number of key-value pairs"))?;
-    let (pairs, options) = (pairs.as_chunks::<2>().0, Options::parse(options, Form::Msetex)?);
+    let pairs = pairs.as_chunks::<2>().0;
+    let options = Options::parse(options, Form::Msetex)?;
     let at = options.expiry.map(|expiry| expiry.deadline(call)).transpose()?;
     for [key, _] in pairs {
         if !options.allow(&call.keys.metadata_slot(call.db, key)?)? {
@@ -484,9 +487,11 @@ pub(super) fn take_string(slot: &mut Slot<'_>) -> Vec<u8> {
 }
 
 fn append(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, more) = (call.args[1], call.args[2]);
+    let key = call.args[1];
+    let more = call.args[2];
     let mut string = call.keys.parts(call.db, key)?;
-    let (at, len) = (string.len(), string.len() + more.len());
+    let at = string.len();
+    let len = string.len() + more.len();
     call.check_string_limit(len)?;
     if string.exists() {
         string.write(call.keys, at, more)?;
@@ -515,14 +520,17 @@ fn part(len: usize, start: i64, end: i64) -> Option<(usize, usize)> {
 }
 
 fn getrange(call: &mut Call<'_>) -> Answer<Reply> {
-    let (start, end) = (integer(call.args[2])?, integer(call.args[3])?);
+    let start = integer(call.args[2])?;
+    let end = integer(call.args[3])?;
     let string = call.read_parts(call.args[1])?;
     let Some((start, end)) = part(string.len(), start, end) else { return Ok(Reply::Text("")) };
     string.read(call.keys, start..end + 1).map(Reply::Bulk)
 }
 
 fn setrange(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, offset, part) = (call.args[1], integer(call.args[2])?, call.args[3]);
+    let key = call.args[1];
+    let offset = integer(call.args[2])?;
+    let part = call.args[3];
     let offset = usize::try_from(offset).map_err(|_| Fail::of("ERR offset is out of range"))?;
     let mut string = call.keys.parts(call.db, key)?;
     if part.is_empty() {

@@ -64,7 +64,8 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
     let head = &mut target.0.collection.head;
     head.longest = source.head.longest;
     if found.kind != Kind::Hash {
-        (head.flags, head.ends) = (source.head.flags & !Head::STALE_ROWS, source.head.ends);
+        head.flags = source.head.flags & !Head::STALE_ROWS;
+        head.ends = source.head.ends;
     }
     if found.kind == Kind::Stream {
         head.count = source.head.count;

@@ -275,7 +275,8 @@ pub(super) fn put_scored(call: &mut Call<'_>, options: Options, members: Vec<(f6
         Some(of) => of,
         None => call.keys.new_collection(call.db, key, Kind::SortedSet),
     };
-    let (mut added, mut changed) = (0_i64, 0_i64);
+    let mut added = 0_i64;
+    let mut changed = 0_i64;
     let mut result = otherwise;
     for (score, member) in members {
         let done = add(call, &mut of, options, score, member)?;

@@ -188,7 +188,8 @@ impl<'c> Query<'c> {
     fn read(args: &[&'c [u8]], form: Option<(By, bool)>, stores: bool) -> Answer<Self> {
         let [start, stop, rest @ ..] = args else { return Err(Fail::SYNTAX) };
         let (mut by, mut reverse) = form.unwrap_or((By::Rank, false));
-        let (mut skip, mut limit) = (0, -1);
+        let mut skip = 0;
+        let mut limit = -1;
         let mut with_scores = false;
         let mut rest = rest;
         while let [word, after @ ..] = rest {
@@ -327,14 +328,16 @@ fn zrangestore(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn zcount(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (min, max) = (score_bound(args[2])?, score_bound(args[3])?);
+    let min = score_bound(args[2])?;
+    let max = score_bound(args[3])?;
     let Some(of) = read(call, args[1], Kind::SortedSet)? else { return Ok(Reply::Int(0)) };
     Ok(Reply::count(Span::of_scores(&of, min, max).count(call.keys, &of)?))
 }
 
 fn zlexcount(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (min, max) = (name_bound(args[2])?, name_bound(args[3])?);
+    let min = name_bound(args[2])?;
+    let max = name_bound(args[3])?;
     let Some(of) = read(call, args[1], Kind::SortedSet)? else { return Ok(Reply::Int(0)) };
     Ok(Reply::count(Span::of_names(&of, min, max).count(call.keys, &of)?))
 }

@@ -68,7 +68,8 @@ pub fn piece(
         return packed(&string(reader)?, take);
     }
     if of == TYPE_HASH_VALKEY {
-        let (field, value) = (string(reader)?, string(reader)?);
+        let field = string(reader)?;
+        let value = string(reader)?;
         let time = match i64::from_le_bytes(reader.array().ok_or(DAMAGED)?) {
             -1 => None,
             time => Some(u64::try_from(time).map_err(|_| DAMAGED)?),
@@ -77,13 +78,15 @@ pub fn piece(
     }
     let time = Some(reader.length().ok_or(DAMAGED)?).filter(|time| *time != 0);
     let time = time.map(|time| if has_base(of) { base.saturating_add(time - 1) } else { time });
-    let (field, value) = (string(reader)?, string(reader)?);
+    let field = string(reader)?;
+    let value = string(reader)?;
     take(element(&field, &value, time))
 }
 
 fn packed(bytes: &[u8], take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
     let mut packed = Packed::new(bytes, Form::Listpack).ok_or(DAMAGED)?;
-    let (mut field_text, mut value_text) = (Vec::new(), Vec::new());
+    let mut field_text = Vec::new();
+    let mut value_text = Vec::new();
     while let Some(field) = packed.next().ok_or(DAMAGED)? {
         let value = packed.next().flatten().ok_or(DAMAGED)?;
         let Some(Item::Number(time)) = packed.next().flatten() else { return Err(DAMAGED) };
@@ -125,9 +128,11 @@ pub fn write(
     push_length(&mut bytes, head.count);
     out(&bytes)?;
     let mut expiries = Expiries::new(scan(Table::Scores, &by_field(&[]))?)?;
-    let (mut fields, mut count) = (scan(Table::Elements, &[])?, 0);
+    let mut fields = scan(Table::Elements, &[])?;
+    let mut count = 0;
     while fields.advance()? {
-        let (field, value) = (part_of(fields.key()), fields.entry()?.value);
+        let field = part_of(fields.key());
+        let value = fields.entry()?.value;
         let time = Some(expiries.of(field)?).filter(|time| *time != 0).map(to_unix);
         bytes.clear();
         if target == Target::Redis {

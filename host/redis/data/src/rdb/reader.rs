@@ -86,7 +86,8 @@ impl<'p> Reader<'p> {
             Length::Form(1) => text(i16::from_le_bytes(self.array()?).into()),
             Length::Form(2) => text(i32::from_le_bytes(self.array()?)),
             Length::Form(3) => {
-                let (packed, len) = (self.length()?, self.length()?);
+                let packed = self.length()?;
+                let len = self.length()?;
                 let packed = self.bytes(packed)?;
                 if len > packed.len() as u64 * LZF_RATIO_MAX {
                     return None;

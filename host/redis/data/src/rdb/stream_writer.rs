@@ -151,7 +151,8 @@ fn write_group(name: &[u8], group: &Group, scan: &mut Scan<'_>, out: &mut Out<'_
     }
     push_length(&mut bytes, group.consumers);
     let mut consumers = scan(&consumer_part(number, b""), &pending_part(number, Id::MIN))?;
-    let (mut there, mut owned_count) = (0, 0);
+    let mut there = 0;
+    let mut owned_count = 0;
     while consumers.advance()? {
         let Part::Consumer(_, name) = Part::decode(part_of(consumers.key()))? else { return Err(MISCOUNTED) };
         let consumer = Consumer::decode(&consumers.entry()?.value)?;

@@ -216,10 +216,12 @@ fn singles(bytes: &[u8], form: Form, take: &mut impl FnMut(Element<'_>) -> Answe
 
 fn pairs(bytes: &[u8], form: Form, of: u8, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
     let mut packed = Packed::new(bytes, form).ok_or(DAMAGED)?;
-    let (mut first_text, mut second_text) = (Vec::new(), Vec::new());
+    let mut first_text = Vec::new();
+    let mut second_text = Vec::new();
     while let Some(first) = packed.next().ok_or(DAMAGED)? {
         let second = packed.next().flatten().ok_or(DAMAGED)?;
-        let (first, second) = (first.text(&mut first_text), second.text(&mut second_text));
+        let first = first.text(&mut first_text);
+        let second = second.text(&mut second_text);
         if matches!(of, TYPE_HASH_ZIPLIST | TYPE_HASH_LISTPACK) {
             take(Element::Pair(first, second))?;
         } else {

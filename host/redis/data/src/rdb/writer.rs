@@ -71,7 +71,8 @@ pub const fn type_of(kind: Kind) -> Option<u8> {
 pub fn payload(mut body: Vec<u8>) -> Vec<u8> {
     let mut version = VERSION;
     if let Some(of) = body.first_mut() {
-        (version, *of) = (dialect::version_of(*of), dialect::type_byte(*of));
+        version = dialect::version_of(*of);
+        *of = dialect::type_byte(*of);
     }
     body.extend_from_slice(&version.to_le_bytes());
     let crc = crc64(&body);

@@ -20,7 +20,9 @@ const POWERS: [(u64, i32); 87] = {
 
 /// `10^power` as a mantissa and a binary exponent. The mantissa is computed with 124 bits and rounded to 64.
 const fn power_of_ten(power: i32) -> (u64, i32) {
-    let (mut mantissa, mut exponent, mut left) = (1u128 << 123, -123, power.abs());
+    let mut mantissa = 1u128 << 123;
+    let mut exponent = -123;
+    let mut left = power.abs();
     while left > 0 {
         mantissa = if power > 0 { mantissa * 10 } else { (mantissa << 4) / 10 };
         let excess = 4 - mantissa.leading_zeros() as i32;
@@ -42,8 +44,10 @@ pub(super) fn digits(number: f64) -> (u64, i32) {
     // Scale the number and the midpoints to its neighbouring doubles to one exponent, such that the upper midpoint has
     // its highest bit set.
     let shift = mantissa.leading_zeros();
-    let (value, half) = (mantissa << shift, 1 << (shift - 1));
-    let (lower, upper) = (value - if mantissa == HIDDEN { half / 2 } else { half }, value + half);
+    let value = mantissa << shift;
+    let half = 1 << (shift - 1);
+    let lower = value - if mantissa == HIDDEN { half / 2 } else { half };
+    let upper = value + half;
     let exponent = exponent - shift as i32;
 
     // A power of ten that leaves from 32 to 60 bits after the binary point.
@@ -55,10 +59,13 @@ pub(super) fn digits(number: f64) -> (u64, i32) {
     }
     let scaled = |mantissa: u64| (u128::from(mantissa) * u128::from(POWERS[at].0) + (1 << 63)) >> 64;
     let upper = scaled(upper) - 1;
-    let (mut range, mut distance) = (upper - (scaled(lower) + 1), upper - scaled(value));
+    let mut range = upper - (scaled(lower) + 1);
+    let mut distance = upper - scaled(value);
 
     // Take digits of the upper bound until the rest is within the range.
-    let (mut digits, mut rest, mut power) = (0, upper, 9);
+    let mut digits = 0;
+    let mut rest = upper;
+    let mut power = 9;
     let mut unit = 1_000_000_000u128 << point_with(at);
     loop {
         digits = digits * 10 + (rest / unit) as u64;
@@ -69,7 +76,9 @@ pub(super) fn digits(number: f64) -> (u64, i32) {
         if power > 0 {
             unit /= 10;
         } else {
-            (rest, range, distance) = (rest * 10, range * 10, distance * 10);
+            rest *= 10;
+            range *= 10;
+            distance *= 10;
         }
         power -= 1;
     }
@@ -78,7 +87,8 @@ pub(super) fn digits(number: f64) -> (u64, i32) {
         && range - rest >= unit
         && (rest + unit < distance || distance - rest > rest + unit - distance)
     {
-        (digits, rest) = (digits - 1, rest + unit);
+        digits -= 1;
+        rest += unit;
     }
     (digits, power - FIRST_POWER - POWER_STEP * at as i32)
 }

@@ -326,9 +326,11 @@ pub fn double(number: f64) -> String {
         return (number as i64).to_string();
     }
     let (digits, last) = super::digits::digits(number);
-    let (sign, digits) = (if number < 0.0 { "-" } else { "" }, digits.to_string());
+    let sign = if number < 0.0 { "-" } else { "" };
+    let digits = digits.to_string();
     let power = last + digits.len() as i32 - 1;
-    let (size, decimals) = (power.unsigned_abs() as usize, last.unsigned_abs() as usize);
+    let size = power.unsigned_abs() as usize;
+    let decimals = last.unsigned_abs() as usize;
     if last >= 0 && size < digits.len() + 7 {
         return format!("{sign}{digits}{}", "0".repeat(decimals));
     }

@@ -86,7 +86,8 @@ pub fn shift_row(row: &[u8], value: &[u8], shift: impl Fn(u64) -> u64) -> Option
 
 /// Applies `shift` to the first field expiry in a hash's head. Returns the new value, or `None` if it holds no time.
 pub fn shift_head(kind: u8, value: &[u8], shift: impl Fn(u64) -> u64) -> Option<Vec<u8>> {
-    let (first, mut head) = (first_of(kind, value)?, Head::decode(value).ok()?);
+    let first = first_of(kind, value)?;
+    let mut head = Head::decode(value).ok()?;
     head.ends = head.ends.map(|(_, fields)| (shift(first), fields));
     let mut value = Vec::new();
     head.encode(&mut value);

@@ -47,7 +47,8 @@ impl Numbers {
         if end == self.next {
             self.next = next;
         } else if end - next > self.end - self.next {
-            (self.next, self.end) = (next, end);
+            self.next = next;
+            self.end = end;
         }
     }
 
@@ -78,7 +79,8 @@ impl Numbers {
 
     fn reserve(&mut self, backend: &dyn Backend) -> Result<()> {
         if let Some(numbers) = backend.unused_numbers()? {
-            (self.next, self.end) = (numbers.start, numbers.end);
+            self.next = numbers.start;
+            self.end = numbers.end;
             return Ok(());
         }
         for _ in 0..TRIES {
@@ -98,7 +100,8 @@ impl Numbers {
             changes.put(Table::System, SYSTEM_NEXT, Put { value, kind: 0, expires_at: 0 });
             match backend.commit(&changes, &unchanged) {
                 Ok(_) => {
-                    (self.next, self.end) = (first, end);
+                    self.next = first;
+                    self.end = end;
                     return Ok(());
                 }
                 Err(CommitError::Conflict) => backend.catch_up(),

@@ -22,7 +22,8 @@ impl Keyspace {
         if members.len() <= PACKED_MEMBERS_MAX && !self.is_shared() && self.may_pack(Kind::Hash) {
             return;
         }
-        let (backend, space) = (self.txn_ref().backend(), self.space(db));
+        let backend = self.txn_ref().backend();
+        let space = self.space(db);
         // Check the type first: a string may be huge, and the client's permissions have not been checked yet.
         if let Ok(Some(found)) = backend.measure(Table::Keys(space), key)
             && [Kind::Set, Kind::Hash, Kind::SortedSet].map(|kind| kind as u8).contains(&found.kind)

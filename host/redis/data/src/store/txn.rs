@@ -33,7 +33,8 @@ impl Txn {
     /// Begins a transaction.
     pub fn new(backend: Arc<dyn Backend>) -> Self {
         let since = backend.begin();
-        let (changes, read) = (Changes::default(), Conditions::NONE);
+        let changes = Changes::default();
+        let read = Conditions::NONE;
         Self { backend, other: None, is_blocking: true, changes, read, since, leaves_traces: false }
     }
 
@@ -59,7 +60,9 @@ impl Txn {
     #[doc(hidden)]
     pub fn leave_snapshot(&mut self, live: &Self) {
         let backend = live.other.as_ref().filter(|_| !live.is_blocking).unwrap_or(&live.backend);
-        (self.backend, self.other, self.is_blocking) = (backend.clone(), None, true);
+        self.backend = backend.clone();
+        self.other = None;
+        self.is_blocking = true;
     }
 
     /// The preconditions of its commit.

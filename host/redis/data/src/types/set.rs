@@ -145,7 +145,8 @@ fn side_by_side(
                 least.extend_from_slice(member);
             }
         }
-        let (mut having, mut first_has) = (0, false);
+        let mut having = 0;
+        let mut first_has = false;
         let mut at = 0;
         while let Some((set, cursor)) = standing.get_mut(at) {
             if part_of(cursor.key()) != least {

@@ -33,7 +33,8 @@ struct Half {
 pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answer<u64> {
     keys.unpack(of);
     keys.reclaim(of);
-    let (mut size, mut room) = (SIDE_OF_FIRST_WINDOW, FIRST_ROOM);
+    let mut size = SIDE_OF_FIRST_WINDOW;
+    let mut room = FIRST_ROOM;
     loop {
         let left = half(keys, of, (0, low), Side::Right, size)?;
         let right = half(keys, of, (low + 1, u64::MAX), Side::Left, size)?;

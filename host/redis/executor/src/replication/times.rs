@@ -33,7 +33,8 @@ pub fn absolute(args: &[&[u8]], now: impl Fn() -> u64) -> Option<Vec<Vec<u8>>> {
             let at = from + rest.get(from - 2..)?.iter().position(|word| unit_of(word).is_some())?;
             let time = ends(args.get(at + 1)?, unit_of(args[at])?)?;
             let mut replication_form = words(args);
-            (replication_form[at], replication_form[at + 1]) = (b"PXAT".to_vec(), time);
+            replication_form[at] = b"PXAT".to_vec();
+            replication_form[at + 1] = time;
             Some(replication_form)
         }
         (b"restore", [time, _, options @ ..])

@@ -79,7 +79,8 @@ pub fn for_functions(bytes_max: usize) -> (Lua, Globals) {
     guard(&mut lua, running);
     protect(&mut lua.heap, running);
 
-    let (loading, redis) = (lua.heap.table(), lua.heap.table());
+    let loading = lua.heap.table();
+    let redis = lua.heap.table();
     constants(&mut lua, redis);
     let register = host(&mut lua, Function::Register);
     lua.heap.set_field(redis, "register_function", register);
@@ -88,7 +89,8 @@ pub fn for_functions(bytes_max: usize) -> (Lua, Globals) {
     guard(&mut lua, loading);
     protect(&mut lua.heap, loading);
 
-    let (own, meta) = (lua.heap.table(), lua.heap.table());
+    let own = lua.heap.table();
+    let meta = lua.heap.table();
     lua.heap.set_meta(own, Some(meta));
     let globals = Globals { own, meta, loading, running };
     globals.choose(&mut lua.heap, false);
@@ -101,7 +103,8 @@ pub fn for_functions(bytes_max: usize) -> (Lua, Globals) {
 
 fn start(bytes_max: usize) -> Lua {
     let mut lua = Lua::new(bytes_max);
-    let (globals, pcall) = (lua.globals(), lua.unwrapping_pcall());
+    let globals = lua.globals();
+    let pcall = lua.unwrapping_pcall();
     lua.heap.set_field(globals, "pcall", pcall);
     // These functions would let one script change the environment that the next script sees.
     for name in ["getfenv", "setfenv", "newproxy"] {

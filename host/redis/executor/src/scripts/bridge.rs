@@ -201,7 +201,8 @@ impl Bridge<'_, '_> {
         if lens.clone().sum::<usize>() - lens.max().unwrap_or(0) > budget.room() {
             return Err(budget.refuse_memory("the arguments of a script's command"));
         }
-        let (before, bound) = (budget.usage(), budget.replace_output_bound(None));
+        let before = budget.usage();
+        let bound = budget.replace_output_bound(None);
         let result = self.run(args);
         let budget = self.executor.keys.budget();
         budget.release(before);
@@ -214,16 +215,20 @@ impl Bridge<'_, '_> {
 
     fn run(&mut self, args: &[&[u8]]) -> Answer<Reply> {
         let spec = self.admit(args)?;
-        let (executor, context, flags) = (&mut *self.executor, &mut *self.context, spec.flags);
+        let executor = &mut *self.executor;
+        let context = &mut *self.context;
+        let flags = spec.flags;
         if flags.has(Flags::WRITE) && !std::mem::replace(&mut context.has_written, true) {
             executor.site.control().inspect(|control| control.has_written.store(true, Relaxed));
         }
         let caller = (executor.db, executor.session.protocol);
-        (executor.db, executor.session.protocol, executor.session.in_script) =
-            (context.db, context.protocol, true);
+        executor.db = context.db;
+        executor.session.protocol = context.protocol;
+        executor.session.in_script = true;
         let result = executor.nested(spec, args, Origin::Script);
         context.db = executor.db;
-        ((executor.db, executor.session.protocol), executor.session.in_script) = (caller, false);
+        (executor.db, executor.session.protocol) = caller;
+        executor.session.in_script = false;
         context.has_read |= flags.has(Flags::READ);
         result
     }
@@ -241,7 +246,9 @@ impl Bridge<'_, '_> {
     }
 
     fn check_command(&mut self, spec: &Spec, args: &[&[u8]]) -> Answer<()> {
-        let (site, context, flags) = (&mut self.executor.site, &*self.context, spec.flags);
+        let site = &mut self.executor.site;
+        let context = &*self.context;
+        let flags = spec.flags;
         if flags.has(Flags::NO_SCRIPT) && !site.scripts().may_run_all {
             return Err(Fail::of("ERR This Redis command is not allowed from script"));
         }

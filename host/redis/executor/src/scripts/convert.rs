@@ -116,7 +116,8 @@ pub fn to_value(heap: &mut Heap, reply: Reply, protocol: Protocol) -> Value {
         Reply::Map(pairs) if is_v3 => {
             let map = heap.table();
             for (key, value) in pairs {
-                let (key, value) = (to_value(heap, key, protocol), to_value(heap, value, protocol));
+                let key = to_value(heap, key, protocol);
+                let value = to_value(heap, value, protocol);
                 heap.set(map, key, value);
             }
             inside(heap, "map", Value::Table(map))
@@ -137,7 +138,8 @@ fn verbatim(heap: &mut Heap, format: &[u8], text: &[u8], is_v3: bool) -> Value {
         return heap.text(text);
     }
     let parts = heap.table();
-    let (format, text) = (heap.text(format), heap.text(text));
+    let format = heap.text(format);
+    let text = heap.text(text);
     heap.set_field(parts, "format", format);
     heap.set_field(parts, "string", text);
     let table = heap.table();

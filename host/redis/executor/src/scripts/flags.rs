@@ -36,7 +36,8 @@ impl ScriptFlags {
         if self.are_unsaid() {
             return command.without(Flags::STALE);
         }
-        let (allows_oom, allows_stale) = (self.0 & 2 != 0, self.0 & 4 != 0);
+        let allows_oom = self.0 & 2 != 0;
+        let allows_stale = self.0 & 4 != 0;
         let mut flags = command.without(Flags::STALE.and(Flags::WRITE).and(Flags::GROWS));
         if !self.is_read_only() {
             flags = flags.and(Flags::WRITE);
@@ -103,7 +104,8 @@ pub fn of_library(code: &[u8]) -> Answer<(String, &[u8])> {
     let Some(end) = code.iter().position(|byte| *byte == b'\n') else {
         return Err(Fail::of("ERR Invalid library metadata"));
     };
-    let (mut engine, mut name) = (None, None);
+    let mut engine = None;
+    let mut name = None;
     for word in code[..end].split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()) {
         let word = String::from_utf8_lossy(word).into_owned();
         if engine.is_none() {

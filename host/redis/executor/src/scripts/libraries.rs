@@ -61,7 +61,8 @@ pub fn row_of(name: &str) -> Vec<u8> {
 
 /// Reads the texts of all libraries.
 pub fn stored_texts(backend: &dyn Backend) -> Answer<Vec<Arc<[u8]>>> {
-    let (mut cursor, mut texts) = (backend.scan(Table::System, SYSTEM_FUNCTION, None, false)?, Vec::new());
+    let mut cursor = backend.scan(Table::System, SYSTEM_FUNCTION, None, false)?;
+    let mut texts = Vec::new();
     while cursor.advance()? && cursor.key().starts_with(SYSTEM_FUNCTION) {
         texts.push(Arc::from(&cursor.entry()?.value[..]));
     }
@@ -269,8 +270,8 @@ impl Libraries {
         })?;
         lua.set_globals(program, globals.own);
         globals.choose(&mut lua.heap, true);
-        let (started, mut slices) =
-            (self.slices_max.is_none().then(Instant::now), 0..self.slices_max.unwrap_or(0));
+        let started = self.slices_max.is_none().then(Instant::now);
+        let mut slices = 0..self.slices_max.unwrap_or(0);
         lua.start(program, &[]);
         let mut loader = Loader { functions: BTreeMap::new(), bytes: 0 };
         let result = loop {

@@ -95,7 +95,8 @@ impl Executor<'_> {
         if let Some(run) = self.site.paused().and_then(|paused| paused.run.take()) {
             return self.run_script(run, args);
         }
-        let (source, scripts) = (Source::of(command), self.site.scripts());
+        let source = Source::of(command);
+        let scripts = self.site.scripts();
         let (found, name) = match source {
             Source::Text => {
                 lists(args, source)?;
@@ -109,7 +110,8 @@ impl Executor<'_> {
                 (scripts.libraries.find(args[1]), String::from_utf8_lossy(args[1]).into_owned())
             }
         };
-        let (is_function, is_read_only) = (source == Source::Function, flags.has(Flags::READ));
+        let is_function = source == Source::Function;
+        let is_read_only = flags.has(Flags::READ);
         let (function, flags) = found.ok_or_else(|| match (&self.site, source) {
             (Site::Detached(_), _) => self.site.need_server(),
             (_, Source::Function) => Fail::of("ERR Function not found"),
@@ -168,7 +170,8 @@ impl Executor<'_> {
 
     /// Charges the script's Lua heap to the request's memory budget, and limits the heap to what that budget has left.
     pub(super) fn share_budget(&mut self, heap: &mut Heap) {
-        let (before, budget) = (self.site.scripts().cache.bytes_before, self.keys.budget());
+        let before = self.site.scripts().cache.bytes_before;
+        let budget = self.keys.budget();
         budget.set_script_values(0);
         heap.set_limit(before + budget.room());
         budget.set_script_values(heap.bytes_used().saturating_sub(before));

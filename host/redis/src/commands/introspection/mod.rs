@@ -258,7 +258,8 @@ fn list(call: &mut Call<'_>) -> Answer<Reply> {
                 None => Vec::new(),
             },
             b"pattern" => {
-                let (mut matcher, mut found) = (Matcher::new(), Vec::new());
+                let mut matcher = Matcher::new();
+                let mut found = Vec::new();
                 for entry in all {
                     if matcher.matches(name, entry.full.as_bytes(), true)? {
                         found.push(entry);

@@ -80,8 +80,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a socket");
         let address = listener.local_addr().expect("an address");
         let line = || BufReader::new(TcpStream::connect(address).expect("a connection"));
-        let (of, now) = (Connections::default(), Instant::now());
-        let (anybody, ann) = (target(address.port(), &[]), target(address.port(), &["ann", "secret"]));
+        let of = Connections::default();
+        let now = Instant::now();
+        let anybody = target(address.port(), &[]);
+        let ann = target(address.port(), &["ann", "secret"]);
         of.keep(ann.clone(), now, line());
         assert!(of.take(&anybody).is_none() && of.take(&target(1, &["ann", "secret"])).is_none());
         assert!(of.take(&ann).is_some() && of.take(&ann).is_none());

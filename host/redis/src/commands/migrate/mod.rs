@@ -85,7 +85,8 @@ struct Parcel {
 fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let options = Options::parse(&args[6..])?;
-    let (db, timeout) = (integer(args[4])?, integer(args[5])?);
+    let db = integer(args[4])?;
+    let timeout = integer(args[5])?;
     let timeout = u64::try_from(timeout).ok().filter(|ms| *ms > 0).unwrap_or(1000);
     let positions = Keys::Migrated.positions(args).ok_or(Fail::of(
         "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
@@ -121,7 +122,8 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     if parcel.keys.is_empty() {
         return Ok(Reply::Status("NOKEY".into()));
     }
-    let (source, since) = ((call.db, call.keys.space(call.db)), call.keys.txn().since());
+    let source = (call.db, call.keys.space(call.db));
+    let since = call.keys.txn().since();
     let connections = call.state.migrations.clone();
     call.work(move || {
         let (sent, result) = send(&parcel, &connections);
@@ -303,7 +305,8 @@ mod tests {
             let mut bench = Bench::new();
             bench.script("> SELECT 1\n+OK\n> SET k 1\n+OK\n> SELECT 0\n+OK\n> SET k 0\n+OK");
             bench.server.begin();
-            let (space, since) = (bench.server.keys.space(0), bench.server.keys.txn().since());
+            let space = bench.server.keys.space(0);
+            let since = bench.server.keys.txn().since();
             assert_eq!(bench.run(meanwhile), "+OK");
             let kept = bench.server.drop_migrated((0, space), vec![b"k".to_vec()], since).expect("a store");
             assert_eq!((kept.len(), bench.run("EXISTS k").as_str()), (1, ":1"), "{meanwhile}");

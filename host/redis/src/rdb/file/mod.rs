@@ -260,7 +260,8 @@ impl<R: Read> FileReader<R> {
         })?;
         let mut raw = std::mem::take(&mut self.raw);
         while raw.len() < end {
-            let (from, to) = (raw.len(), end.min(raw.len() + PIECE_BYTES));
+            let from = raw.len();
+            let to = end.min(raw.len() + PIECE_BYTES);
             if to + SPARE_BYTES > raw.capacity() {
                 raw.reserve_exact((2 * to).min(ELEMENT_BYTES_MAX) + SPARE_BYTES - from);
             }
@@ -312,7 +313,8 @@ impl<R: Read> FileReader<R> {
     }
 
     fn copy_limited(&mut self, limit: Limit) -> Outcome<()> {
-        let (at, start) = (self.offset, self.copy_length_or_form()?);
+        let at = self.offset;
+        let start = self.copy_length_or_form()?;
         self.copy_contents(at, start, limit)
     }
 
@@ -349,7 +351,8 @@ impl<R: Read> FileReader<R> {
     /// # Errors
     /// [`Trouble::File`].
     pub fn next_record(&mut self) -> Outcome<Option<Record>> {
-        let (mut expires_at, mut metadata) = (0, None);
+        let mut expires_at = 0;
+        let mut metadata = None;
         loop {
             let at = self.offset;
             let of = self.byte()?;
@@ -415,8 +418,8 @@ impl<R: Read> FileReader<R> {
                     let kind = kind_of(of).or(super::module::kind_of(module)).filter(|_| metadata.is_none());
                     let key = Key { db: self.db, name, expires_at, kind, of, module, metadata };
                     if kind_of(of).is_none() && !matches!(of, TYPE_MODULE | TYPE_ARRAY) {
-                        let (name, of) =
-                            (shown(&key.name), type_name(of, module).unwrap_or_else(|| byte.to_string()));
+                        let name = shown(&key.name);
+                        let of = type_name(of, module).unwrap_or_else(|| byte.to_string());
                         let what =
                             format!("key {name} has the type {of}, which cannot be read or skipped").into();
                         return Err(Trouble::File { offset: at, what });
@@ -431,7 +434,8 @@ impl<R: Read> FileReader<R> {
         if self.version < VERSION_WITH_CRC {
             return Ok(());
         }
-        let (at, wanted) = (self.offset, self.crc);
+        let at = self.offset;
+        let wanted = self.crc;
         match u64::from_le_bytes(self.array()?) {
             // `rdbchecksum no`
             0 => Ok(()),
@@ -635,7 +639,8 @@ pub(crate) fn refusal(what: &str) -> Fail {
 /// Adds the key's name and database to a consumer's error.
 fn about(key: &Key, trouble: Trouble) -> Trouble {
     let Trouble::Taker(fail) = trouble else { return trouble };
-    let (line, name) = (fail.line(), shown(&key.name));
+    let line = fail.line();
+    let name = shown(&key.name);
     Trouble::Taker(Fail::text(format!("{line} (key {name} of database {})", key.db)))
 }
 

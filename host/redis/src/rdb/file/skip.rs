@@ -15,14 +15,16 @@ use super::{FileReader, Limit, Outcome};
 impl<R: Read> FileReader<R> {
     pub(super) fn skip_array(&mut self) -> Outcome<()> {
         const DAMAGED: &str = "an array is damaged";
-        let (at, count) = (self.offset, self.length()?);
+        let at = self.offset;
+        let count = self.length()?;
         match self.length()? {
             0 => {}
             1 => drop(self.length()?),
             _ => return Err(self.damaged(at, DAMAGED)),
         }
         for _ in 0..count {
-            let (at, _index) = (self.offset, self.length()?);
+            let at = self.offset;
+            let _index = self.length()?;
             match self.length()? {
                 0 | 3 => self.copy_string()?,
                 1 | 2 => self.copy(8)?,

@@ -93,7 +93,8 @@ impl Master {
         let mut parser = std::mem::take(&mut self.parser);
         // The pipeline holds the cheap commands from offset `of.taken` to `at`, which share a commit. Commands before
         // `unbatched_until` were rolled back and run individually.
-        let (mut pipeline, mut unbatched_until) = (Pipeline::default(), 0);
+        let mut pipeline = Pipeline::default();
+        let mut unbatched_until = 0;
         let mut result = Ok(());
         let mut done = 0;
         while result.is_ok() {
@@ -136,7 +137,8 @@ impl Master {
                 Ok(()) => at = end,
                 Err(Apart::Failed) => {
                     server.undo(&mut pipeline, &self.client);
-                    (at, unbatched_until) = (of.taken, end);
+                    at = of.taken;
+                    unbatched_until = end;
                 }
                 Err(Apart::Alone) if !pipeline.is_empty() => {
                     // Commit the pipeline first; this command is then parsed again.
@@ -160,7 +162,8 @@ impl Master {
             }
             parser.clear();
         }
-        (self.open, self.parser) = (at - of.taken, parser);
+        self.open = at - of.taken;
+        self.parser = parser;
         server.refresh_clock();
         result.map(|()| of)
     }

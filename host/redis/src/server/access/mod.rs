@@ -25,7 +25,8 @@ pub(super) enum Objection {
 
 /// Returns why the client may not run this command now. Has no side effects.
 fn objection(client: &Client, entry: &Entry, args: &[&[u8]]) -> Option<Objection> {
-    let (command, flags) = (entry.command, entry.command.flags);
+    let command = entry.command;
+    let flags = entry.command.flags;
     let Some(user) = &client.user else {
         let fail = Fail::of("NOAUTH Authentication required.");
         return (!flags.has(Flags::NO_AUTH)).then_some(Objection::State(fail));
@@ -115,7 +116,8 @@ impl Server {
     ) -> Answer<()> {
         {
             let mut client = client.borrow_mut();
-            (client.active, client.last_command) = (self.clock.last(), &entry.full);
+            client.active = self.clock.last();
+            client.last_command = &entry.full;
         }
         match self.objection_to(client, entry, args) {
             None => Ok(()),

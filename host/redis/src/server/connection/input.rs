@@ -81,7 +81,8 @@ impl Connection<'_> {
     /// arrived. Returns false if the connection must close now.
     pub(super) async fn read_rest_of_batch(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> bool {
         let may_grow = |connection: &Self| {
-            let (state, len) = (&connection.shared.server.borrow().state, connection.input.len());
+            let state = &connection.shared.server.borrow().state;
+            let len = connection.input.len();
             state.is_gateway()
                 && (READ_BYTES..requests::BATCH_BYTES_MAX.min(connection.room())).contains(&len)
                 && connection.client.borrow().user.is_some()
@@ -110,7 +111,8 @@ impl Connection<'_> {
     ) -> bool {
         // The end of a long pipeline arrives only after what precedes it is read.
         let most = {
-            let (state, client) = (&self.shared.server.borrow().state, self.client.borrow());
+            let state = &self.shared.server.borrow().state;
+            let client = self.client.borrow();
             let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
             let left = state
                 .config
@@ -140,7 +142,8 @@ impl Connection<'_> {
     pub(super) fn make_room(&mut self) -> Option<Arc<Meter>> {
         let mut client = self.client.borrow_mut();
         let unreserved = self.shared.pool.unreserved_bytes();
-        let (arrived, spare) = (self.unread(), self.input.capacity() - self.input.len());
+        let arrived = self.unread();
+        let spare = self.input.capacity() - self.input.len();
         // A header alone reserves nothing. After it, an argument gets all of its memory at once, so that it can finish.
         let missing = if arrived < READ_BYTES.min(unreserved) {
             0

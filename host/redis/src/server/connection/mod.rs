@@ -343,15 +343,17 @@ impl<'s> Connection<'s> {
                 }
                 return false;
             }
-            let (len, is_large) =
-                (out.len(), out.capacity() > KEPT_OUT_BYTES.min(self.shared.pool.allowance()));
+            let len = out.len();
+            let is_large = out.capacity() > KEPT_OUT_BYTES.min(self.shared.pool.allowance());
             if !self.send(reader, writer, &mut out).await {
                 return false;
             }
-            let (state, mut client) = (&mut self.shared.server.borrow_mut().state, self.client.borrow_mut());
+            let state = &mut self.shared.server.borrow_mut().state;
+            let mut client = self.client.borrow_mut();
             state.counters.bytes_out += len as u64;
-            (client.sending, client.request.memory.spent_bytes, client.request.transfer) =
-                (0, 0, Transfer::Idle);
+            client.sending = 0;
+            client.request.memory.spent_bytes = 0;
+            client.request.transfer = Transfer::Idle;
             if is_large {
                 state.note_bytes(&mut client);
             } else if client.out.is_empty() {
@@ -379,7 +381,8 @@ impl<'s> Connection<'s> {
             return true;
         }
         let wake = self.client.borrow().wake.clone();
-        let (mut sent, mut blocked) = (0, None);
+        let mut sent = 0;
+        let mut blocked = None;
         while sent < len {
             let may_run = {
                 self.client.borrow_mut().request.transfer = Transfer::Sending;
@@ -389,7 +392,8 @@ impl<'s> Connection<'s> {
                 }
                 !client.is_done() && self.may_run(&self.shared.server.borrow())
             };
-            let (room, unread) = (if self.is_at_end { 0 } else { self.room() }, self.unread());
+            let room = if self.is_at_end { 0 } else { self.room() };
+            let unread = self.unread();
             tokio::select! {
                 biased;
                 written = writer.write(out, sent) => {

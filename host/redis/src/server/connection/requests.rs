@@ -127,8 +127,10 @@ impl Connection<'_> {
     /// Returns false if the next request is cancelled.
     #[inline]
     fn may_start(&mut self, server: &mut Server) -> bool {
-        let (is_running, was_in_flight) = (server.is_busy_for(self.client), self.was_in_flight);
-        let (mut client, is_empty) = (self.client.borrow_mut(), self.unread() == 0);
+        let is_running = server.is_busy_for(self.client);
+        let was_in_flight = self.was_in_flight;
+        let mut client = self.client.borrow_mut();
+        let is_empty = self.unread() == 0;
         if std::mem::take(&mut self.has_read_in_flight) || is_empty {
             client.deadline_ms = None;
         }
@@ -191,8 +193,8 @@ impl Connection<'_> {
             None => Limits::STRANGER,
             Some(_) => Limits { bulk_bytes_max: server.state.config.bulk_bytes_max, ..Limits::USUAL },
         };
-        let (queue, hints) =
-            (&mut self.queue, self.hints.filter(|_| limits != Limits::STRANGER).map(RefCell::borrow));
+        let queue = &mut self.queue;
+        let hints = self.hints.filter(|_| limits != Limits::STRANGER).map(RefCell::borrow);
         while queue.end < self.input.len()
             && queue.list.len() < QUEUED_MAX
             && queue.arg_count() < QUEUED_ARGS_MAX
@@ -297,7 +299,8 @@ impl Connection<'_> {
 
     /// Runs the next request here, alone or as part of the pipeline.
     fn run_next(&mut self, server: &mut Server) -> ControlFlow<Stop, usize> {
-        let (request, client) = (&self.queue.list[self.next], self.client);
+        let request = &self.queue.list[self.next];
+        let client = self.client;
         let mut hints = self.hints.map(RefCell::borrow_mut);
         let prepared = hints.as_mut().and_then(|hints| hints.seek(request.start));
         if self.next >= self.prefetched
@@ -309,7 +312,8 @@ impl Connection<'_> {
             self.prefetched = server
                 .without_blocking(|server| prefetch(&self.queue, &self.input, self.next, &server.keys, db));
         }
-        let (args, joined) = (self.queue.args(request, &self.input), self.pipeline.len());
+        let args = self.queue.args(request, &self.input);
+        let joined = self.pipeline.len();
         let is_one_of_many = joined > 0 || self.next + 1 < self.queue.list.len();
         let result = match request.entry.filter(|_| is_one_of_many && !request.is_unbatched) {
             Some(entry) if entry.is_plain => server.join_command(
@@ -345,7 +349,8 @@ impl Connection<'_> {
             Some(deferred @ Deferred { deferral: Deferral::Slow, .. })
                 if Fetch::take_missed() == Missed::Blocks && self.loads < ROUNDS_MAX =>
             {
-                let (mut parts, mut end) = (deferred.parts(server.state.table, &args), self.next + 1);
+                let mut parts = deferred.parts(server.state.table, &args);
+                let mut end = self.next + 1;
                 while let Some(later) =
                     self.queue.list.get(end).filter(|later| !later.is_warm && !parts.is_full())
                 {
@@ -362,7 +367,8 @@ impl Connection<'_> {
                 Break(Stop::Idle)
             }
         };
-        (self.next, self.loads) = (self.next + 1, 0);
+        self.next += 1;
+        self.loads = 0;
         step
     }
 

@@ -138,8 +138,8 @@ impl Task {
             server.state.health.swept_collections = keys.leftovers();
             server.state.prepare(&mut keys);
             keys.effects().is_watched = true;
-            let (eviction, excess) =
-                (server.state.config.eviction, if evicts { server.excess_bytes() } else { 0 });
+            let eviction = server.state.config.eviction;
+            let excess = if evicts { server.excess_bytes() } else { 0 };
             if excess > 0 {
                 server.keys.lend_victims(&mut keys, eviction.policy, eviction.samples);
             }

@@ -96,7 +96,8 @@ impl Scheduler {
 
     /// Loads the blocks that `fetch` has missed, and then wakes the client.
     pub(in crate::server) fn load(self: &Rc<Self>, client: &ClientRef, fetch: Fetch) {
-        let (flight, client) = (Flight::start(client, &[]), client.clone());
+        let flight = Flight::start(client, &[]);
+        let client = client.clone();
         self.spawn(|task| async move {
             let loaded = task.scheduler.loaded(fetch).await;
             flight.end(&task, loaded.map(|fetch| client.borrow_mut().fetch = fetch));

@@ -240,7 +240,8 @@ impl Server {
     /// it has run. Returns false if it has to wait and run again.
     fn reserves_reply(&mut self, client: &ClientRef, request: Request<'_>, mode: Mode<'_>) -> bool {
         let is_compound = request.multi.is_some() || request.entry.command.flags.has(Flags::SCRIPT);
-        let (may_wait, bytes) = (mode.yields || mode.ticket.is_some(), self.keys.budget().output_bytes());
+        let may_wait = mode.yields || mode.ticket.is_some();
+        let bytes = self.keys.budget().output_bytes();
         !(is_compound && may_wait) || self.state.meter(&mut client.borrow_mut()).cover(bytes)
     }
 

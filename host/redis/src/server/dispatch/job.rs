@@ -139,7 +139,8 @@ impl Job {
 pub fn execute_all(executor: &mut Executor<'_>, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
     let mut answers = Vec::with_capacity(units.len());
     for unit in units {
-        let (args, before) = (borrowed(&unit.unit.args), executor.keys.txn().changes().bytes());
+        let args = borrowed(&unit.unit.args);
+        let before = executor.keys.txn().changes().bytes();
         let answer = executor.execute(unit.request(&args));
         let is_clean =
             executor.keys.txn().changes().bytes() == before && executor.keys.budget().check().is_ok();

@@ -69,8 +69,8 @@ impl Task {
         if let Deferral::Eviction { grows } = unit.deferral {
             unit.lacks_room = !self.until_evicted().await?;
             if unit.lacks_room && grows {
-                let (server, fail) =
-                    (&mut *self.server(), if unit.unit.multi.is_some() { NO_ROOM_FOR_ALL } else { NO_ROOM });
+                let server = &mut *self.server();
+                let fail = if unit.unit.multi.is_some() { NO_ROOM_FOR_ALL } else { NO_ROOM };
                 server.state.note_rejected(unit.entry);
                 server.write_response(client, &unit, Response::Answer(Err(fail)));
                 return Some(());
@@ -167,7 +167,8 @@ impl Task {
 
     /// Reads keys on a worker, so that a server command finds them in the cache.
     async fn warm_cache(&self, keys: &[SpaceKey]) -> Option<()> {
-        let (backend, keys) = (self.server().keys.txn().backend().clone(), keys.to_vec());
+        let backend = self.server().keys.txn().backend().clone();
+        let keys = keys.to_vec();
         // The command reports any error itself.
         let read = move || {
             drop(backend.read_ahead(keys.len(), &|backend, at| {
@@ -314,7 +315,8 @@ impl Task {
                 let server = &mut *self.server();
                 let response = server.publish_locally(client, &mut keys, committed, responses);
                 if matches!(response, Response::Answer(Err(_))) {
-                    (execution.session.selected, execution.session.rest) = (None, None);
+                    execution.session.selected = None;
+                    execution.session.rest = None;
                 }
                 server.respond(client, &units[0], &mut execution, response, attempts.started.elapsed());
                 Break(())
@@ -371,7 +373,8 @@ impl Server {
         if is_abandoned(client, &ran.units[0]) {
             return false;
         }
-        let (keys, state) = (&mut ran.keys, &self.state);
+        let keys = &mut ran.keys;
+        let state = &self.state;
         let nested = ran.execution.journal.calls.iter().map(|(spec, _)| spec.flags);
         let scans = nested.chain([ran.units[0].flags]).any(|flags| flags.has(Flags::SCANS_KEYS));
         if scans && at.was_committing {

@@ -194,7 +194,8 @@ impl Server {
     /// Returns whether this request may be admitted before the client's earlier units have run. That requires that its
     /// admission does not depend on them and has no side effect.
     pub(super) fn may_follow(&self, client: &ClientRef, entry: &Entry) -> bool {
-        let (command, client) = (entry.command, client.borrow());
+        let command = entry.command;
+        let client = client.borrow();
         let is_deferred = match &client.queue {
             Some(_) => !is_of_multi(command) || command.name == "exec",
             None => !command.flags.has(Flags::KEYLESS) || command.name == "multi",

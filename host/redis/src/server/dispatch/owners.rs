@@ -51,7 +51,8 @@ impl Owners {
         let mut keys = keys[..keys.len().min(KEYS_MAX)].to_vec();
         keys.sort_unstable();
         keys.dedup();
-        let (claim, mut queues) = (Rc::<Claim>::default(), self.queues.borrow_mut());
+        let claim = Rc::<Claim>::default();
+        let mut queues = self.queues.borrow_mut();
         for (space, key) in &keys {
             let queue = queues[usize::from(*space) % SPACES].entry(key.clone()).or_default();
             claim.missing.set(claim.missing.get() + usize::from(!queue.is_empty()));

@@ -27,7 +27,8 @@ impl<'a> Parts<'a> {
     /// Adds the parts of a command. If `has_run`, leaves out a part that equals the command.
     pub fn add(&mut self, args: &[&'a [u8]], has_run: bool) {
         let Ok(entry) = self.table.resolve(args) else { return };
-        let (command, room) = (entry.command, COMMANDS_MAX - self.all.len());
+        let command = entry.command;
+        let room = COMMANDS_MAX - self.all.len();
         let (split, has_one_key) = match Reads::of(command.keys, command.flags) {
             Reads::Key => (None, true),
             Reads::Members(members) => (Some((2, members.step)), true),
@@ -53,7 +54,8 @@ impl<'a> Parts<'a> {
     /// The transaction must not commit.
     pub(in crate::server) fn find_misses(&self, executor: &mut Executor<'_>, user: Option<&User>) -> bool {
         // A write that misses may leave its key half changed. Only plain commands can follow each other there.
-        let (mut interrupted, mut is_warm) = (Vec::new(), true);
+        let mut interrupted = Vec::new();
+        let mut is_warm = true;
         for args in &self.all {
             let Ok(entry) = self.table.resolve(args) else { continue };
             let may_run = user.is_none_or(|user| user.check(entry, args).is_ok())

@@ -100,12 +100,14 @@ impl Pending {
     /// `PUBLISH`, so it is first retried with all subscriptions, and only then on the connection thread.
     pub const fn escalate(&mut self) {
         self.needs_server |= self.needs_audience || !self.flags.has(Flags::SCRIPT);
-        (self.needs_audience, self.needs_transaction) = (true, true);
+        self.needs_audience = true;
+        self.needs_transaction = true;
     }
 
     /// Turns the unit into the next attempt of a blocked command, after `key` was written.
     pub(crate) fn wake(&mut self, key: &(u8, Vec<u8>)) {
-        (self.is_retry, self.unit.ready) = (true, Some(key.1.clone()));
+        self.is_retry = true;
+        self.unit.ready = Some(key.1.clone());
         // Route a pop by this key alone: it reads its other keys only if this one has an element. A region leader
         // that lacks those keys then declines the unit.
         if !matches!(self.entry.command.keys, Keys::Streams | Keys::Range { last: 2, .. }) {
@@ -115,7 +117,8 @@ impl Pending {
 
     /// Replaces this unit with `new`, the same request analyzed under a newer version of the cluster's shared state.
     pub fn renew(&mut self, mut new: Self) {
-        (new.is_renewed, new.later_replies) = (true, std::mem::take(&mut self.later_replies));
+        new.is_renewed = true;
+        new.later_replies = std::mem::take(&mut self.later_replies);
         if let Some(key) = self.unit.ready.take() {
             new.wake(&(self.db, key));
         }
@@ -208,7 +211,8 @@ impl Server {
     /// Collects the client and server state that a worker or region leader needs to run `units`.
     #[doc(hidden)]
     pub fn caller(&self, client: &ClientRef, units: &[Pending]) -> Caller {
-        let (state, client) = (&self.state, client.borrow());
+        let state = &self.state;
+        let client = client.borrow();
         let mut code: Vec<Code> = Vec::new();
         for new in units.iter().flat_map(|unit| &unit.code) {
             if !code.iter().any(|known| std::sync::Arc::ptr_eq(&known.text, &new.text)) {

@@ -68,7 +68,8 @@ impl Server {
         (has_failed, failure): (bool, Option<&Fail>),
         is_retry: bool,
     ) {
-        let (state, Request { entry, args, .. }) = (&mut self.state, request);
+        let state = &mut self.state;
+        let Request { entry, args, .. } = request;
         state.counters.hits += std::mem::take(&mut session.hits);
         state.counters.misses += std::mem::take(&mut session.misses);
         if failure.is_some() || !journal.audited.is_empty() {
@@ -127,7 +128,8 @@ impl Server {
         response: Response,
         spent: Duration,
     ) {
-        let (args, db) = (borrowed(&pending.unit.args), client.borrow().db);
+        let args = borrowed(&pending.unit.args);
+        let db = client.borrow().db;
         let result = (response.has_failed(), response.failure());
         self.conclude(client, pending.request(&args), execution, (db, spent), result, pending.is_retry);
         self.write_response(client, pending, response);

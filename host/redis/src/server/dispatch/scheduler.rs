@@ -266,7 +266,8 @@ impl Flight {
     /// Without an outcome the client is disconnected, because its replies are missing.
     pub fn end(mut self, task: &Task, outcome: Option<()>) {
         self.has_ended = outcome.is_some();
-        let (client, server) = (self.client.clone(), &mut *task.server());
+        let client = self.client.clone();
+        let server = &mut *task.server();
         drop(self);
         server.state.release_units(&mut client.borrow_mut());
         let unblocked = client.borrow_mut().unblocked.take();

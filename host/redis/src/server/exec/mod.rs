@@ -85,7 +85,9 @@ impl Call<'_> {
     ) -> Answer<Reply> {
         let mut session = self.state.execution(self.keys, self.client, true).session;
         let journal = &mut Journal::default();
-        let (catalog, keys, db) = (self.state.table.catalog(), &mut *self.keys, self.db);
+        let catalog = self.state.table.catalog();
+        let keys = &mut *self.keys;
+        let db = self.db;
         let mut host = ServerHost { state: self.state, client: self.client };
         let site = Site::Server(&mut host);
         let answer = work(&mut Executor {

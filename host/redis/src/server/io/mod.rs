@@ -79,10 +79,12 @@ impl Lane {
     /// Creates `count` lanes, and starts their tasks on the connection thread.
     pub(super) fn open(shared: &Shared, count: usize) -> Vec<(Self, LaneEnd)> {
         let server = shared.server.borrow();
-        let (credit, (to_server, from_threads)) = (Credit::of(&server.state), unbounded_channel());
+        let credit = Credit::of(&server.state);
+        let (to_server, from_threads) = unbounded_channel();
         shared.spawn(doorbell::answer(from_threads));
         let lane = |_| {
-            let ((to_thread, from_server), (sender, opened)) = (unbounded_channel(), unbounded_channel());
+            let (to_thread, from_server) = unbounded_channel();
+            let (sender, opened) = unbounded_channel();
             let doorbell = Rc::<Doorbell>::default();
             shared.spawn(doorbell.clone().deliver(to_thread));
             let end = LaneEnd {
@@ -138,8 +140,8 @@ impl Threads {
     pub(super) fn start(shared: &Shared, count: usize) -> io::Result<Self> {
         let mut all = Self::default();
         for (lane, end) in Lane::open(shared, count) {
-            let ((stop, stopped), (report, started)) =
-                (tokio::sync::oneshot::channel(), std::sync::mpsc::channel());
+            let (stop, stopped) = tokio::sync::oneshot::channel();
+            let (report, started) = std::sync::mpsc::channel();
             let run = move || {
                 let mut runtime = tokio::runtime::Builder::new_current_thread();
                 let runtime = match runtime.thread_name("nokv-redis-load").enable_io().enable_time().build() {

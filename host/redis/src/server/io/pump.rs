@@ -60,7 +60,9 @@ impl Pump {
     /// Serves a stream until its connection closes the pipe.
     pub(super) async fn serve(self: Rc<Self>, pipe: SharedPipe, stream: Box<dyn Stream>) {
         let _attached = Attached(&self, &pipe);
-        let (stream, demand, mut outbox) = (RefCell::new(stream), Cell::new(None), Outbox::default());
+        let stream = RefCell::new(stream);
+        let demand = Cell::new(None);
+        let mut outbox = Outbox::default();
         let mut receiving = pin!(async {
             let mut framer = Framer::default();
             loop {
@@ -187,7 +189,8 @@ impl Outbox {
             if bytes == 0 {
                 return Poll::Ready(Err(ErrorKind::WriteZero.into()));
             }
-            (self.written, self.unreported) = (self.written + bytes, self.unreported + bytes);
+            self.written += bytes;
+            self.unreported += bytes;
             if self.written == buffer.len() {
                 self.buffers.pop_front();
                 self.written = 0;

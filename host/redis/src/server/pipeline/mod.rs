@@ -144,8 +144,8 @@ impl Server {
             out.extend_from_slice(b"\r\n");
         }
         pipeline.ran.push((multi, Duration::ZERO));
-        let (now, replies_to) =
-            (self.clock.unix_ms(), pipeline.replies_from + self.state.reply_room().min(BYTES_MAX));
+        let now = self.clock.unix_ms();
+        let replies_to = pipeline.replies_from + self.state.reply_room().min(BYTES_MAX);
         self.keys.effects().stream.enter();
         let result = commands().skip(1).take(count).try_for_each(|(entry, args)| {
             self.run_joined(pipeline, client, Request::command(entry, &args), now)?;
@@ -162,7 +162,8 @@ impl Server {
     /// Returns whether the pipeline takes more. Begins its transaction if it is empty.
     #[inline]
     fn extend(&mut self, pipeline: &mut Pipeline, client: &ClientRef) -> bool {
-        let (state, mut client) = (&self.state, client.borrow_mut());
+        let state = &self.state;
+        let mut client = client.borrow_mut();
         if self.keys.next_due() <= self.clock.unix_ms() && !self.leaves_expiry_to_others() {
             return false;
         }

@@ -38,7 +38,8 @@ fn gather<'a>(
     input: &'a [u8],
     mut next: usize,
 ) -> (Vec<&'a [u8]>, Vec<&'a [u8]>, usize) {
-    let (mut keys, mut members) = (Vec::with_capacity(2 * KEYS_MAX), Vec::new());
+    let mut keys = Vec::with_capacity(2 * KEYS_MAX);
+    let mut members = Vec::new();
     for request in requests.list[next..].iter().take(REQUESTS_MAX) {
         if keys.len() + members.len() >= KEYS_MAX {
             break;

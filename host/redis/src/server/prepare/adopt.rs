@@ -99,7 +99,8 @@ impl Server {
                 return false;
             }
         };
-        let (client, command) = (client.borrow(), request.entry.command);
+        let client = client.borrow();
+        let command = request.entry.command;
         read.is_adopted.set(self.is_valid(&client, read, session));
         if !read.is_adopted.get() {
             self.state.prepared_reads.dropped += 1;
@@ -116,7 +117,8 @@ impl Server {
     }
 
     fn is_valid(&mut self, client: &Client, read: &Read, session: &Session) -> bool {
-        let (footprint, bytes) = (&read.footprint, read.reply_bytes.get());
+        let footprint = &read.footprint;
+        let bytes = read.reply_bytes.get();
         let has_events = read.misses > 0 && self.keys.effects().listened.meets(Class::KEY_MISS);
         bytes > 0
             && self.keys.budget().check_tentative(bytes).is_ok()

@@ -61,7 +61,8 @@ impl Framer {
         }
         let mut input = Input::new(bytes, taken, credit);
         if view.is_some() && input.batch.charge.add(credit, requests.memory()) {
-            (input.batch.start, input.batch.requests) = (start, requests);
+            input.batch.start = start;
+            input.batch.requests = requests;
         }
         Job::new(input, view)
     }

@@ -110,7 +110,8 @@ pub(in crate::server) struct Preparer {
 impl Preparer {
     /// `backend` must be non-blocking.
     pub(in crate::server) fn new(table: &'static Table, backend: Arc<dyn Backend>) -> Self {
-        let (keys, runtime) = (Keyspace::for_preparing(backend), Runtime::new(None, parse_user));
+        let keys = Keyspace::for_preparing(backend);
+        let runtime = Runtime::new(None, parse_user);
         Self { table, keys, runtime, now_ms: 0 }
     }
 
@@ -127,7 +128,8 @@ impl Preparer {
             *self = Self::new(self.table, self.keys.txn_ref().backend().clone());
             Progress::Done
         });
-        (job.fetch, job.view) = (scope.leave(), Some(view));
+        job.fetch = scope.leave();
+        job.view = Some(view);
         progress
     }
 
@@ -137,7 +139,8 @@ impl Preparer {
             let Some(at) = job.fresh.next().or_else(|| job.loaded.pop_front()) else {
                 return job.end_round();
             };
-            let (Input { bytes, batch, .. }, db) = (&mut job.input, view.caller.db);
+            let Input { bytes, batch, .. } = &mut job.input;
+            let db = view.caller.db;
             let request = &batch.requests.list[at];
             let (Some(entry), args) = (request.entry, &*batch.requests.args(request, bytes)) else {
                 continue;
@@ -201,15 +204,18 @@ impl Preparer {
         let mut encoded =
             Vec::with_capacity(FRAME_BYTES + if let Reply::Value(value) = &reply { value.len() } else { 0 });
         reply.write(view.caller.protocol, &mut encoded);
-        let (bytes, reply_bytes) = (encoded.capacity() + footprint.memory(), encoded.len().into());
-        let (view, reply, is_adopted) = (view.clone(), encoded.into(), false.into());
+        let bytes = encoded.capacity() + footprint.memory();
+        let reply_bytes = encoded.len().into();
+        let view = view.clone();
+        let reply = encoded.into();
+        let is_adopted = false.into();
         Some((Prepared::Read(Read { view, footprint, reply, reply_bytes, hits, misses, is_adopted }), bytes))
     }
 
     fn write(&mut self, view: &View, entry: &Entry, args: &[&[u8]]) -> Option<(Prepared, usize)> {
         self.keys.txn().begin();
-        let (store, table) =
-            (self.keys.txn_ref().backend(), backend::Table::Keys(self.keys.space(view.caller.db)));
+        let store = self.keys.txn_ref().backend();
+        let table = backend::Table::Keys(self.keys.space(view.caller.db));
         let misses = |key: &&&[u8]| store.get_metadata(table, key).is_err();
         let missed = match Reads::of(entry.command.keys, entry.command.flags) {
             Reads::Keys(keys) => keys.of(args).filter(misses).count(),
@@ -229,13 +235,16 @@ impl Preparer {
     ) -> (T, Session) {
         self.keys.begin_footprint(self.now_ms);
         self.keys.set_budget(tentative(Budget::new(view.caller.settings.request_bytes_max, None), room));
-        let (catalog, caller) = (self.table.catalog(), &view.caller);
-        let (mut session, needs_server) = (Session::new(caller.settings, caller.protocol), Cell::new(false));
+        let catalog = self.table.catalog();
+        let caller = &view.caller;
+        let mut session = Session::new(caller.settings, caller.protocol);
+        let needs_server = Cell::new(false);
         let site = Site::Detached(Detached {
             user: Some(&NoRights),
             ..Detached::new(catalog, caller, &mut self.runtime, &needs_server)
         });
-        let (keys, journal) = (&mut self.keys, &mut Journal::default());
+        let keys = &mut self.keys;
+        let journal = &mut Journal::default();
         let mut executor = Executor {
             catalog,
             keys,

@@ -402,7 +402,8 @@ impl State {
     /// Updates `remote_status.own`, and returns whether it has changed. `host` applies unless one is announced.
     #[doc(hidden)]
     pub fn update_own_peer(&mut self, host: &str, events: Class) -> bool {
-        let (announced, own) = (&self.config.announced, &mut self.remote_status.own);
+        let announced = &self.config.announced;
+        let own = &mut self.remote_status.own;
         let host = self.remote_status.host.as_deref().unwrap_or(host);
         let host = if announced.host.is_empty() { host } else { &announced.host };
         let port = if announced.port == 0 { self.tcp_port } else { announced.port };

@@ -55,7 +55,8 @@ impl Subscribers {
         if to == Listeners::Shards {
             return self.get(Topic::Shard, channel);
         }
-        let (mut matcher, mut sum) = (Matcher::for_name(channel), self.get(Topic::Channel, channel));
+        let mut matcher = Matcher::for_name(channel);
+        let mut sum = self.get(Topic::Channel, channel);
         for (pattern, count) in &self.0[Topic::Pattern as usize] {
             if matcher.matches_again(pattern, channel, false).unwrap_or(false) {
                 sum = sum.saturating_add(*count);

@@ -101,7 +101,8 @@ impl State {
 impl Server {
     /// Serves the keys whose elements the peers have not taken. Call it at every tick.
     pub(super) fn serve_overdue(&mut self) {
-        let (waiting, yielded) = (&self.state.common.waiting, &mut self.state.remote_status.yielded);
+        let waiting = &self.state.common.waiting;
+        let yielded = &mut self.state.remote_status.yielded;
         if yielded.is_empty() {
             return;
         }

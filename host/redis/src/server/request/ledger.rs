@@ -83,7 +83,8 @@ impl Client {
             self.out = Vec::new();
         }
         if self.query_bytes == 0 && self.query_free > kept_max {
-            (self.is_idle, self.query_free) = (true, 0);
+            self.is_idle = true;
+            self.query_free = 0;
             self.wake.notify_one();
         }
     }
@@ -113,8 +114,8 @@ impl State {
 
     /// Returns false if the allowances can shrink no further, and clients do use their memory.
     pub(in crate::server) fn has_memory_for_client(&self) -> bool {
-        let (half, allowances) =
-            (self.config.clients_limit() / 2, 2 * ALLOWANCE_BYTES_MIN * self.clients.len());
+        let half = self.config.clients_limit() / 2;
+        let allowances = 2 * ALLOWANCE_BYTES_MIN * self.clients.len();
         half == 0 || allowances < half.max(self.pool_capacity()) || self.clients_bytes < half
     }
 
@@ -132,7 +133,8 @@ impl State {
         let mut client = client.borrow_mut();
         let before = client.waiting_bytes();
         how(&mut client, message);
-        let (grown, own) = (client.waiting_bytes().saturating_sub(before), &mut client.request.memory);
+        let grown = client.waiting_bytes().saturating_sub(before);
+        let own = &mut client.request.memory;
         own.pushed_bytes = own.pushed_bytes.min(before) + grown;
         self.ledger.note_growth(grown);
         drop(client);
@@ -158,7 +160,8 @@ impl State {
     #[cold]
     fn enforce_limit(&self) {
         let max = Some(self.config.clients_limit()).filter(|max| *max > 0).unwrap_or(usize::MAX);
-        let (has_pool, overdrawn) = (max >= 2 * self.pool_capacity(), self.pool.overdrawn());
+        let has_pool = max >= 2 * self.pool_capacity();
+        let overdrawn = self.pool.overdrawn();
         // The client whose command is running may be borrowed; its connection checks it right after.
         let mut all = Vec::from_iter(self.clients.values().filter_map(|client| client.try_borrow_mut().ok()));
         all.retain(|client| {
@@ -202,7 +205,8 @@ impl State {
 
     /// Finds the stuck clients, and takes them out of the way.
     pub(super) fn watch_memory(&mut self) {
-        let (mut stuck, mut aside_bytes) = (Vec::new(), 0);
+        let mut stuck = Vec::new();
+        let mut aside_bytes = 0;
         for shared in self.clients.values() {
             let client = &mut *shared.borrow_mut();
             let owes_input = (client.query_bytes > 0 || client.queue.is_some())
@@ -210,12 +214,15 @@ impl State {
                 && client.sending == 0;
             let bytes: usize = client.buffers(self.allowance()).iter().sum();
             if !client.is_in_flight() && client.reply_bytes() == 0 {
-                (client.request.memory.has_written, client.request.memory.pushed_bytes) = (false, 0);
+                client.request.memory.has_written = false;
+                client.request.memory.pushed_bytes = 0;
             }
-            let (own, is_sending) =
-                (&mut client.request.memory, client.request.transfer == Transfer::Sending);
+            let own = &mut client.request.memory;
+            let is_sending = client.request.transfer == Transfer::Sending;
             if own.moved_bytes >= PROGRESS_BYTES || !(owes_input || is_sending) {
-                (own.moved_bytes, own.stalled_ticks, own.is_set_aside) = (0, 0, false);
+                own.moved_bytes = 0;
+                own.stalled_ticks = 0;
+                own.is_set_aside = false;
                 // A client that still reads its last replies is not cut off.
                 if is_sending && client.closing.is_some() {
                     client.closing = Some(client.active);
@@ -234,7 +241,8 @@ impl State {
         for (bytes, client) in stuck {
             let client = &mut *client.borrow_mut();
             if limit == 0 || client.no_evict || aside_bytes + bytes <= limit / 4 {
-                (aside_bytes, client.request.memory.is_set_aside) = (aside_bytes + bytes, true);
+                aside_bytes += bytes;
+                client.request.memory.is_set_aside = true;
             } else if client.has_stopped() && self.pool.is_awaited(client.id) {
                 self.ledger.evict(client, "it is stuck, and others need its memory");
             }

@@ -78,7 +78,8 @@ impl Client {
     /// A few bytes behind a large reply double the output buffer, which the pool has not granted.
     #[inline]
     pub(in crate::server) fn trim_output(&mut self) {
-        let (len, spare) = (self.out.len(), self.out.capacity() - self.out.len());
+        let len = self.out.len();
+        let spare = self.out.capacity() - self.out.len();
         if spare > SPARE_BYTES_MAX && spare > len / 8 && !self.is_fed() {
             self.out.shrink_to(len + len / 16);
         }
@@ -203,7 +204,8 @@ impl State {
         client.request.memory.unit_bytes = 0;
         // ORDER: the reply is charged before the reservation for it ends.
         self.charge_buffers(client);
-        (client.request.memory.attempt, client.request.memory.wanted_bytes) = (None, 0);
+        client.request.memory.attempt = None;
+        client.request.memory.wanted_bytes = 0;
     }
 
     /// Asks for `bytes` more of the query buffer. Once it has grown and is charged, call [`MemoryAccount::end_upload`].

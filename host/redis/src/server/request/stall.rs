@@ -70,7 +70,8 @@ mod tests {
     #[test]
     fn a_gap_between_ticks_starts_one_head_start_whether_a_tick_or_a_request_meets_it() {
         for is_tick_first in [false, true] {
-            let (mut stall, start) = (Stall::default(), Instant::now());
+            let mut stall = Stall::default();
+            let start = Instant::now();
             stall.note_tick(start);
             assert!(!stall.is_draining(start + GAP_MAX / 2));
             if is_tick_first {

@@ -59,7 +59,9 @@ impl State {
     }
 
     pub(super) fn watch_requests_at(&mut self, now_ms: u64) {
-        let (is_gateway, now, watch) = (self.is_gateway(), Instant::now(), &mut self.watch);
+        let is_gateway = self.is_gateway();
+        let now = Instant::now();
+        let watch = &mut self.watch;
         let passed_ms = watch.checked_ms.replace(now_ms).map_or(0, |last| now_ms.saturating_sub(last));
         let was_paused = is_gateway && passed_ms >= TICK_GAP_MS && !planted::is(Bug::PausesGoUnnoticed);
         watch.resumed_ms = if was_paused {

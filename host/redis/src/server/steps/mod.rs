@@ -68,7 +68,8 @@ impl Server {
             self.go_on(client);
             return;
         };
-        let (flight, client) = (Flight::start(client, &[]), client.clone());
+        let flight = Flight::start(client, &[]);
+        let client = client.clone();
         scheduler.spawn(|task| async move {
             let step = async {
                 // A step cannot be repeated, so it has its memory first.

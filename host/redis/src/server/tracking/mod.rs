@@ -154,7 +154,8 @@ impl Tracking {
     fn forget_keys(&mut self) {
         self.keys.clear();
         self.expiries.clear();
-        (self.bytes, self.items) = (0, 0);
+        self.bytes = 0;
+        self.items = 0;
     }
 
     /// Approximate memory usage. `expiries` holds copies of the keys.
@@ -261,7 +262,8 @@ impl State {
                 by.inspect(|id| self.tracking.note(*id, key, snapshot));
             }
             let read_at = timestamp.and_then(|_| self.tracking.keys.get(key)).map(|readers| readers.snapshot);
-            let (readers, writer) = (self.tracking.take(key), by.filter(|_| is_own(at)));
+            let readers = self.tracking.take(key);
+            let writer = by.filter(|_| is_own(at));
             self.invalidate_readers(&readers, key, writer);
             // A `NOLOOP` writer gets no invalidation for its own write. Keep tracking the key for it, since an
             // earlier write through another gateway may not have been seen here yet.

@@ -99,7 +99,10 @@ impl State {
             let mut client = client.borrow_mut();
             let Some(watched) = client.watched.get_mut(db, &key) else { continue };
             match table.filter(|table| !changes.has_written(*table, &key)) {
-                Some(table) => (watched.condition.table, watched.condition.since) = (table, seq),
+                Some(table) => {
+                    watched.condition.table = table;
+                    watched.condition.since = seq;
+                }
                 None => watched.is_dirty = true,
             }
         }

@@ -64,7 +64,8 @@ impl Server {
 impl State {
     /// Moves the watches of unchanged keys to `pin`, and marks the others dirty. Returns how many can still succeed.
     fn restart_watches(&self, pin: &dyn Backend) -> u32 {
-        let (seq, mut watches) = (pin.seq(), 0);
+        let seq = pin.seq();
+        let mut watches = 0;
         for client in self.clients.values() {
             for watched in client.borrow_mut().watched.iter_mut() {
                 if !watched.is_dirty && watched.condition.since < seq {

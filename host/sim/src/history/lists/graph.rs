@@ -136,7 +136,8 @@ impl<'a> Graph<'a> {
     /// The dependencies of the cycle through `start` that has the fewest anti-dependencies.
     fn cycle_through(&self, start: usize, up_to: Edge) -> Option<Cycle> {
         let mut reached_by = vec![None; self.edges.len()];
-        let (mut near, mut far) = (VecDeque::new(), VecDeque::new());
+        let mut near = VecDeque::new();
+        let mut far = VecDeque::new();
         let mut node = start;
         while reached_by[start].is_none() {
             for &(to, edge) in self.edges[node].iter().filter(|(_, edge)| *edge <= up_to) {

@@ -54,7 +54,8 @@ impl Client {
     async fn scan(&mut self, at: u64, pause_ms: u64) -> Result<()> {
         let span =
             Span { start: key('a', 0), end: key('b', 0), reverse: self.rng.chance(500), ..Span::default() };
-        let (mut rest, mut found) = (Some(span), Vec::new());
+        let mut rest = Some(span);
+        let mut found = Vec::new();
         while let Some(span) = rest {
             self.pause(pause_ms).await;
             let page = self.cluster.scan(at, &span, 1 + self.rng.below(ACCOUNTS) as u32).await?;

@@ -15,7 +15,8 @@ impl Client {
     }
 
     pub async fn write_key(&mut self) -> Result<()> {
-        let (at, begun) = (self.rng.below(KEYS), self.recorder.observed().tick());
+        let at = self.rng.below(KEYS);
+        let begun = self.recorder.observed().tick();
         let value = if self.rng.chance(100) { 0 } else { begun };
         let mut bytes = value.to_le_bytes().to_vec();
         if self.plan.has(Part::LargeValues) && self.rng.chance(300) {
@@ -57,7 +58,8 @@ impl Client {
 
     /// Reads a key twice at the same timestamp, with a pause in between, and checks that the results agree.
     async fn read_twice(&mut self, key: Bytes) -> Result<u64> {
-        let (at, keys) = (self.cluster.timestamps(1).await?, [key]);
+        let at = self.cluster.timestamps(1).await?;
+        let keys = [key];
         let first = number(self.cluster.get_many_at(at, &keys).await?.remove(0));
         self.pause(50).await;
         let again = number(self.cluster.get_many_at(at, &keys).await?.remove(0));

@@ -32,7 +32,8 @@ impl Client {
     }
 
     pub(super) async fn watch_lock(&mut self) -> Result<()> {
-        let (lock, sent) = (self.rng.below(TTL_MS.len() as u64), self.now_ms());
+        let lock = self.rng.below(TTL_MS.len() as u64);
+        let sent = self.now_ms();
         let value = self.cluster.get(key('e', lock)).await?;
         self.saw(lock, sent, value);
         Ok(())
@@ -40,9 +41,11 @@ impl Client {
 
     /// Acquires a lock if it is free. If the lock is about to expire, usually renews it on behalf of its owner.
     pub(super) async fn take_lock(&mut self) -> Result<()> {
-        let (lock, sent) = (self.rng.below(TTL_MS.len() as u64), self.now_ms());
+        let lock = self.rng.below(TTL_MS.len() as u64);
+        let sent = self.now_ms();
         let mut txn = self.cluster.begin().await?;
-        let (stamped, now) = (self.now_ms(), unix_ms(txn.start()));
+        let stamped = self.now_ms();
+        let now = unix_ms(txn.start());
         let value = txn.get(key('e', lock)).await?;
         let is_ending = value.as_ref().is_some_and(|value| value.expires_at < now + 50);
         let owner = match self.saw(lock, sent, value) {

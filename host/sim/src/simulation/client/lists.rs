@@ -56,7 +56,8 @@ impl Client {
     }
 
     pub(super) async fn use_lists(&mut self) -> Result<()> {
-        let (begun, mut steps) = (self.recorder.observed().tick(), Vec::new());
+        let begun = self.recorder.observed().tick();
+        let mut steps = Vec::new();
         let mut txn = self.cluster.begin().await?;
         for _ in 0..=self.rng.below(3) {
             let key = self.any_list();
@@ -77,8 +78,8 @@ impl Client {
     pub(super) async fn append_at_leader(&mut self) -> Result<()> {
         let key = self.any_list();
         let value = self.recorder.observed().tick();
-        let (append, program) =
-            (Step::Append { key, value }, [&value.to_le_bytes()[..], &key_of(key)].concat());
+        let append = Step::Append { key, value };
+        let program = [&value.to_le_bytes()[..], &key_of(key)].concat();
         match self.cluster.run_coprocessor(key_of(key), program.into(), true, 0).await {
             Ok(Some(old)) => {
                 self.recorder.count("clients: programs that ran at a leader");

@@ -98,7 +98,8 @@ impl Client {
     }
 
     async fn take_timestamps(&mut self) -> Result<()> {
-        let (before, count) = (self.recorder.observed().timestamp, 1 + self.rng.below(100));
+        let before = self.recorder.observed().timestamp;
+        let count = 1 + self.rng.below(100);
         let first = self.cluster.timestamps(count as u32).await?;
         if first <= before {
             self.recorder.fail("timestamps fall back", format!("{first} came after {before}"));

@@ -17,12 +17,14 @@ impl Client {
         while let Some(operation) = self.plan.pick(ADMIN_OPERATIONS, &mut self.rng)
             && self.rest(1_200).await
         {
-            let (cluster, rng) = (&self.cluster, &mut self.rng);
+            let cluster = &self.cluster;
+            let rng = &mut self.rng;
             let Ok(overview) = cluster.overview().await else { continue };
             let Some(region) = rng.pick(&overview.regions).and_then(|region| region.region.as_ref()) else {
                 continue;
             };
-            let (from, to) = (rng.pick(&region.peers).map_or(0, |peer| peer.store), 1 + rng.below(stores));
+            let from = rng.pick(&region.peers).map_or(0, |peer| peer.store);
+            let to = 1 + rng.below(stores);
             // Ignore the result of the admin operation: whether or not it succeeds, the checks at the end of the
             // simulation require consistent regions and replicas.
             let _ = match operation {

@@ -91,7 +91,8 @@ impl Directory {
     pub fn archive(&self, name: &str) -> Result<()> {
         const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
         const END: &str = "-----END CERTIFICATE-----";
-        let (path, text) = (self.archive_path(name), self.text(name)?);
+        let path = self.archive_path(name);
+        let text = self.text(name)?;
         let mut archive = text_of(&path)?;
         let length = archive.len();
         // The file may also hold a key, which must not be copied.

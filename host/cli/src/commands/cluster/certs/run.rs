@@ -61,8 +61,8 @@ impl<B: Backend> Session<'_, B> {
             let files: Vec<String> = files.map(|path| path.to_string_lossy().into_owned()).collect();
             return self.answer(&json!({ "revoked": targets, "files": files }));
         }
-        let (targets, files) =
-            (targets.join(" "), files.map(|path| quoted(&path)).collect::<Vec<_>>().join(" and "));
+        let targets = targets.join(" ");
+        let files = files.map(|path| quoted(&path)).collect::<Vec<_>>().join(" and ");
         writeln!(self.out, "revoked {targets}\n\nThis has no effect until you copy {files} to every server.")
             .map_err(|error| Failure::output(&error))
     }
@@ -142,7 +142,8 @@ fn print(out: &mut dyn Write, directory: &Directory, entries: &[Entry]) -> io::R
     }
     let (ca, ca_key) = pair(CA);
     let first = |role| entries.iter().find(|entry| entry.role == role).map(|entry| pair(&entry.name));
-    let (app, (redis_ca, redis_ca_key)) = (first(Role::App), pair(REDIS_CA));
+    let app = first(Role::App);
+    let (redis_ca, redis_ca_key) = pair(REDIS_CA);
     writeln!(out)?;
     if let Some((cert, key)) = first(Role::Node) {
         writeln!(out, "Node:          --cluster-ca {ca} --cluster-cert {cert} --cluster-key {key}")?;

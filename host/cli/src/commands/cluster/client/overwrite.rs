@@ -52,7 +52,8 @@ impl Leftovers {
 
     /// Collects the auxiliary rows of `keys` as of timestamp `at`.
     async fn find<N: Net>(cluster: &Cluster<N>, at: u64, mut keys: &[Bytes]) -> Result<Self> {
-        let (mut found, mut count) = (Self::default(), FIRST_READ_KEYS);
+        let mut found = Self::default();
+        let mut count = FIRST_READ_KEYS;
         while !keys.is_empty() {
             let (some, rest) = keys.split_at(count.min(keys.len()));
             let values = cluster.stored(at, some).await?;
@@ -60,7 +61,8 @@ impl Leftovers {
                 found.add(key, old).map_err(|error| ClusterError::Invalid(error.to_string()))?;
             }
             let is_small = values.iter().map(|old| old.value.len()).sum::<usize>() < READ_BYTES;
-            (keys, count) = (rest, if is_small { 4 * count } else { count });
+            keys = rest;
+            count = if is_small { 4 * count } else { count };
         }
         Ok(found)
     }

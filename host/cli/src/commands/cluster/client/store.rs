@@ -337,15 +337,14 @@ impl Store for ClusterStore {
     }
 
     fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
-        let (prefix, lower) = (range.prefix.unwrap_or_default(), range.lower.unwrap_or_default());
+        let prefix = range.prefix.unwrap_or_default();
+        let lower = range.lower.unwrap_or_default();
         let span = space::family_span(range.cf, &prefix, &lower, range.upper.as_deref())
             .map_err(|error| self.fail(error))?;
         let cluster = self.client.cluster();
         let at = self.past.as_ref().map_or_else(|| self.wait(cluster.timestamps(1)), |past| Ok(past.at))?;
-        let (_pin, mut rest) = (
-            cluster.pin_snapshot(at),
-            Some(Span { reverse: range.reverse, keys_only: range.key_only, ..span }),
-        );
+        let _pin = cluster.pin_snapshot(at);
+        let mut rest = Some(Span { reverse: range.reverse, keys_only: range.key_only, ..span });
         while let Some(span) = rest {
             let page = self.wait(cluster.scan(at, &span, 0))?;
             for pair in page.pairs {

@@ -98,7 +98,8 @@ pub(crate) fn serve_client(
     redis: Counters,
 ) -> Result<MetricsServer> {
     // The client follows the cluster as its nodes are replaced, also while nobody asks for metrics.
-    let (cluster, known) = (client.cluster().clone(), client.cluster().store_addresses());
+    let cluster = client.cluster().clone();
+    let known = client.cluster().store_addresses();
     let members = move || cluster.store_addresses().into_iter().map(|at| json!({"addr": at})).collect();
     let view = View::new(&known, client.cluster().id(), Box::new(members)).map_err(no_client)?;
     start(listener, ClusterSource { view, dir: addresses.to_owned(), since: Instant::now(), redis })

@@ -96,7 +96,8 @@ pub(crate) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
 
 /// Returns the number of file descriptors that a node needs for its files and connections.
 pub(crate) fn descriptors_of(node: &NodeOptions, memory: RaftMemory) -> usize {
-    let (clients, stores) = (node.max_clients.unwrap_or(limits::CLIENTS), memory.store_connections());
+    let clients = node.max_clients.unwrap_or(limits::CLIENTS);
+    let stores = memory.store_connections();
     [
         node.database.open_files_max,
         limits::OWN_FILES,
@@ -121,9 +122,11 @@ fn password(path: &Path) -> Result<String> {
 
 /// Makes the gateway's port a TLS port. Files that the settings do not name are the node's.
 fn encrypt(config: &mut Config, node: &NodeOptions) -> Result<()> {
-    let (tls, own) = (&mut config.tls, node.credentials.clone());
+    let tls = &mut config.tls;
+    let own = node.credentials.clone();
     if tls.cert.is_none() && tls.key.is_none() {
-        (tls.cert, tls.key) = (own.cert, own.key);
+        tls.cert = own.cert;
+        tls.key = own.key;
     }
     tls.ca_cert = tls.ca_cert.take().or(own.ca);
     let port = std::mem::take(&mut config.port);
@@ -241,8 +244,11 @@ impl Gateway {
         }
         bound.set_host(self.host.clone());
         bound.keep_descriptors(self.descriptors_kept);
-        let ((stop, stopped), backend) = (oneshot::channel(), Backend::default());
-        let (shared, address, store) = (backend.clone(), self_address(node.address()), node.local_store());
+        let (stop, stopped) = oneshot::channel();
+        let backend = Backend::default();
+        let shared = backend.clone();
+        let address = self_address(node.address());
+        let store = node.local_store();
         let thread = std::thread::Builder::new().name("nokv-redis".to_owned()).stack_size(STACK_BYTES);
         let thread = thread.spawn(move || serve(bound, (&address, store), &shared, stopped))?;
         Ok(Running { stop, thread, backend, has_metrics: false })

@@ -68,7 +68,8 @@ impl StoredState {
         }
         let stored = open_read_only(dir).and_then(|db| {
             let replicas = replicas(&db)?;
-            let (mut stores, mut own) = (Vec::new(), None);
+            let mut stores = Vec::new();
+            let mut own = None;
             if replicas.is_some() {
                 let mut addresses: BTreeMap<u64, String> =
                     map::stores(&db)?.into_iter().map(|store| (store.id, store.address)).collect();
@@ -159,7 +160,8 @@ impl Launch {
         pd: Option<&str>,
         args: &ServeArgs,
     ) -> Result<Self> {
-        let (scope, path) = (args.topology.scope, args.topology.raft_config.as_deref());
+        let scope = args.topology.scope;
+        let path = args.topology.raft_config.as_deref();
         if id == 0 && (pd.is_some() || path.is_some()) {
             let next = "pass --store-id: ids are not assigned with --pd-addr or a topology file";
             return Err(Failure::new("the id of this node is unknown", "--store-id", next));
@@ -241,7 +243,8 @@ impl Launch {
         }
         self.options.others = others(addresses, id);
         let mut lines = regions_lines(stored.replicas.as_ref().unwrap_or(&self.seeds), id);
-        let (pd, peers) = (self.pd.clone(), given(args.peer.join(", ")));
+        let pd = self.pd.clone();
+        let peers = given(args.peer.join(", "));
         self.banner = Box::new(move |at, _| {
             lines.push(format!("TinyKv service listening on {at} (store={id})"));
             lines.extend(pd.iter().map(|pd| format!("Serve mode: cluster (PD enabled, addr={pd})")));
@@ -276,7 +279,8 @@ impl Launch {
             raft: Some(timing::options(&RaftArgs::default(), true)?),
             ..NodeOptions::new(args.store_id, &dir)
         };
-        let (is_new, first_id) = (stored.replicas.is_none(), args.id_start.max(FIRST_ID));
+        let is_new = stored.replicas.is_none();
+        let first_id = args.id_start.max(FIRST_ID);
         let regions = stored.replicas.map_or(0, |regions| regions.len());
         let banner = Box::new(move |at, _| {
             vec![

@@ -225,7 +225,9 @@ impl<B: Backend> Session<'_, B> {
         threads.raft_workers = args.raft_workers.unwrap_or(threads.raft_workers);
         let started = start(launch.options.clone(), memory, threads, args.end_with_stdin, &mut must_stop);
         let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
-        let (id, at, others) = (node.id(), node.address(), &launch.options.others);
+        let id = node.id();
+        let at = node.address();
+        let others = &launch.options.others;
         crate::process::log::set_node(id);
         // Record the address in the lock file, so that commands that find the directory locked can suggest `--pd-addr`.
         crate::store::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));

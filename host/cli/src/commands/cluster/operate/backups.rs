@@ -87,7 +87,8 @@ pub(super) fn text_of(backup: &Backup) -> String {
         Some(_) => format!("incremental, {}", output::plural(backup.changes, "change")),
         None => "full".to_owned(),
     };
-    let (keys, bytes) = (output::plural(backup.keys, "row"), output::bytes(backup.bytes));
+    let keys = output::plural(backup.keys, "row");
+    let bytes = output::bytes(backup.bytes);
     let Backup { number, timestamp, .. } = backup;
     format!("backup {number} at timestamp {timestamp}: {keys}; {kind}, {bytes}; {}", date(backup.unix_ms()))
 }
@@ -108,7 +109,8 @@ pub(super) fn json_of(backup: &Backup) -> Json {
 
 /// The first and the last whole second of a period, if it has one. Its last millisecond may be incomplete.
 fn seconds_of(period: &Period) -> Option<(String, String)> {
-    let (first, last) = (period.from_unix_ms.div_ceil(1000), period.to_unix_ms.saturating_sub(1) / 1000);
+    let first = period.from_unix_ms.div_ceil(1000);
+    let last = period.to_unix_ms.saturating_sub(1) / 1000;
     (first <= last).then(|| (date(first * 1000), date(last * 1000)))
 }
 
@@ -162,7 +164,8 @@ pub(super) fn pause(time: Duration, stop: &AtomicBool) {
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn backup(&mut self, admin: &Admin, args: &BackupArgs) -> Result<()> {
-        let (client, place) = (&admin.client, Place::open(&args.dir, &args.key)?);
+        let client = &admin.client;
+        let place = Place::open(&args.dir, &args.key)?;
         args.retention.map_or(Ok(()), |period| self.note(&retention_note(millis_of(period))))?;
         if args.follow {
             return self.follow(admin, &place, args);
@@ -181,8 +184,9 @@ impl<B: Backend> Session<'_, B> {
         let backup = taken.map_err(|error| {
             past.as_ref().and_then(|past| failure_at(past, &error)).unwrap_or_else(|| place.fail(&error))
         })?;
-        let (mut text, mut json, pruned) =
-            (text_of(&backup), json_of(&backup), place.prune(client, args.policy()));
+        let mut text = text_of(&backup);
+        let mut json = json_of(&backup);
+        let pruned = place.prune(client, args.policy());
         if let Ok(Some(pruned)) = pruned {
             add_pruned((&mut text, &mut json), pruned, false);
         }
@@ -215,13 +219,17 @@ impl<B: Backend> Session<'_, B> {
         let stop = stop_flag()?;
         // Only on request, because it would collide with the backups that a cron job takes.
         if args.base_interval.or(args.retention).is_some() {
-            let (place, client, policy, turn, stop) =
-                (place.clone(), admin.client.clone(), args.policy(), turn.clone(), stop.clone());
+            let place = place.clone();
+            let client = admin.client.clone();
+            let policy = args.policy();
+            let turn = turn.clone();
+            let stop = stop.clone();
             // The exit of the process may interrupt it: the next backup resumes.
             std::thread::spawn(move || place.keep_taking(&client, policy, &turn, &stop));
         }
         let mut reports = Reports::new(&place.address, args.interval);
-        let (mut is_announced, mut is_failing) = (false, false);
+        let mut is_announced = false;
+        let mut is_failing = false;
         loop {
             let is_last = stop.load(Ordering::Relaxed);
             let started = follower.take().map_or_else(|| start(false), Ok);
@@ -245,7 +253,8 @@ impl<B: Backend> Session<'_, B> {
                     }
                 }
                 Err(BackupError::Cluster(ClusterError::HistoryGone(_))) if !is_last => {
-                    (follower, is_announced) = (None, false);
+                    follower = None;
+                    is_announced = false;
                 }
                 Err(error) if is_transient(&error) && !is_last => {
                     self.note(&format!("{}; trying again", place.fail(&error).what))?;
@@ -265,18 +274,20 @@ impl<B: Backend> Session<'_, B> {
         retention: Option<Duration>,
     ) -> Result<()> {
         let place = Place::open(dir, key)?;
-        let (backups, fail) = (&place.backups, |error| place.fail(&error));
+        let backups = &place.backups;
+        let fail = |error| place.fail(&error);
         let catalog =
             if verify { counted("rows", |progress| backups.verify_all(progress)) } else { backups.catalog() }
                 .map_err(fail)?;
-        let (list, periods) = (Vec::from_iter(catalog.backups.iter().flatten().cloned()), catalog.periods());
+        let list = Vec::from_iter(catalog.backups.iter().flatten().cloned());
+        let periods = catalog.periods();
         if list.is_empty() && nokv_archive::Archive::new(place.location.clone(), dir).has_base() == Ok(true) {
             return Err(Failure::new("these are the backups of a single server", dir, "use nokv backups"));
         }
         let mut verified = None;
         for (index, backup) in catalog.backups.iter().enumerate() {
-            let (number, is_usable) =
-                (backup.as_ref().map(|backup| backup.number), catalog.plan.is_usable(index));
+            let number = backup.as_ref().map(|backup| backup.number);
+            let is_usable = catalog.plan.is_usable(index);
             verified = number.filter(|_| verify && is_usable);
             if let Some(number) = number.filter(|_| !is_usable) {
                 self.note(&format!("backup {number} cannot be restored: a file or an earlier backup that it needs is missing or corrupt"))?;
@@ -290,8 +301,8 @@ impl<B: Backend> Session<'_, B> {
         lines.extend(list.is_empty().then(|| "no backups".to_owned()));
         let list: Vec<Json> = list.iter().map(json_of).collect();
         let periods: Vec<Json> = periods.iter().map(json_of_period).collect();
-        let (mut text, mut json) =
-            (lines.join("\n"), json!({"backups": list, "periods": periods, "verified": verified}));
+        let mut text = lines.join("\n");
+        let mut json = json!({"backups": list, "periods": periods, "verified": verified});
         if let Some(ms) = retention.map(millis_of) {
             self.note(&retention_note(ms))?;
             let pruned = counted("verified", |progress| {
@@ -324,7 +335,8 @@ impl<B: Backend> Session<'_, B> {
         at: Option<Moment>,
     ) -> Result<()> {
         let place = Place::open(dir, key)?;
-        let (backups, fail) = (&place.backups, |error| place.fail(&error));
+        let backups = &place.backups;
+        let fail = |error| place.fail(&error);
         let (timestamp, asked) = at.map(|moment| place.timestamp(moment)).transpose().map_err(fail)?.unzip();
         if at.is_none() && number.is_none() && backups.has_changes().map_err(fail)? {
             self.note("restoring the newest backup; --at latest would add the changes stored since then")?;
@@ -353,8 +365,10 @@ impl<B: Backend> Session<'_, B> {
         let mut text = format!("restored backup {}: {}", backup.number, output::plural(backup.keys, "row"));
         let mut json = json_of(backup);
         if at.is_some() || point.at != backup.timestamp {
-            let (timestamp, unix_ms) = (point.at.to_string(), point.unix_ms());
-            let (count, date) = (output::plural(changes, "later change"), date(unix_ms));
+            let timestamp = point.at.to_string();
+            let unix_ms = point.unix_ms();
+            let count = output::plural(changes, "later change");
+            let date = date(unix_ms);
             text += &format!(", and {count} up to {date} (timestamp {timestamp})");
             json["at"] =
                 json!({"timestamp": timestamp, "unix_ms": unix_ms, "date": date, "changes": changes});

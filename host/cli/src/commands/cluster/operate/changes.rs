@@ -41,7 +41,8 @@ fn print(
     offset: ClockOffset,
     json: bool,
 ) -> io::Result<()> {
-    let (position, key) = (position.to_string(), user_key(&change.key));
+    let position = position.to_string();
+    let key = user_key(&change.key);
     let op = if change.deleted { "delete" } else { "put" };
     if json {
         let mut line = json!({"position": position, "op": op, "commit": change.commit.to_string()});
@@ -66,10 +67,8 @@ fn print(
 }
 
 fn failure(admin: &Admin, error: &ClusterError, origin: Option<u64>) -> Failure {
-    let (own, new_copy) = (
-        admin.client.cluster().id(),
-        "start again from a new copy: nokv cluster export prints its timestamp",
-    );
+    let own = admin.client.cluster().id();
+    let new_copy = "start again from a new copy: nokv cluster export prints its timestamp";
     let (what, next) = match (error, origin) {
         (ClusterError::HistoryGone(_), Some(other)) if other != own => {
             (format!("the position belongs to another cluster: {other}, not {own}"), new_copy)
@@ -86,7 +85,8 @@ fn failure(admin: &Admin, error: &ClusterError, origin: Option<u64>) -> Failure 
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn changes(&mut self, admin: &Admin, args: &ChangesArgs) -> Result<()> {
-        let (client, span) = (&admin.client, args.range.span()?);
+        let client = &admin.client;
+        let span = args.range.span()?;
         let from: Position = match &args.since {
             Some(text) => text.parse().map_err(|error| failure(admin, &error, None))?,
             None => {

@@ -33,7 +33,8 @@ impl RangeArgs {
 
     pub(super) fn span(&self) -> Result<Span> {
         let key = |arg: &Option<OsString>| arg.as_ref().map(|arg| bytes_of(arg, self.escaped)).transpose();
-        let (prefix, start) = (key(&self.prefix)?.unwrap_or_default(), key(&self.start)?.unwrap_or_default());
+        let prefix = key(&self.prefix)?.unwrap_or_default();
+        let start = key(&self.start)?.unwrap_or_default();
         space::family_span(CfId(self.family.unwrap_or_default()), &prefix, &start, key(&self.end)?.as_deref())
             .map_err(|error| {
                 Failure::new(error.to_string(), "--family", "use the id of an existing column family")
@@ -143,7 +144,8 @@ impl<B: Backend> Session<'_, B> {
             None => Span::default(),
         };
         let past = Past::pin(&admin.client, at.unwrap_or(Moment::Latest), &admin.addresses.join(","))?;
-        let (at, mut meter) = (past.at, Meter::new("keys", Unit::Records));
+        let at = past.at;
+        let mut meter = Meter::new("keys", Unit::Records);
         nokv_backup::export_at(&admin.client, at, &span, dir, &mut |keys| meter.at(keys, None))
             .map_err(|error| failure_at(&past, &error).unwrap_or_else(|| failure(&error, dir)))?;
         let keys = meter.finish();
@@ -171,7 +173,8 @@ impl<B: Backend> Session<'_, B> {
         let options = Options { work_dir: dir.to_owned(), ..self.config.clone().unwrap_or_default() };
         counted("rows", |progress| nokv_backup::promote(&options, progress))
             .map_err(|error| failure(&error, dir))?;
-        let (old, dir) = (dir.join(EMBEDDED_DIR).display().to_string(), dir.display());
+        let old = dir.join(EMBEDDED_DIR).display().to_string();
+        let dir = dir.display();
         let text = format!(
             "{dir} is node {PROMOTED_STORE} of a new cluster. Start it, then let others --join it:\n  \
              nokv serve --workdir {dir} --store-id {PROMOTED_STORE} --addr HOST:PORT\n\

@@ -101,7 +101,8 @@ impl Admin {
     }
 
     fn has_key_with(&self, prefix: &[u8]) -> Result<bool> {
-        let (start, end) = (Bytes::copy_from_slice(prefix), prefix_end(prefix).unwrap_or_default().into());
+        let start = Bytes::copy_from_slice(prefix);
+        let end = prefix_end(prefix).unwrap_or_default().into();
         let mut rest = Some(Span { start, end, keys_only: true, with_attached: true, ..Span::default() });
         while let Some(span) = rest {
             let page = self.wait(self.client.cluster().scan(0, &span, 1))?;
@@ -115,7 +116,8 @@ impl Admin {
 
     /// The regions whose start is not the beginning of any existing key, so that it may be a deleted name.
     fn regions_with_stale_start(&self) -> Result<Vec<u64>> {
-        let (mut found, behind) = (Vec::new(), attached::behind(&[]));
+        let mut found = Vec::new();
+        let behind = attached::behind(&[]);
         for region in self.overview()?.0.regions.into_iter().filter_map(|of| of.region) {
             let name = region.start.strip_suffix(&behind[..]).unwrap_or(&region.start);
             // The first byte is the key space, and one more names nobody.
@@ -127,8 +129,8 @@ impl Admin {
     }
 
     fn await_collection(&self, stores: &[StoreInfo], up_to: u64) -> Result<Vec<CollectedRegion>> {
-        let (progress, mut collected) =
-            (Progress::on_stderr("regions", Unit::Steps), Vec::<CollectedRegion>::new());
+        let progress = Progress::on_stderr("regions", Unit::Steps);
+        let mut collected = Vec::<CollectedRegion>::new();
         let id = |of: &CollectedRegion| of.region.as_ref().map(|region| (region.id, region.version));
         loop {
             for store in stores {
@@ -151,9 +153,11 @@ impl Admin {
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn erase(&mut self, admin: &Admin) -> Result<()> {
-        let (mut stores, mut skipped) = (Vec::new(), Vec::new());
+        let mut stores = Vec::new();
+        let mut skipped = Vec::new();
         for of in admin.overview()?.0.stores {
-            let (is_gone, store) = (of.state() == StoreState::Gone, of.store.unwrap_or_default());
+            let is_gone = of.state() == StoreState::Gone;
+            let store = of.store.unwrap_or_default();
             match admin.ask_to_erase(&store, Erase::default())? {
                 Some(_) => stores.push(store),
                 None if is_gone => skipped.push(store.id),

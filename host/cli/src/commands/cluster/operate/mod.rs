@@ -174,7 +174,8 @@ impl<B: Backend> Session<'_, B> {
                 self.done(text, json!({"region": region, "from": from, "to": to}))
             }
             ClusterCommand::Lead(args) => {
-                let (region, store) = (args.region, args.store);
+                let region = args.region;
+                let store = args.store;
                 let admin = open(&args.deadline)?;
                 admin.require_region(args.region)?;
                 admin.wait(admin.client.cluster().move_leader(region, store))?;

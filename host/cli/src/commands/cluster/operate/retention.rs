@@ -78,7 +78,8 @@ impl Place {
         while !stop.load(Ordering::Relaxed) {
             let turn = turn.lock();
             // A full destination needs the prune most.
-            let (taken, pruned) = (self.take_if_due(client, policy), self.prune(client, policy));
+            let taken = self.take_if_due(client, policy);
+            let pruned = self.prune(client, policy);
             if let Ok(Some(pruned @ Pruned { files: 1.., .. })) = pruned {
                 let mut text = String::new();
                 add_pruned((&mut text, &mut serde_json::Value::Null), pruned, false);

@@ -48,7 +48,9 @@ impl Admin {
 
     /// Reports the cluster as it is. Waits only briefly for the control region to get a leader.
     fn current_report(&self) -> Result<Report> {
-        let (_slow, surveyor, begun) = (self.waiting.begin(), self.surveyor(), Instant::now());
+        let _slow = self.waiting.begin();
+        let surveyor = self.surveyor();
+        let begun = Instant::now();
         loop {
             let survey = self.survey(&surveyor)?;
             let is_new = survey.cluster == 0 && survey.error.is_none();
@@ -70,7 +72,9 @@ impl Admin {
     /// Reports the cluster once it is healthy, or at the deadline. It also waits for nodes that belong to no cluster
     /// yet: those of a topology bootstrap automatically.
     fn healthy_report(&self) -> Result<Report> {
-        let (surveyor, mut was_healthy, mut unreached) = (self.surveyor(), false, None);
+        let surveyor = self.surveyor();
+        let mut was_healthy = false;
+        let mut unreached = None;
         loop {
             let report = Report(self.survey(&surveyor)?);
             let is_healthy = report.0.cluster != 0 && report.0.problems().is_empty();
@@ -124,7 +128,8 @@ impl<B: Backend> Session<'_, B> {
             let restore = restore_condition();
             let trouble = format!("{}: {}", restore.cause, restore.action);
             let mut status = report.status_json();
-            (status["well"], status["troubles"]) = (json!(false), json!([trouble]));
+            status["well"] = json!(false);
+            status["troubles"] = json!([trouble]);
             let mut conditions = report.0.conditions();
             conditions.insert(0, restore);
             status["conditions"] = nokv_metrics::internal::conditions_json(&conditions);

@@ -80,7 +80,8 @@ async fn convert_one(client: &Client, ttl_key: &Bytes) -> Result<Outcome> {
 
 /// Converts all TTL keys. `progress` receives the number processed so far. After an error, call this function again.
 pub fn convert(client: &Client, progress: &mut dyn FnMut(u64)) -> Result<Report> {
-    let (mut report, mut done) = (Report::default(), 0);
+    let mut report = Report::default();
+    let mut done = 0;
     let mut rest = Some(Span { keys_only: true, ..family_span(CfId::DEFAULT, PREFIX, b"", None)? });
     while let Some(span) = rest {
         let page = client.wait(client.cluster().scan(0, &span, 0))?;

@@ -25,7 +25,8 @@ const READ_AGAIN: &str = "read the chip again, while the firmware is stopped";
 
 /// Mounts a copy of the image in memory.
 pub(super) fn read(path: &Path) -> Result<Image> {
-    let (mut bytes, place) = (Vec::new(), path.display().to_string());
+    let mut bytes = Vec::new();
+    let place = path.display().to_string();
     if let Err(error) =
         File::open(path).and_then(|file| file.take(IMAGE_BYTES_MAX + 1).read_to_end(&mut bytes))
     {
@@ -63,7 +64,8 @@ pub(super) fn unreadable(image: &Path, name: &str, error: IoError) -> Failure {
 
 /// Everything below `dir`, with paths from there. A directory precedes its entries.
 pub(super) fn list(vfs: &impl Vfs, dir: &str, image: &Path) -> Result<Vec<(String, DirEntry)>> {
-    let (mut found, mut prefixes) = (Vec::new(), vec![String::new()]);
+    let mut found = Vec::new();
+    let mut prefixes = vec![String::new()];
     while let Some(prefix) = prefixes.pop() {
         for entry in vfs.list(&format!("{dir}/{prefix}")).map_err(|error| unreadable(image, dir, error))? {
             let path = format!("{prefix}{}", entry.name);
@@ -95,8 +97,10 @@ pub(super) struct Extracted {
 
 /// Copies the database to `to`, durably.
 pub(super) fn extract(source: &Source, to: &Path) -> Result<Extracted> {
-    let (image, to) = (read(&source.image)?, db::text_of(to)?);
-    let (vfs, place) = (image.vfs(), format!("{}:{}", source.image.display(), source.dir));
+    let image = read(&source.image)?;
+    let to = db::text_of(to)?;
+    let vfs = image.vfs();
+    let place = format!("{}:{}", source.image.display(), source.dir);
     let capacity = vfs.erase_counts().len() as u64 * vfs.allocation_bytes();
     if image.has_store(&source.dir) {
         let converted = temporary_dir()?;
@@ -133,14 +137,16 @@ pub(super) fn temporary_dir() -> Result<tempfile::TempDir> {
 fn convert(vfs: &FlashVfs, dir: &str, capacity: u64, to: &str) -> nokv_core::Result<()> {
     let store = Store::open(vfs.clone(), dir, RAM_BYTES, capacity)?;
     let mut target = Store::open(StdFs::new(), to, RAM_BYTES, 2 << 30)?;
-    let (mut batch, mut bytes) = (Batch::new(), 0);
+    let mut batch = Batch::new();
+    let mut bytes = 0;
     for pair in store.scan(b"", None)? {
         let (key, value) = pair?;
         batch.set(&key, &value);
         bytes += key.len() + value.len() + 20;
         if bytes >= 1 << 20 {
             target.batch(&batch)?;
-            (batch, bytes) = (Batch::new(), 0);
+            batch = Batch::new();
+            bytes = 0;
         }
     }
     target.batch(&batch)
@@ -163,7 +169,8 @@ fn copy(
     let failure = |path: &str, error| db::failure(to, &Error::io("write", path, error));
     StdFs::new().create_dir_all(to).map_err(|error| failure(to, error))?;
     for (path, entry) in &entries {
-        let (from, target) = (format!("{dir}/{path}"), join(to, path));
+        let from = format!("{dir}/{path}");
+        let target = join(to, path);
         let mut contents = vec![0; entry.size as usize];
         if !entry.is_dir {
             let read = vfs.open(&from, OpenMode::Read).and_then(|file| file.read_exact_at(&mut contents, 0));

@@ -75,7 +75,8 @@ impl<B: Backend> Session<'_, B> {
         if let Some(note) = store.export_note()? {
             self.note(&note)?;
         }
-        let (mut progress, mut records) = (Meter::new("build", Unit::Records), 0);
+        let mut progress = Meter::new("build", Unit::Records);
+        let mut records = 0;
         store.scan(b"", false, &mut |key, value| {
             target.set(key, value).map_err(|error| failure(error, format!("key {}", key.escape_ascii())))?;
             records += 1;
@@ -140,7 +141,8 @@ fn rename(text: &mut String, copy: &Path, source: &Source) {
 }
 
 fn describe(image: &Image, path: &Path) -> Result<Json> {
-    let (vfs, erases) = (image.vfs(), image.vfs().erase_counts());
+    let vfs = image.vfs();
+    let erases = image.vfs().erase_counts();
     let files = files::list(&vfs, "", path)?.into_iter().filter(|(_, entry)| !entry.is_dir);
     let total: u64 = erases.iter().copied().map(u64::from).sum();
     Ok(json!({

@@ -75,8 +75,11 @@ pub(super) fn download(
     for dir in &directories {
         target.create_dir_all(dir).map_err(|e| Error::io("create", dir, e))?;
     }
-    let (current, new_current) = (join(to, CURRENT), join(to, &format!("{CURRENT}.tmp")));
-    let (total, mut done, mut fetched) = (manifest.bytes(), 0, 0);
+    let current = join(to, CURRENT);
+    let new_current = join(to, &format!("{CURRENT}.tmp"));
+    let total = manifest.bytes();
+    let mut done = 0;
+    let mut fetched = 0;
     for file in &manifest.files {
         let path = if file.path == CURRENT { new_current.clone() } else { join(to, &file.path) };
         fetched += fill((source, from), (target, &path), file, &mut |bytes| {
@@ -107,7 +110,8 @@ fn fill(
     file: &File,
     progress: &mut dyn FnMut(u64),
 ) -> Result<u64> {
-    let (opened, mut fetched) = (open_or_create(target, path)?, 0);
+    let opened = open_or_create(target, path)?;
+    let mut fetched = 0;
     let write_back = WriteBack::default();
     for ((at, length), expected) in pieces(file.bytes).zip(&file.pieces) {
         let mut piece = vec![0; length];

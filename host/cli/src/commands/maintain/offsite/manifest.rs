@@ -68,7 +68,8 @@ impl Manifest {
 
     pub(super) fn load(fs: &impl Vfs, dir: &str) -> Result<Self> {
         let path = join(dir, NAME);
-        let (bytes, damaged) = (read(fs, &path, MANIFEST_BYTES_MAX)?, |what| Error::corrupt(&path, 0, what));
+        let bytes = read(fs, &path, MANIFEST_BYTES_MAX)?;
+        let damaged = |what| Error::corrupt(&path, 0, what);
         let json = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
         if bytes[json.len()..] != *format!("\n{}\n", hash(json)).as_bytes() {
             return Err(damaged("the checksum of a checkpoint's manifest"));

@@ -63,7 +63,8 @@ impl<B: Backend> Session<'_, B> {
             let sent = upload::upload(from, (&location, address), progress).map_err(fail)?;
             Ok(json!({"to": address, "seq": summary["seq"], "bytes": meter.finish(), "transferred_bytes": sent}))
         });
-        let (removed, closed) = (remove(), store.close());
+        let removed = remove();
+        let closed = store.close();
         let summary = uploaded?;
         removed.and(closed)?;
         self.answer(&summary)

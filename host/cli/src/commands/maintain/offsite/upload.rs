@@ -35,7 +35,8 @@ pub(super) fn check_unused(fs: &impl Vfs, dir: &str) -> Result<HashSet<String>> 
 
 /// Lists the directories and files below `root`, without their hashes.
 fn list_files(fs: &impl Vfs, root: &str) -> Result<Manifest> {
-    let (mut manifest, mut pending) = (Manifest::empty(), vec![String::new()]);
+    let mut manifest = Manifest::empty();
+    let mut pending = vec![String::new()];
     while let Some(relative) = pending.pop() {
         let dir = join(root, &relative);
         for entry in fs.list(&dir).map_err(|e| Error::io("list", &dir, e))? {
@@ -65,9 +66,12 @@ pub(super) fn upload(
         let stored = target.create(&path).and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync()));
         stored.map_err(|e| Error::io("write", &path, e))
     };
-    let (stored, mut needed) = (check_unused(target, to)?, HashSet::new());
+    let stored = check_unused(target, to)?;
+    let mut needed = HashSet::new();
     let mut manifest = list_files(source, from)?;
-    let (total, mut done, mut sent) = (manifest.bytes(), 0, 0);
+    let total = manifest.bytes();
+    let mut done = 0;
+    let mut sent = 0;
     for file in &mut manifest.files {
         let path = join(from, &file.path);
         let opened = source.open(&path, OpenMode::Read).map_err(|e| Error::io("open", &path, e))?;

@@ -64,7 +64,8 @@ enum Next {
 impl<B: Backend> Session<'_, B> {
     pub(crate) fn top(&mut self, dir: Option<&Path>, args: &TopArgs) -> Result<()> {
         let endpoint = args.expvar.as_deref().map(Endpoint::parse).transpose()?;
-        let (backend, dir) = (self.backend, if endpoint.is_some() { None } else { Some(self.named(dir)?) });
+        let backend = self.backend;
+        let dir = if endpoint.is_some() { None } else { Some(self.named(dir)?) };
         let ask = || match (&endpoint, dir) {
             (Some(endpoint), _) => endpoint.ask_within(REQUEST_TIMEOUT),
             (None, Some(dir)) => backend.look(dir, &B::Store::stats).map(|stats| json!({ STATS_KEY: stats })),

@@ -60,7 +60,8 @@ impl Model {
 
     /// Returns the counter's rate per second, or `None` before the second sample or after a counter reset.
     pub(super) fn rate(&self, counter: impl Fn(&StatsSnapshot) -> u64) -> Option<f64> {
-        let (now, before) = (self.now.as_ref()?, self.before.as_ref()?);
+        let now = self.now.as_ref()?;
+        let before = self.before.as_ref()?;
         let seconds = now.at.checked_duration_since(before.at)?.as_secs_f64();
         let grown = counter(&now.stats).checked_sub(counter(&before.stats))?;
         (seconds > 0.0).then(|| grown as f64 / seconds)

@@ -34,7 +34,8 @@ impl Terminal {
                 Style::Title => Attribute::Bold,
                 Style::Alarm => Attribute::Reverse,
             };
-            let (attribute, reset) = (SetAttribute(attribute), SetAttribute(Attribute::Reset));
+            let attribute = SetAttribute(attribute);
+            let reset = SetAttribute(Attribute::Reset);
             queue!(out, cursor::MoveTo(0, row), attribute, Print(text), reset)?;
         }
         queue!(out, EndSynchronizedUpdate)?;

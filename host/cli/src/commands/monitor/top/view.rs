@@ -171,7 +171,8 @@ fn hot_keys(lines: &mut Vec<Line>, stats: &StatsSnapshot, rows: usize) {
             format!("{:KEY$} {touches:>WIDTH_MAX$}", clip(&hot.key, KEY))
         })
     };
-    let (reads, writes) = (&stats.hot.read_keys, &stats.hot.write_keys);
+    let reads = &stats.hot.read_keys;
+    let writes = &stats.hot.write_keys;
     if reads.is_empty() && writes.is_empty() {
         lines.push(("none: no key was used recently, or hot_ring_enabled is off".to_owned(), Style::Plain));
     }

@@ -127,7 +127,8 @@ impl Settings {
     pub(super) fn check(&self, dir: &Path) -> Result<()> {
         require_outside(&self.address, dir)?;
         self.policy.retention_ms.inspect(|ms| note(&retention_note(*ms)));
-        let (clear, Self { address, key_file, .. }) = (Place::open(&self.address, None)?, self.clone());
+        let clear = Place::open(&self.address, None)?;
+        let Self { address, key_file, .. } = self.clone();
         // A replica gets its data from its master.
         let is_new = !self.is_replica && !crate::store::db::is_database(dir);
         let next =
@@ -164,8 +165,9 @@ impl Settings {
 
     pub(super) fn start(self, db: Db, memory_bytes: usize) -> Result<Running> {
         let wait = self.start_wait(db.engine().dir());
-        let ((keeps_writing, running), (keeps_sampling, sampling), (refuse, refusal)) =
-            (channel(), channel(), channel());
+        let (keeps_writing, running) = channel();
+        let (keeps_sampling, sampling) = channel();
+        let (refuse, refusal) = channel();
         let status = Arc::new(Status::new(self.is_replica));
         let timeline = Timeline::resume(&db).map_err(local_failure)?;
         let claim = Claim::new(db.clone(), timeline.clone(), self.policy, memory_bytes);

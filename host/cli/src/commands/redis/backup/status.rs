@@ -148,7 +148,8 @@ impl Status {
     }
 
     pub(super) fn fail(&self, failure: &Failure) {
-        let (facts, text) = (&mut *self.facts.lock(), failure.to_string());
+        let facts = &mut *self.facts.lock();
+        let text = failure.to_string();
         let error = text.trim_start_matches("nokv: ");
         facts.failure = Some(error.to_owned());
         facts.report();

@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_gateway_is_listed_under_the_name_of_its_node_or_its_route() {
-        let (any, local) = (IpAddr::from([0, 0, 0, 0]), IpAddr::from([127, 0, 0, 1]));
+        let any = IpAddr::from([0, 0, 0, 0]);
+        let local = IpAddr::from([127, 0, 0, 1]);
         let mut config = Config { bind: Vec::new(), ..Config::default() };
         assert_eq!(choose(&config, any, Some("db1:7"), "").as_deref(), Some("db1"));
         assert_eq!(choose(&config, any, Some("[fd00::1]:7"), "").as_deref(), Some("fd00::1"));

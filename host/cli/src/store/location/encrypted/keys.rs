@@ -35,7 +35,8 @@ pub(super) struct Keys {
 impl Keys {
     /// No error quotes the content of the file.
     pub(super) fn load(path: &Path) -> Result<Self> {
-        let (name, next) = (path.display().to_string(), "pass a file that `age-keygen -o FILE` created");
+        let name = path.display().to_string();
+        let next = "pass a file that `age-keygen -o FILE` created";
         if name.contains("AGE-SECRET-KEY-") {
             return Err(Failure::new("this is a key, not the name of a file", "--encryption-key", next));
         }

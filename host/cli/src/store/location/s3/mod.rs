@@ -158,7 +158,9 @@ impl Bucket {
             self.0.temporary.lock().insert(path.to_owned(), bytes);
             return Ok(());
         }
-        let (key, bytes, clients) = (self.key(path)?, PutPayload::from(bytes), &self.0.clients);
+        let key = self.key(path)?;
+        let bytes = PutPayload::from(bytes);
+        let clients = &self.0.clients;
         let mut replaced =
             self.0.last_put.lock().take().filter(|(last, _)| *last == key).map(|(_, version)| version);
         for _ in 0..CONFLICTS_MAX {
@@ -251,7 +253,8 @@ impl Vfs for Bucket {
     }
 
     fn lock(&self, path: &str) -> IoResult<Lock> {
-        let (key, dir) = (self.key(path)?, dir_of(path).to_owned());
+        let key = self.key(path)?;
+        let dir = dir_of(path).to_owned();
         let own = format!("{:016x}\n", RandomState::new().hash_one(path));
         self.request(|| self.0.clients.store.put(&key, own.clone().into()))?;
         self.0.locks.lock().insert(dir.clone(), (key, own));

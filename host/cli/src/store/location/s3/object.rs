@@ -48,7 +48,8 @@ impl Object {
     }
 
     pub(super) fn open(bucket: &Bucket, path: &str) -> IoResult<Self> {
-        let (key, options) = (bucket.key(path)?, GetOptions::new().with_range(Some(0..FIRST_WINDOW_BYTES)));
+        let key = bucket.key(path)?;
+        let options = GetOptions::new().with_range(Some(0..FIRST_WINDOW_BYTES));
         let found = bucket.request(|| async {
             let found = match bucket.0.clients.store.get_opts(&key, options.clone()).await {
                 // An empty object satisfies no range.

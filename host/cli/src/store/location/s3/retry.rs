@@ -98,9 +98,12 @@ mod tests {
 
     /// Returns the number of attempts and the start of the last, if each fails after `duration`.
     fn schedule(attempts: usize, duration: Duration) -> (usize, Duration) {
-        let (mut backoff, mut made, mut start) = (Retry::new(attempts).backoff(), 1, Duration::ZERO);
+        let mut backoff = Retry::new(attempts).backoff();
+        let mut made = 1;
+        let mut start = Duration::ZERO;
         while let Some(pause) = backoff.pause_at(start + duration) {
-            (made, start) = (made + 1, start + duration + pause);
+            made += 1;
+            start = start + duration + pause;
         }
         (made, start)
     }

@@ -36,16 +36,20 @@ impl Upload {
         let metadata = Attributes::from_iter([(MARK, mark.clone())]);
         let id =
             bucket.request(|| bucket.0.clients.store.create_multipart_opts(key, metadata.clone().into()))?;
-        let (bucket, key) = (bucket.clone(), key.clone());
+        let bucket = bucket.clone();
+        let key = key.clone();
         Ok(Self { bucket, key, id, mark, sent: Vec::new(), in_flight: VecDeque::new(), is_complete: false })
     }
 
     /// Starts to send the next part.
     pub(super) fn send(&mut self, part: Vec<u8>) -> IoResult<()> {
         self.wait_until_in_flight(PARTS_IN_FLIGHT - 1)?;
-        let (store, key, id) = (self.bucket.0.clients.uploading.clone(), self.key.clone(), self.id.clone());
+        let store = self.bucket.0.clients.uploading.clone();
+        let key = self.key.clone();
+        let id = self.id.clone();
         let index = self.sent.len() + self.in_flight.len();
-        let (retry, part) = (self.bucket.0.clients.retry.clone(), PutPayload::from(part));
+        let retry = self.bucket.0.clients.retry.clone();
+        let part = PutPayload::from(part);
         let patience = self.bucket.0.clients.patience.clone();
         let bytes = part.content_length() * PARTS_IN_FLIGHT;
         let request = async move {
@@ -82,7 +86,8 @@ impl Upload {
 
     /// `may_retry` is false if the completion has used up the time for retries.
     fn has_appeared(&self, may_retry: bool) -> bool {
-        let (clients, runtime) = (&self.bucket.0.clients, &self.bucket.0.runtime);
+        let clients = &self.bucket.0.clients;
+        let runtime = &self.bucket.0.runtime;
         let head = || clients.store.get_opts(&self.key, GetOptions { head: true, ..GetOptions::default() });
         let found = match may_retry {
             true => runtime.block_on(clients.retry.run(head)),

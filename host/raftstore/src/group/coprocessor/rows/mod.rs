@@ -181,7 +181,8 @@ impl CoprocessorRows {
 
     pub(super) fn finish(self) -> (Effects, LeaderCache) {
         let Self { mut cache, reads, writes, mut newest, deadline_ms, touched, overlay, .. } = self;
-        let (mut unread, mut known) = (Vec::new(), Vec::new());
+        let mut unread = Vec::new();
+        let mut known = Vec::new();
         for key in writes.keys() {
             if let Some(old) = reads.get(key) {
                 known.extend(overlay.tally.as_ref().and_then(|_| replaced(key, old.as_ref())));
@@ -331,7 +332,8 @@ impl CoprocessorRows {
 
     /// Reads the newest version of a key, which may be a tombstone. The request's own writes have version 0.
     fn newest_version(&mut self, owned: Bytes) -> Result<Option<Value>, NeedsTransaction> {
-        let (key, key_bytes) = (&owned[..], owned.len());
+        let key = &owned[..];
+        let key_bytes = owned.len();
         self.admit(key)?;
         let own = self.writes.get(key).map(|write| Some(value_of(&write.mutation)));
         let (value, row_bytes) = match own.or_else(|| self.reads.get(key).cloned()) {

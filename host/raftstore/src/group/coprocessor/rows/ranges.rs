@@ -68,7 +68,9 @@ impl CoprocessorRows {
             return Ok(Page::default());
         }
         self.admit_range((&start, &end))?;
-        let (mut found, mut bytes, mut last) = (Vec::new(), self.spent, None);
+        let mut found = Vec::new();
+        let mut bytes = self.spent;
+        let mut last = None;
         let mut take = |key: Bytes, value: Value| {
             bytes += ROW_BYTES + key.len() + value.value.len();
             last = (found.len() + 1 >= limit || bytes > self.spent_max).then(|| key.clone());
@@ -166,7 +168,8 @@ impl CoprocessorRows {
     /// The request's changes to the set of keys in a range, in key order. Call [`Self::admit_ranks`] first.
     fn own_changes<'a>(&'a self, range: (&[u8], &[u8])) -> impl Iterator<Item = OwnChange<'a>> + use<'a> {
         self.writes.range::<[u8], _>(bounds(range)).filter_map(|(key, write)| {
-            let ((rank, existed), exists) = (write.indexed?, write.mutation.kind() != MutationKind::Delete);
+            let (rank, existed) = write.indexed?;
+            let exists = write.mutation.kind() != MutationKind::Delete;
             (existed != exists).then_some(OwnChange { key, rank, is_added: exists })
         })
     }

@@ -73,7 +73,9 @@ impl Follower {
     }
 
     async fn stand_by(&self) -> Infallible {
-        let (mut watch, mut pause, mut next_try) = (Watch::default(), Pause::NONE, Instant::now());
+        let mut watch = Watch::default();
+        let mut pause = Pause::NONE;
+        let mut next_try = Instant::now();
         loop {
             match self.poll(&mut watch, next_try).await {
                 Ok(Some((lease, rows))) => {
@@ -83,7 +85,8 @@ impl Follower {
                 Ok(None) => {}
                 Err(fail) => {
                     let link = &mut self.task.server().state.replication.link;
-                    (link.state, link.failure) = (LinkState::Down, Some(text(&fail)));
+                    link.state = LinkState::Down;
+                    link.failure = Some(text(&fail));
                 }
             }
             self.task.router.sleep(POLL_MS).await;
@@ -128,7 +131,8 @@ impl Follower {
                 of.link.heard = Some(Instant::now());
             }
             of.id = String::from_utf8_lossy(&position.history).into_owned();
-            (of.offset, of.link.read_offset) = (position.offset, position.offset);
+            of.offset = position.offset;
+            of.link.read_offset = position.offset;
         }
     }
 
@@ -156,7 +160,8 @@ impl Follower {
             if link.failure.as_ref() != Some(&error) {
                 tracing::warn!(target: LOG_TARGET, error, "this gateway has stopped following the cluster's master");
             }
-            (link.state, link.failure) = (LinkState::Down, Some(error.clone()));
+            link.state = LinkState::Down;
+            link.failure = Some(error.clone());
             (wait, error)
         };
         let release =
@@ -213,14 +218,15 @@ impl Follower {
         let history = id.as_bytes().try_into().map_err(|_| format!("the master's id is invalid: {id}"))?;
         let dir = {
             let state = &mut self.task.server().state;
-            (state.replication.link.state, state.replication.link.copied) =
-                (LinkState::Syncing, Some(Instant::now()));
+            state.replication.link.state = LinkState::Syncing;
+            state.replication.link.copied = Some(Instant::now());
             state.dir().map_err(|error| error.to_string())?
         };
         let file = snapshot::unnamed_file(&dir).map_err(|error| not_stored(&dir, &error))?;
         let file = receive(&self.task.host.shared, wire, &dir, BulkFile::new(file)).await?.file;
         let skips = self.task.server().state.config.skips_unsupported();
-        let (retry, position) = (retry.clone(), Followed { offset, db: 0, history });
+        let retry = retry.clone();
+        let position = Followed { offset, db: 0, history };
         let load = self.blocking(Some(lease), move |loader| {
             snapshot::replace_all(&loader, &file, position, &retry, skips)
         });
@@ -265,12 +271,16 @@ impl Follower {
     ) -> Result<Infallible, Ended> {
         {
             let link = &mut self.task.server().state.replication.link;
-            (link.state, link.heard, link.down_since, link.failure) =
-                (LinkState::Up, Some(Instant::now()), None, None);
+            link.state = LinkState::Up;
+            link.heard = Some(Instant::now());
+            link.down_since = None;
+            link.failure = None;
         }
         tracing::info!(target: LOG_TARGET, offset = position.offset, "this gateway follows the cluster's master");
-        let (up_since, mut heard) = (Instant::now(), Instant::now());
-        let (mut decoder, mut units) = (Decoder::default(), Vec::new());
+        let up_since = Instant::now();
+        let mut heard = Instant::now();
+        let mut decoder = Decoder::default();
+        let mut units = Vec::new();
         loop {
             let rejected = |error: String, offset: u64| {
                 Ended::Rejected(
@@ -315,10 +325,13 @@ impl Follower {
                 }
                 Err(fail) => return Err(text(&fail).into()),
             };
-            (position, units, heard) = (applied.position, rest, Instant::now());
+            position = applied.position;
+            units = rest;
+            heard = Instant::now();
             {
                 let link = &mut self.task.server().state.replication.link;
-                (link.heard, link.failure) = (Some(heard), None);
+                link.heard = Some(heard);
+                link.failure = None;
             }
             keep_alive(wire, self.publish(&position, applied.effects, applied.commit)).await?;
         }

@@ -37,7 +37,8 @@ pub(crate) fn import<R: Read>(
     now: u64,
     loaded: &mut Loaded,
 ) -> Outcome<()> {
-    let (run_id, plain) = (new_id(), cluster.loader(None));
+    let run_id = new_id();
+    let plain = cluster.loader(None);
     snapshot::check_sizes(reopen()?, &*plain)?;
     // As a member of the message bus it learns of older gateways, and whether it may co-locate rows.
     cluster.bus().register(&Peer { run_id: run_id.clone(), ..Peer::default() });
@@ -114,7 +115,8 @@ fn pause(cluster: &Arc<dyn Router>, loader: &dyn Loader, ms: u64) {
 
 /// Takes the lease. If it has a holder, waits to see whether that is alive.
 fn claim(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease) -> Answer<()> {
-    let (mut watch, first) = (Watch::default(), rows::look(loader.clone())?);
+    let mut watch = Watch::default();
+    let first = rows::look(loader.clone())?;
     let mut seen = first.clone();
     loop {
         if seen.role.is_some() {

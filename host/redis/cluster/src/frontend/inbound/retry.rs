@@ -45,7 +45,8 @@ impl Retry {
             if is_first {
                 *since_ms.lock() = router.now_ms();
             }
-            let (loader, clock) = (router.loader(None), router.clone());
+            let loader = router.loader(None);
+            let clock = router.clone();
             loader.wait(Box::pin(async move { clock.sleep(POLL_MS).await }));
             let is_lost = rows::look(loader).is_ok_and(|rows| rows.lease.as_ref() != Some(&lease));
             !is_lost && router.now_ms().saturating_sub(*since_ms.lock()) < limit_ms

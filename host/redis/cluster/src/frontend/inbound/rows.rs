@@ -323,7 +323,8 @@ mod tests {
     #[test]
     fn a_lease_passes_on_only_when_it_is_not_renewed() {
         let backend = backend();
-        let (first, second) = (Lease::new("a", "10.0.0.1:1"), Lease::new("b", "nokv import"));
+        let first = Lease::new("a", "10.0.0.1:1");
+        let second = Lease::new("b", "nokv import");
         let mut seen = change(&backend, |txn, rows| rows.start(txn, master(1), &first));
         let mut watch = Watch::default();
         for _ in 0..2 * POLLS_MAX {
@@ -341,7 +342,8 @@ mod tests {
 
     #[test]
     fn a_new_master_keeps_the_position_or_the_partial_state_and_a_cutover_forgets_them() {
-        let (backend, lease) = (backend(), Lease::new("a", ""));
+        let backend = backend();
+        let lease = Lease::new("a", "");
         let position = Followed { offset: 7, db: 1, history: [b'0'; 40] };
         change(&backend, |txn, rows| rows.set_position(txn, Some(&position)));
         assert_eq!(change(&backend, |txn, rows| rows.start(txn, master(1), &lease)).position, None);

@@ -138,7 +138,9 @@ pub(super) fn store<R: Read>(
 ) -> Outcome<()> {
     // All attempts share the keyspace, which knows the unfinished collections of the failed ones.
     let mut keys = retry.run(|| keyspace(loader.clone()))?;
-    let (spaces, mut input, mut stored) = (keys.spaces(), Some(input), Loaded::default());
+    let spaces = keys.spaces();
+    let mut input = Some(input);
+    let mut stored = Loaded::default();
     retry.run_on_dump(|| {
         let input: Box<dyn Read + '_> = match input.take() {
             Some(input) => Box::new(input),

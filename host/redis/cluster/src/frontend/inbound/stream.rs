@@ -66,7 +66,9 @@ impl Decoder {
 
     /// Removes the next batch from `input`. It is empty if no unit has arrived completely.
     pub(super) fn next_batch(&mut self, input: &mut Vec<u8>) -> Result<Vec<Unit>, String> {
-        let (mut units, mut at, mut commands) = (Vec::new(), 0, 0);
+        let mut units = Vec::new();
+        let mut at = 0;
+        let mut commands = 0;
         while units.is_empty() || (commands < BATCH_COMMANDS && at < BATCH_BYTES) {
             let rest = &input[at..];
             let len = match self.parser.parse(rest, &Limits::USUAL) {
@@ -93,7 +95,8 @@ impl Decoder {
                 _ => {}
             }
             self.parser.clear();
-            (at, commands) = (at + len, commands + 1);
+            at += len;
+            commands += 1;
             self.open.bytes += len as u64;
             if !self.in_multi {
                 units.push(std::mem::take(&mut self.open));
@@ -173,7 +176,8 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
     let db = speculated.map_err(Fail::from).and(db).or_else(|_| runner.run(&mut keys, units, false))?;
 
     let offset = context.from.offset + units.iter().map(|unit| unit.bytes).sum::<u64>();
-    let (position, is_flush) = (Followed { offset, db, history: context.history }, keys.effects().is_flushed);
+    let position = Followed { offset, db, history: context.history };
+    let is_flush = keys.effects().is_flushed;
     // ORDER: a flush goes on after its first commit, and has no position until it ends.
     rows.set_position(keys.txn(), Some(&position).filter(|_| !is_flush));
     mark_changes(&mut keys);
@@ -221,7 +225,8 @@ impl<'c> Runner<'c> {
     fn new(context: &'c Context) -> Answer<Self> {
         let state = State::new(Config { busy_after_ms: 0, ..Config::default() }).map_err(Fail::text)?;
         let mut client = Client::new(0, "master".to_owned(), String::new(), state.common.clone());
-        (client.user, client.is_master) = (Some(Rc::new(User::everything("master"))), true);
+        client.user = Some(Rc::new(User::everything("master")));
+        client.is_master = true;
         client.db = context.from.db;
         Ok(Self { state, client: ClientRef::new(client.into()), context })
     }
@@ -230,10 +235,12 @@ impl<'c> Runner<'c> {
     /// after errors to find all missing rows, and leaves out the commands that change the server's state.
     fn run(&mut self, keys: &mut Keyspace, units: &[Unit], is_trial: bool) -> Answer<u8> {
         keys.begin(0);
-        (keys.effects().listened, keys.effects().is_watched) = (self.context.listened, true);
+        keys.effects().listened = self.context.listened;
+        keys.effects().is_watched = true;
         // Clients of any gateway may watch keys.
         keys.txn().leave_traces(true);
-        let (table, commands) = (self.state.table, units.iter().flat_map(|unit| &unit.commands));
+        let table = self.state.table;
+        let commands = units.iter().flat_map(|unit| &unit.commands);
         if !is_trial && commands.clone().any(|args| is(&args[0], "function") || is(&args[0], "fcall")) {
             self.state.scripts.libraries.restore(keys.txn().backend().as_ref())?;
         }
@@ -288,7 +295,8 @@ mod tests {
             [&["PING"][..], &["SET a 1"], &["MULTI", "SELECT 2", "INCR b", "EXEC"], &["REPLCONF GETACK *"]];
         let bytes = stream(&parts.concat());
         for cut in 0..bytes.len() {
-            let (mut decoder, mut input) = (Decoder::default(), bytes[..cut].to_vec());
+            let mut decoder = Decoder::default();
+            let mut input = bytes[..cut].to_vec();
             let mut units = decoder.next_batch(&mut input).expect("units");
             input.extend(&bytes[cut..]);
             units.extend(decoder.next_batch(&mut input).expect("units"));

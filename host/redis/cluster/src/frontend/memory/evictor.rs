@@ -124,7 +124,8 @@ impl Task {
         let began_ms = self.router.now_ms();
         if began_ms >= progress.counters_ms {
             if let Some((at, totals)) = self.router.totals().await? {
-                (progress.measured, progress.feed) = (None, None);
+                progress.measured = None;
+                progress.feed = None;
                 let bytes = totals.iter().fold(0_u64, |sum, totals| sum.saturating_add_signed(totals.bytes));
                 return Ok(Some((at, bytes, false)));
             }
@@ -158,8 +159,10 @@ impl Task {
                 progress.measured = None;
             }
         })?;
-        let (at, bytes) = (changes.until, bytes.saturating_add_signed(changes.growth));
-        (progress.measured, progress.feed) = (Some((at, bytes)), Some(feed));
+        let at = changes.until;
+        let bytes = bytes.saturating_add_signed(changes.growth);
+        progress.measured = Some((at, bytes));
+        progress.feed = Some(feed);
         Ok(Some((at, bytes, !changes.is_caught_up)))
     }
 
@@ -177,11 +180,13 @@ impl Task {
         let mut size = Size { evictor: evictor.id, at, bytes, limit, is_behind, ..Size::default() };
         let mut has_work = is_behind;
         if policy == Policy::NoEviction {
-            (size.is_full, progress.is_evicting) = (bytes > limit, false);
+            size.is_full = bytes > limit;
+            progress.is_evicting = false;
         } else if progress.is_evicting && !is_behind && self.server().may_evict() {
             let evicted = self.evict(evictor, progress, excess).await?;
             (size.evicted, size.freed) = evicted.unwrap_or_default();
-            (size.is_full, has_work) = (evicted.is_none() && bytes > limit, evicted.is_some());
+            size.is_full = evicted.is_none() && bytes > limit;
+            has_work = evicted.is_some();
             progress.is_evicting = has_work;
         }
         self.with_memory(|memory| memory.adopt(size, self.router.now_ms()));
@@ -208,7 +213,8 @@ impl Task {
         match self.evict_keys(keys, (version, eviction.policy), excess).await {
             Ok((0, _)) => progress.misses = progress.misses.saturating_add(1),
             Ok((keys, bytes)) => {
-                (progress.misses, progress.key_bytes) = (0, bytes / keys);
+                progress.misses = 0;
+                progress.key_bytes = bytes / keys;
                 progress.keys_max = KEYS_MAX.min(2 * progress.keys_max);
                 return Ok(Some((keys, bytes)));
             }
@@ -253,7 +259,8 @@ impl Task {
         self.host.until_resumed(false).await;
         let server = &mut *self.server();
         server.keys.absorb(&mut keys);
-        let ((commit, bytes), count) = (committed?, keys.effects().evicted);
+        let (commit, bytes) = committed?;
+        let count = keys.effects().evicted;
         server.state.publish_effects(keys.effects(), commit, None);
         server.serve_waiting();
         Ok((count, bytes))

@@ -101,7 +101,8 @@ impl Memory {
         if size.at <= self.size.at {
             return;
         }
-        (self.size, self.progress_ms) = (size, now_ms);
+        self.size = size;
+        self.progress_ms = now_ms;
         if !size.is_behind {
             // This size was taken after the previous one had been sent.
             self.included = self.included.max(std::mem::replace(&mut self.admitted_before, self.admitted));
@@ -169,15 +170,19 @@ impl Frontend {
     pub(super) fn maintain_evictor(&self, server: &mut Server) {
         let State { remote_status, config, run_id, .. } = &server.state;
         room::follow_uses(&mut server.keys, config, server.clock.unix_ms());
-        let (memory, now_ms) = (&mut *self.memory.borrow_mut(), self.router.now_ms());
+        let memory = &mut *self.memory.borrow_mut();
+        let now_ms = self.router.now_ms();
         memory.other_gateways = remote_status.peers().len() as u64;
         let settings = (config.eviction.bytes_max, config.eviction.policy);
         if std::mem::replace(&mut memory.settings, settings) != settings {
-            (memory.is_outdated, memory.progress_ms) = (true, now_ms);
+            memory.is_outdated = true;
+            memory.progress_ms = now_ms;
             memory.evictor.iter().for_each(|evictor| evictor.wake.notify_one());
         }
         if settings.0 == 0 {
-            (memory.size, memory.signal_ms, memory.evictor) = (Size::default(), None, None);
+            memory.size = Size::default();
+            memory.signal_ms = None;
+            memory.evictor = None;
             return;
         }
         let period_ms = if memory.evictor.is_some() { HEARTBEAT_MS } else { SILENT_MS };
@@ -206,7 +211,8 @@ fn refuse_growth(state: &State, unit: &mut Pending) -> Answer<()> {
         return Err(if unit.unit.multi.is_some() { NO_ROOM_FOR_ALL } else { NO_ROOM });
     }
     // A leader does not know the size.
-    (unit.lacks_room, unit.needs_transaction) = (true, true);
+    unit.lacks_room = true;
+    unit.needs_transaction = true;
     Ok(())
 }
 
@@ -235,7 +241,8 @@ impl Task {
             advanced.notified().await;
         }
         self.with_memory(|memory| {
-            (memory.included, memory.is_outdated) = (memory.included.max(admitted), false)
+            memory.included = memory.included.max(admitted);
+            memory.is_outdated = false;
         });
         Ok(())
     }

@@ -71,7 +71,8 @@ fn sample(
     spaces.sort_by_key(|space| space.wrapping_sub(first));
     let start = |space: u8| if space == first && !from.is_empty() { Some(&from[..]) } else { None };
     let ranges = spaces.iter().map(|space| (*space, start(*space), None));
-    let (mut seen, mut bytes) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut bytes = 0;
     for (space, lower, upper) in ranges.chain(start(first).map(|from| (first, None, Some(from)))) {
         let mut cursor = if policy.is_volatile() {
             let (start, end) = ([space], [space + 1]);
@@ -130,7 +131,8 @@ impl Frontend {
 /// How cold keys are for the clients of this gateway.
 pub(in crate::frontend) fn coldness(server: &mut Server, keys: &[SpaceKey]) -> Vec<u64> {
     server.refresh_clock();
-    let (uses, now_ms) = (server.keys.uses(), server.clock.unix_ms());
+    let uses = server.keys.uses();
+    let now_ms = server.clock.unix_ms();
     // A gateway with another policy records no uses, and must not make every key look warm.
     let is_recorded = uses.noted() != nokv_redis::store::uses::Noted::Nothing;
     keys.iter()

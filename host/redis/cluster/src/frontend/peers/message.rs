@@ -68,7 +68,8 @@ impl Message {
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes.strip_prefix(&[TAG])?;
-        let (from, request) = (take_number(&mut rest)?, take_number(&mut rest)?);
+        let from = take_number(&mut rest)?;
+        let request = take_number(&mut rest)?;
         let body = match *rest.split_off_first()? {
             1 => {
                 let mut counts = Vec::new();
@@ -81,7 +82,8 @@ impl Message {
             }
             2 => Body::Complete { since: take_number(&mut rest)? },
             3 => {
-                let (acts, mut words) = (take_number(&mut rest)? != 0, Vec::new());
+                let acts = take_number(&mut rest)? != 0;
+                let mut words = Vec::new();
                 while rest.split_off_first().is_some() {
                     words.push(take_bytes(&mut rest)?);
                 }

@@ -35,7 +35,8 @@ impl Mirror {
 
     /// Sets a count of the last request. Ignores a new name if the copy would exceed `bytes_max`.
     pub(super) fn set(&mut self, sums: &mut Subscribers, name: Subscription, count: u32, bytes_max: usize) {
-        let (old, bytes) = (self.counts.remove(&name).map_or(0, |(old, _)| old), bytes_of(&name));
+        let old = self.counts.remove(&name).map_or(0, |(old, _)| old);
+        let bytes = bytes_of(&name);
         if old > 0 {
             self.bytes -= bytes;
         } else if self.bytes + bytes > bytes_max {
@@ -69,7 +70,8 @@ mod tests {
 
     #[test]
     fn a_gap_is_repaired_by_a_full_report_within_the_memory_limit() {
-        let (mut mirror, mut sums) = (Mirror::default(), Subscribers::default());
+        let mut mirror = Mirror::default();
+        let mut sums = Subscribers::default();
         let channel = |name: u8| (Topic::Channel, vec![name]);
         let bytes_max = 2 * bytes_of(&channel(0));
         mirror.note_request(1);

@@ -118,7 +118,8 @@ impl Frontend {
     }
 
     fn send_counts(&self, all: impl Iterator<Item = (Subscription, u32)>) {
-        let (mut counts, mut bytes) = (Vec::new(), 0);
+        let mut counts = Vec::new();
+        let mut bytes = 0;
         for (name, count) in all.filter(|((_, name), _)| name.len() <= REQUEST_BYTES_MAX) {
             bytes += bytes_of(&name);
             counts.push((name, count));
@@ -133,7 +134,8 @@ impl Frontend {
     }
 
     fn send_all_counts(&self, state: &State) {
-        let (since, mut bytes) = (self.last_request() + 1, 0);
+        let since = self.last_request() + 1;
+        let mut bytes = 0;
         let names = Topic::ALL
             .into_iter()
             .flat_map(|topic| state.own_subscribers(topic).keys().map(move |name| (topic, name.clone())));
@@ -174,7 +176,8 @@ impl Frontend {
     /// Adds those of these gateways that are new, and sends them all counts.
     fn link_peers(&self, state: &mut State, numbers: impl IntoIterator<Item = u64>) {
         let mut peers = self.peers.borrow_mut();
-        let (before, own) = (peers.links.len(), peers.own);
+        let before = peers.links.len();
+        let own = peers.own;
         for number in numbers.into_iter().filter(|number| own != 0 && *number != 0) {
             if peers.links.len() < PEERS_MAX {
                 peers
@@ -217,7 +220,8 @@ impl Frontend {
 
     /// Makes up for lost messages.
     pub(super) fn repair_peers(&self, state: &State) {
-        let (mut peers, now_ms) = (self.peers.borrow_mut(), self.router.now_ms());
+        let mut peers = self.peers.borrow_mut();
+        let now_ms = self.router.now_ms();
         if now_ms < peers.repaired.0 + REPAIR_MS || state.remote_status.peers.is_none() {
             return;
         }

@@ -126,9 +126,11 @@ impl SharedState {
     /// Stores or deletes a user. `is_in_file`: a file has exactly this definition now, and owns the user.
     fn change_user(&mut self, call: &mut Call<'_>, name: &str, new: Option<User>, is_in_file: bool) {
         let Some(stored) = &self.staged else { return };
-        let (now, key, old) =
-            (call.keys.txn().since(), rows::user_key(name), call.state.acl.get(name).cloned());
-        let (mut owner, own) = (rows::ownership(stored, name), self.own.user(name));
+        let now = call.keys.txn().since();
+        let key = rows::user_key(name);
+        let old = call.state.acl.get(name).cloned();
+        let mut owner = rows::ownership(stored, name);
+        let own = self.own.user(name);
         let row = new.as_ref().map(rows::encode_user);
         let mut replaced = Vec::new();
         if is_in_file {
@@ -174,7 +176,8 @@ impl SharedState {
 
     /// Stores the value that a shared setting has in the server's configuration. It replaces the gateway's own one.
     pub(crate) fn store_setting(&mut self, call: &mut Call<'_>, setting: &Setting) {
-        let (key, value) = (rows::setting_key(setting.name), setting.get(&call.state.config));
+        let key = rows::setting_key(setting.name);
+        let value = setting.get(&call.state.config);
         if let Some(own) = self.own.rows.get(&key) {
             let adopted = rows::adopted_key(&rows::definition_hash(&key, own));
             self.store_row(call, adopted, Some(Vec::new()));

@@ -187,7 +187,8 @@ impl Task {
         }
         // The cluster has answered with a newer version, so the cache is known to be wrong, and a load is
         // worth more time.
-        let (load, version) = (self.shared.borrow().load.clone(), self.server().state.remote_status.version);
+        let load = self.shared.borrow().load.clone();
+        let version = self.server().state.remote_status.version;
         version < self.router.shared_version()
             && load.run_briefly(self, LOAD_WAIT_MS, Self::load_shared_state).await
     }
@@ -267,7 +268,8 @@ impl Task {
 
     async fn read_shared_state(&self, known_guard: Option<(u64, bool)>) -> Answer<(Snapshot, u64)> {
         // The snapshot is taken later, so it has every change up to this version.
-        let (version, deadline_ms) = (self.router.shared_version(), self.deadline());
+        let version = self.router.shared_version();
+        let deadline_ms = self.deadline();
         let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
         let snapshot = read_all(&transaction, || read_snapshot(&*transaction, known_guard)).await?;
         let guard = snapshot.guard;
@@ -280,7 +282,8 @@ impl Task {
 impl Frontend {
     /// Loads the shared state if a change may have been missed.
     pub(super) fn poll_shared_state(&self, state: &State) {
-        let (shared, now_ms) = (self.shared.borrow(), self.router.now_ms());
+        let shared = self.shared.borrow();
+        let now_ms = self.router.now_ms();
         let due_ms =
             shared.due_ms.or(state.remote_status.peers.is_none().then_some(shared.polled_ms + POLL_MS));
         // The first load belongs to the start of the server.
@@ -293,13 +296,15 @@ impl Frontend {
 
     fn apply_rows(&self, state: &mut State, new: Rows) {
         let mut cell = self.shared.borrow_mut();
-        let (shared, was_open) = (&mut *cell, state.acl.at_start().is_some());
+        let shared = &mut *cell;
+        let was_open = state.acl.at_start().is_some();
         if shared.own.started == 0 {
             shared.own.started = self.router.newest_timestamp();
             shared.own.warn_of_restrictions(&new);
         }
         let old = std::mem::replace(&mut shared.rows, new);
-        let (own, new) = (&shared.own, &shared.rows);
+        let own = &shared.own;
+        let new = &shared.rows;
         if old.get(rows::SCRIPT_EPOCH) != new.get(rows::SCRIPT_EPOCH) {
             state.scripts.flush();
             shared.notes.forget();
@@ -312,8 +317,8 @@ impl Frontend {
             state.acl.all().map(|user| user.name.clone()).filter(is_recreated).collect();
         let events = rows::setting_key("notify-keyspace-events");
         let stored = new.get(&events).and_then(|row| nokv_redis::notify::parse(str::from_utf8(row).ok()?));
-        (state.remote_status.events, shared.follows_events) =
-            (stored.unwrap_or_default(), own.overriding(new, &events).is_none());
+        state.remote_status.events = stored.unwrap_or_default();
+        shared.follows_events = own.overriding(new, &events).is_none();
         shared.show_rows(state);
         drop(cell);
         self.update_clients(state, &recreated, was_open);
@@ -322,7 +327,8 @@ impl Frontend {
 
     fn apply_shared_state(&self, server: &mut Server, snapshot: Snapshot, version: u64) {
         let Snapshot { guard, is_restoring, spaces, changed } = snapshot;
-        (server.state.remote_status.version, self.shared.borrow_mut().guard) = (version, Some(guard));
+        server.state.remote_status.version = version;
+        self.shared.borrow_mut().guard = Some(guard);
         if let Some((libraries, rows)) = changed {
             server.state.scripts.libraries.replace_all(&libraries);
             let was_loading = server.state.loading.is_some();
@@ -367,7 +373,8 @@ pub(super) fn renew(server: &mut Server, client: &ClientRef, units: &mut Vec<Pen
     }
     let version = server.state.remote_status.version;
     for unit in units.iter_mut().filter(|unit| unit.version != version) {
-        let (args, multi) = (std::mem::take(&mut unit.unit.args), unit.unit.multi.take());
+        let args = std::mem::take(&mut unit.unit.args);
+        let multi = unit.unit.multi.take();
         let renewed =
             server.defer(client, unit.entry, (&borrowed(&args), multi), nokv_redis::internal::Deferral::Slow);
         unit.renew(renewed);

@@ -48,7 +48,8 @@ pub(super) struct Ownership {
 
 impl Default for Ownership {
     fn default() -> Self {
-        let (replaced, revoked) = (Vec::new(), Vec::new());
+        let replaced = Vec::new();
+        let revoked = Vec::new();
         Self { visible_until: ALWAYS, enabled_at: 0, status: Status::Allowed, replaced, revoked }
     }
 }
@@ -79,7 +80,8 @@ impl Ownership {
 
     fn parse(mut rest: &[u8]) -> Option<Self> {
         let rest = &mut rest;
-        let (visible_until, enabled_at) = (u64::from_be_bytes(take(rest)?), u64::from_be_bytes(take(rest)?));
+        let visible_until = u64::from_be_bytes(take(rest)?);
+        let enabled_at = u64::from_be_bytes(take(rest)?);
         let [status, count] = take(rest)?;
         let status = *[Status::Allowed, Status::Off, Status::Deleted].get(usize::from(status))?;
         let replaced = (0..count).map(|_| Some((take(rest)?, u64::from_be_bytes(take(rest)?))));
@@ -136,7 +138,8 @@ impl Ownership {
         new: Option<&User>,
         now: u64,
     ) {
-        let (was_on, is_on) = (old.is_some_and(|old| old.is_on), new.is_some_and(|new| new.is_on));
+        let was_on = old.is_some_and(|old| old.is_on);
+        let is_on = new.is_some_and(|new| new.is_on);
         self.status = match new {
             None => Status::Deleted,
             Some(_) if is_on => Status::Allowed,
@@ -179,7 +182,8 @@ mod tests {
             passwords: vec![nokv_redis::acl::user::hash(&number.to_be_bytes())],
             ..User::nothing("u")
         };
-        let (mut owner, in_file) = (Ownership::default(), with(0));
+        let mut owner = Ownership::default();
+        let in_file = with(0);
         for number in 0..1000 {
             owner.note_change((Some(&in_file), Some(&with(number))), Some(&with(number + 1)), 1);
         }

@@ -187,7 +187,8 @@ pub(super) struct Own {
 
 impl Own {
     pub(super) fn of(state: &State) -> Self {
-        let (config, defaults) = (state.config.clone(), Config::default());
+        let config = state.config.clone();
+        let defaults = Config::default();
         let users: Vec<_> =
             state.acl.all().filter(|user| ***user != User::everything(DEFAULT)).cloned().collect();
         let settings = stored_settings().filter(|setting| setting.get(&config) != setting.get(&defaults));
@@ -243,7 +244,8 @@ impl Own {
     }
 
     fn effective_user(&self, stored: &Rows, name: &str) -> Option<User> {
-        let (owner, own) = (ownership(stored, name), self.user(name).map(|(user, _)| user));
+        let owner = ownership(stored, name);
+        let own = self.user(name).map(|(user, _)| user);
         let in_cluster = || {
             let user = decode_user(name, stored.get(&user_key(name))?).unwrap_or_else(|error| {
                 tracing::warn!(target: LOG_TARGET, user = name, %error, "a stored user cannot be read, and is disabled at this gateway");

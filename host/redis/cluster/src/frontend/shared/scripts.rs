@@ -57,7 +57,8 @@ impl Notes {
     pub(super) fn tick(&mut self, now_ms: u64) {
         if now_ms >= self.period_ends_ms {
             self.forget();
-            (self.bytes, self.period_ends_ms) = (0, now_ms + PERIOD_MS);
+            self.bytes = 0;
+            self.period_ends_ms = now_ms + PERIOD_MS;
         }
     }
 
@@ -148,7 +149,8 @@ impl Task {
     /// Adds the stored scripts that a unit names to the cache. Returns whether any were missing.
     pub(in crate::frontend) async fn fetch_scripts(&self, unit: &Pending, deadline_ms: u64) -> Answer<bool> {
         // The pins keep one script of the unit from evicting another.
-        let (mut were_missing, mut pins) = (false, Vec::new());
+        let mut were_missing = false;
+        let mut pins = Vec::new();
         loop {
             let names = missing_scripts(&mut self.server().state, unit, &mut pins);
             if names.is_empty() {

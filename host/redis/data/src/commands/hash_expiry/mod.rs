@@ -273,7 +273,8 @@ fn change_all(
     let Some(mut of) = of else { return Ok(same_for_all(fields, || Reply::Int(NO_FIELD))) };
     check_storable(call, &of, time)?;
     prefetch(call, &of, fields);
-    let (mut replies, mut changed) = (Vec::with_capacity(fields.len()), Vec::new());
+    let mut replies = Vec::with_capacity(fields.len());
+    let mut changed = Vec::new();
     for field in fields {
         let reply = change(call, &mut of, field, time, condition)?;
         changed.extend((reply >= CHANGED).then_some(*field));
@@ -325,7 +326,8 @@ fn hgetdel(call: &mut Call<'_>) -> Answer<Reply> {
     let fields = only_fields(call)?;
     let Some(mut of) = of else { return Ok(same_for_all(fields, || Reply::Nil)) };
     prefetch(call, &of, fields);
-    let (mut values, mut deleted) = (Vec::with_capacity(fields.len()), Vec::new());
+    let mut values = Vec::with_capacity(fields.len());
+    let mut deleted = Vec::new();
     for field in fields {
         values.push(value(call, &of, field)?);
         deleted.extend(hash::remove(call.keys, &mut of, field)?.then_some(*field));
@@ -343,7 +345,8 @@ fn hgetex(call: &mut Call<'_>) -> Answer<Reply> {
     let time = if let Some(Expiry::At(time)) = expiry { Some(time) } else { None };
     check_storable(call, &of, time.unwrap_or(0))?;
     prefetch(call, &of, fields);
-    let (mut values, mut changed) = (Vec::with_capacity(fields.len()), Vec::new());
+    let mut values = Vec::with_capacity(fields.len());
+    let mut changed = Vec::new();
     for field in fields {
         values.push(value(call, &of, field)?);
         if let Some(time) = time
@@ -358,7 +361,8 @@ fn hgetex(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
     let Options { fields: pairs, expiry, fields_exist, key_exists } = Options::parse(call, true)?;
-    let (key, expiry) = (call.args[1], expiry.unwrap_or(Expiry::At(0)));
+    let key = call.args[1];
+    let expiry = expiry.unwrap_or(Expiry::At(0));
     let fields: Vec<&[u8]> = pairs.iter().step_by(2).copied().collect();
     let mut of = call.keys.collection_or_new(call.db, key, Kind::Hash)?;
     if key_exists.is_some_and(|wanted| wanted != of.exists) {

@@ -95,7 +95,8 @@ impl Condition {
 
     /// Parses the conditions and the `FIELDS` list, which may come in any order.
     pub(super) fn parse(mut rest: Words<'_>) -> Answer<(Self, Words<'_>)> {
-        let (mut of, mut fields) = (Self::default(), None);
+        let mut of = Self::default();
+        let mut fields = None;
         while let [word, after @ ..] = rest {
             rest = after;
             match &word.to_ascii_lowercase()[..] {
@@ -112,7 +113,8 @@ impl Condition {
                     let count =
                         count.ok_or(Fail::of("ERR Parameter `numFields` should be greater than 0"))?;
                     let (named, after) = split_fields(&after[1..], count, 1)?;
-                    (fields, rest) = (Some(named), after);
+                    fields = Some(named);
+                    rest = after;
                 }
                 _ => return Err(unknown(word)),
             }
@@ -139,7 +141,8 @@ pub(super) struct Options<'c> {
 
 impl<'c> Options<'c> {
     pub(super) fn parse(call: &Call<'c>, sets: bool) -> Answer<Self> {
-        let (mut of, mut rest) = (Self::default(), &call.args[2..]);
+        let mut of = Self::default();
+        let mut rest = &call.args[2..];
         let (plain_word, plain) = if sets { ("KEEPTTL", Expiry::Keep) } else { ("PERSIST", Expiry::At(0)) };
         let only_one =
             |words: &str| Fail::text(format!("ERR Only one of {words} arguments can be specified"));
@@ -159,7 +162,8 @@ impl<'c> Options<'c> {
                 }
                 if let Some(unit) = unit {
                     let (time, after) = after.split_first().ok_or(Fail::of("ERR missing expire time"))?;
-                    (of.expiry, rest) = (Some(Expiry::At(unit.time(call, time)?)), after);
+                    of.expiry = Some(Expiry::At(unit.time(call, time)?));
+                    rest = after;
                 }
             } else if sets && (is(word, "fxx") || is(word, "fnx")) {
                 if of.fields_exist.replace(is(word, "fxx")).is_some() {

@@ -263,7 +263,8 @@ fn hmset(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn hsetnx(call: &mut Call<'_>) -> Answer<Reply> {
-    let (key, field) = (call.args[1], call.args[2]);
+    let key = call.args[1];
+    let field = call.args[2];
     check_name(field)?;
     if let Some(of) = call.keys.collection(call.db, key, Kind::Hash)?
         && hash::get(call.keys, &of, field)?.is_some()
@@ -372,7 +373,8 @@ fn whole(call: &mut Call<'_>, parts: Parts) -> Answer<Reply> {
         return Ok(Reply::Map(pairs));
     }
     // The head's figures are only a hint, so bound them.
-    let (count, bytes) = (of.head.count.min(256), of.head.bytes.unwrap_or(0).min(4096));
+    let count = of.head.count.min(256);
+    let bytes = of.head.bytes.unwrap_or(0).min(4096);
     let mut bulks = Bulks::with_capacity(2 * count as usize, bytes as usize);
     let mut push = |bytes: &[u8]| budget.reply_packed(bytes.len()).map(|()| bulks.push(bytes));
     while cursor.advance()? {

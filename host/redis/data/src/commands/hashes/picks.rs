@@ -53,7 +53,8 @@ fn draw(
 /// The names of random fields that have not expired.
 fn live(keys: &mut Keyspace, of: &Collection<'_>, picks: Picks) -> Answer<Vec<Vec<u8>>> {
     let (Picks::Distinct(count) | Picks::Any(count)) = picks;
-    let (mut drawn, before) = (count.saturating_mul(2).saturating_add(SPARE), keys.budget().usage());
+    let mut drawn = count.saturating_mul(2).saturating_add(SPARE);
+    let before = keys.budget().usage();
     while drawn < of.head.count {
         let round = if matches!(picks, Picks::Any(_)) { Picks::Any(drawn) } else { Picks::Distinct(drawn) };
         let all = draw(keys, of, round, false)?;
@@ -70,7 +71,8 @@ fn live(keys: &mut Keyspace, of: &Collection<'_>, picks: Picks) -> Answer<Vec<Ve
         keys.budget().release(before);
         drawn = drawn.saturating_mul(GROWTH);
     }
-    let (mut cursor, mut fields) = (hash::walk(keys, of, &[])?, Vec::new());
+    let mut cursor = hash::walk(keys, of, &[])?;
+    let mut fields = Vec::new();
     while cursor.advance()? {
         keys.budget().reply_item(part_of(cursor.key()).len())?;
         fields.push(part_of(cursor.key()).to_vec());

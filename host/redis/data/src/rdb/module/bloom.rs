@@ -22,7 +22,9 @@ const OLD_GROWTH: u32 = 2;
 const ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 pub(super) fn read(fields: &mut Fields<'_>, version: u64, take: Taker<'_>) -> Answer<()> {
-    let (items, count, options): (u64, u32, u32) = (fields.integer()?, fields.integer()?, fields.integer()?);
+    let items: u64 = fields.integer()?;
+    let count: u32 = fields.integer()?;
+    let options: u32 = fields.integer()?;
     let growth = if version < VERSION { OLD_GROWTH } else { fields.integer()? };
     if options & Filter::HASHES_64 == 0 {
         return Err(refused("a Bloom filter has the 32-bit hashes of RedisBloom 1"));
@@ -48,7 +50,8 @@ pub(super) fn read(fields: &mut Fields<'_>, version: u64, take: Taker<'_>) -> An
 
 /// Emits the non-zero blocks of a layer, and returns the layer's size in bytes.
 fn read_bits(fields: &mut Fields<'_>, layer: u32, take: Taker<'_>) -> Answer<u64> {
-    let (mut block, mut bytes) = (ZEROS, 0_u64);
+    let mut block = ZEROS;
+    let mut bytes = 0_u64;
     let mut flush = |block: &mut [u8; ZEROS.len()], end: u64| {
         if end > LAYER_BYTES_MAX {
             return Err(DAMAGED);
@@ -62,7 +65,8 @@ fn read_bits(fields: &mut Fields<'_>, layer: u32, take: Taker<'_>) -> Answer<u64
             let start = (bytes % BLOCK_BYTES) as usize;
             let (now, later) = piece.split_at(piece.len().min(ZEROS.len() - start));
             block[start..start + now.len()].copy_from_slice(now);
-            (bytes, piece) = (bytes + now.len() as u64, later);
+            bytes += now.len() as u64;
+            piece = later;
             if bytes.is_multiple_of(BLOCK_BYTES) {
                 flush(&mut block, bytes)?;
             }

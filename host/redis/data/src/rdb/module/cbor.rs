@@ -80,7 +80,8 @@ fn typed_array(tag: u64, bytes: &[u8], text: &mut Text) -> Answer<()> {
         71 | 79 | 86 => 8,
         _ => return Err(DAMAGED),
     };
-    let (mut numbers, unused_bits) = (bytes.chunks_exact(width), 64 - 8 * width);
+    let mut numbers = bytes.chunks_exact(width);
+    let unused_bits = 64 - 8 * width;
     // Round up, so that a truncated last number is reported as corruption.
     text.container(*b"[]", bytes.len().div_ceil(width) as u64, |text| {
         let bits = big_endian(numbers.next().ok_or(DAMAGED)?.iter().rev());

@@ -80,7 +80,8 @@ pub fn kind_of(id: u64) -> Option<Kind> {
 /// # Errors
 /// The value is damaged or exceeds a limit; the errors of `input` and `take`.
 pub fn read(id: u64, input: &mut dyn Input, take: Taker<'_>) -> Answer<()> {
-    let (mut fields, version) = (Fields(input), split(id).1);
+    let mut fields = Fields(input);
+    let version = split(id).1;
     match kind_of(id).ok_or(DAMAGED)? {
         Kind::Json => json::read(&mut fields, version, take)?,
         _ => bloom::read(&mut fields, version, take)?,

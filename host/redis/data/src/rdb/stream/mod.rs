@@ -151,7 +151,8 @@ impl Pieces {
             self.state.added = length(reader)?;
         }
         let groups = length(reader)?;
-        (self.state.groups, self.state.next_group) = (groups, groups);
+        self.state.groups = groups;
+        self.state.next_group = groups;
         take(Element::State(self.state))?;
         Ok(groups)
     }
@@ -187,16 +188,20 @@ impl Pieces {
             return Ok(());
         }
         let mut give = |(part, value): (Vec<u8>, Vec<u8>)| take(Element::Part(&part, &value));
-        let (duration_s, window) = (length(reader)?, length(reader)?);
+        let duration_s = length(reader)?;
+        let window = length(reader)?;
         let mut names = Names::default();
         for _ in 0..length(reader)? {
             let producer = producers::name_of(&string(reader)?);
             if !names.is_new(&producer) {
                 return Err(DAMAGED);
             }
-            let (count, mut requests, mut newest_ms) = (length(reader)?, Names::default(), 0);
+            let count = length(reader)?;
+            let mut requests = Names::default();
+            let mut newest_ms = 0;
             for ordinal in 0..count {
-                let (request, id) = (producers::name_of(&string(reader)?), id(reader)?);
+                let request = producers::name_of(&string(reader)?);
+                let id = id(reader)?;
                 if !requests.is_new(&request) {
                     return Err(DAMAGED);
                 }
@@ -274,7 +279,8 @@ struct Owner<'p> {
 
 /// The consumers of a group. Entries that `XNACK` released go to the consumer [`RELEASED`].
 fn read_consumers<'p>(reader: &mut Reader<'p>, of: u8) -> Answer<Vec<Owner<'p>>> {
-    let (mut names, mut all) = (Names::default(), Vec::new());
+    let mut names = Names::default();
+    let mut all = Vec::new();
     for _ in 0..length(reader)? {
         let name = string(reader)?;
         if !names.is_new(&name) {
@@ -321,7 +327,8 @@ fn read_node(
     master: Id,
     take: &mut impl FnMut(Id, &[u8]) -> Answer<()>,
 ) -> Answer<()> {
-    let (there, deleted) = (number(packed)?, number(packed)?);
+    let there = number(packed)?;
+    let deleted = number(packed)?;
     let mut text = Vec::new();
     let mut fields = Vec::new();
     let mut names_left = NAMES_BYTES_MAX;
@@ -340,7 +347,8 @@ fn read_node(
     let mut entry = Vec::new();
     for _ in 0..there.checked_add(deleted).ok_or(DAMAGED)? {
         let flags = number(packed)?;
-        let (ms, seq) = (number(packed)? as u64, number(packed)? as u64);
+        let ms = number(packed)? as u64;
+        let seq = number(packed)? as u64;
         let id = Id { ms: master.ms.wrapping_add(ms), seq: master.seq.wrapping_add(seq) };
         let is_there = flags & DELETED == 0;
         entry.clear();

@@ -121,10 +121,8 @@ impl Builds {
         while let Some((space, collection)) = self.left.last().copied() {
             let name = record_name(collection);
             if backend.get(Table::System, &name)?.is_some() {
-                let (lower, upper) = (
-                    redis::collection_prefix(space, collection),
-                    redis::collection_prefix(space, collection + 1),
-                );
+                let lower = redis::collection_prefix(space, collection);
+                let upper = redis::collection_prefix(space, collection + 1);
                 let mut changes = Changes::default();
                 changes.delete_range(Table::Elements, &lower, Some(&upper));
                 changes.delete_range(Table::Scores, &lower, Some(&upper));
@@ -148,10 +146,8 @@ impl Builds {
         let mut changes = Changes::default();
         let mut room = STEP_BYTES;
         if backend.get(Table::System, &name)?.is_some() {
-            let (lower, upper) = (
-                redis::collection_prefix(space, collection),
-                redis::collection_prefix(space, collection + 1),
-            );
+            let lower = redis::collection_prefix(space, collection);
+            let upper = redis::collection_prefix(space, collection + 1);
             for table in [Table::Elements, Table::Scores] {
                 let mut cursor = backend.scan_keys(table, &lower, Some(&upper))?;
                 while room > 0 && cursor.advance()? {
@@ -310,7 +306,8 @@ impl Build<'_> {
             return Ok(());
         }
         if is_first {
-            let (space, collection) = (self.collection.space(), self.collection.head.collection);
+            let space = self.collection.space();
+            let collection = self.collection.head.collection;
             let record = Put { value: vec![space], kind: 0, expires_at: 0 };
             self.pending.put(Table::System, &record_name(collection), record);
             // Register first: a write that reports an error may still have been applied.

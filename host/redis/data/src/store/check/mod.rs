@@ -102,7 +102,8 @@ pub(in crate::store) fn check_after(
         None => {}
     }
     losses.report(&mut findings)?;
-    let (mut expiries, mut numbers) = (Buckets::new(), numbers::Claims::new());
+    let mut expiries = Buckets::new();
+    let mut numbers = numbers::Claims::new();
     let mut totals = [Totals::ZERO; SPACES];
     for_each_key(source, &mut |key| {
         findings.summary.keys += 1;

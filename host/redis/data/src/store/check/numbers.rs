@@ -127,7 +127,8 @@ impl Claims {
         index: &Index,
         findings: &mut Findings<'_>,
     ) -> Result<()> {
-        let (mut rows, mut last) = (0, None);
+        let mut rows = 0;
+        let mut last = None;
         for_each_collection(source, &mut |id, count| {
             self.note(id);
             self.buckets.remove(id, Table::Elements);
@@ -170,7 +171,8 @@ impl Claims {
         index: &Index,
         first: Id,
     ) -> Result<(BTreeMap<Id, Owners>, Option<Id>)> {
-        let (mut window, mut end) = (BTreeMap::<Id, Owners>::new(), None);
+        let mut window = BTreeMap::<Id, Owners>::new();
+        let mut end = None;
         let mut update = |id: Id, change: &dyn Fn(&mut Owners)| {
             if id >= first && end.is_none_or(|end| id < end) && self.buckets.differs_at(id) {
                 change(window.entry(id).or_default());

@@ -146,7 +146,9 @@ impl Collection<'_> {
     }
 
     fn list(&self, count: u64, (first, last): (u64, u64), has_stale_rows: bool) -> Verdict {
-        let (mut found, mut outside, mut ends) = (0, 0, None);
+        let mut found = 0;
+        let mut outside = 0;
+        let mut ends = None;
         for row in self.parts(Table::Elements, false)? {
             let position = row?.key.try_into().map_err(|_| Malformed::new(0, "position"))?;
             let position = u64::from_be_bytes(position);
@@ -163,7 +165,9 @@ impl Collection<'_> {
     }
 
     fn sorted_set(&self, count: u64, bounds: Option<(u64, u64)>) -> Verdict {
-        let (mut members, mut scores, mut balance) = (0, 0, Balance::default());
+        let mut members = 0;
+        let mut scores = 0;
+        let mut balance = Balance::default();
         for row in self.parts(Table::Elements, true)? {
             let row = row?;
             let score = row.value.try_into().ok().map(f64::from_le_bytes).filter(|score| !score.is_nan());
@@ -186,9 +190,12 @@ impl Collection<'_> {
     }
 
     fn expiring_hash(&self, count: u64, expiries: FieldExpiries) -> Verdict {
-        let (mut fields, mut found) = (self.parts(Table::Elements, false)?, 0);
-        let (mut expiring, mut has_resume_row, mut has_all_fields, mut balance) =
-            (0, false, true, Balance::default());
+        let mut fields = self.parts(Table::Elements, false)?;
+        let mut found = 0;
+        let mut expiring = 0;
+        let mut has_resume_row = false;
+        let mut has_all_fields = true;
+        let mut balance = Balance::default();
         let by_field = by_field(&[]);
         for row in self.parts(Table::Scores, true)? {
             let row = row?;
@@ -222,7 +229,8 @@ impl Collection<'_> {
     }
 
     fn bloom(&self, count: u64) -> Verdict {
-        let (mut found, mut is_described) = (0, false);
+        let mut found = 0;
+        let mut is_described = false;
         for row in self.parts(Table::Elements, true)? {
             let row = row?;
             if row.key.is_empty() {

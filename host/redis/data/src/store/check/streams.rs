@@ -10,7 +10,10 @@ use super::rows::{Verdict, require, require_count};
 const PRODUCERS: u8 = 3;
 
 pub(super) fn check(rows: Rows<'_>, count: u64, state: &State, has_stale_rows: bool) -> Verdict {
-    let (mut entries, mut stale, mut groups, mut first) = (0, 0, 0, Id::MIN);
+    let mut entries = 0;
+    let mut stale = 0;
+    let mut groups = 0;
+    let mut first = Id::MIN;
     // Each count in a row adds what the rows that it counts remove.
     let [mut consumers, mut pending, mut owners, mut owned] = [(); 4].map(|()| Balance::default());
     for row in rows {

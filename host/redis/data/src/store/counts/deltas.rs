@@ -49,10 +49,14 @@ impl Deltas {
     /// Takes the keys, bytes and flushes from `changes`, before the commit.
     pub(crate) fn complete(&mut self, changes: &CountChanges) {
         for space in 0..SPACES {
-            let (is_flushed, keys, bytes) = (changes.zeroed[space], changes.by[space], changes.bytes[space]);
+            let is_flushed = changes.zeroed[space];
+            let keys = changes.by[space];
+            let bytes = changes.bytes[space];
             if is_flushed || keys != 0 || bytes != 0 {
                 let delta = self.of(space as u8);
-                (delta.is_flushed, delta.by.keys, delta.by.bytes) = (is_flushed, keys, bytes);
+                delta.is_flushed = is_flushed;
+                delta.by.keys = keys;
+                delta.by.bytes = bytes;
             }
         }
         self.is_complete = true;
@@ -60,7 +64,9 @@ impl Deltas {
 
     pub(crate) fn clear(&mut self) {
         self.spaces.clear();
-        (self.expired_fields, self.is_complete, self.is_inexact) = (0, false, false);
+        self.expired_fields = 0;
+        self.is_complete = false;
+        self.is_inexact = false;
     }
 }
 

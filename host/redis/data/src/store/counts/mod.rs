@@ -88,7 +88,8 @@ impl Counts {
             return Ok(Self { totals, known: Known::All, ..Self::unknown(None) });
         }
         // Earlier releases, and other backends, store the sizes and the counts as the last writes of a clean shutdown.
-        let (mut counts, last) = (Self::unknown(None), txn.backend().seq());
+        let mut counts = Self::unknown(None);
+        let last = txn.backend().seq();
         let mut stored = |name, later_writes| -> Answer<Option<[i64; SPACES]>> {
             let row =
                 txn.get(Table::System, name)?.map(|row| redis::Counts::decode(&row.value)).transpose()?;
@@ -134,7 +135,8 @@ impl Counts {
 
     fn expect(&mut self, result: Receiver<Answer<Counted>>) {
         self.counting = Some(Box::new((result, Baseline::new(self.totals))));
-        (self.may_have_strays, self.failed) = (true, None);
+        self.may_have_strays = true;
+        self.failed = None;
     }
 
     /// Lets the count of a small database finish before the next request.
@@ -158,7 +160,8 @@ impl Counts {
     /// For tests: counts that stay pending until a result is sent.
     #[doc(hidden)]
     pub fn known_later() -> (Self, std::sync::mpsc::Sender<Answer<Counted>>) {
-        let ((sender, result), mut counts) = (channel(), Self::unknown(None));
+        let (sender, result) = channel();
+        let mut counts = Self::unknown(None);
         counts.expect(result);
         (counts, sender)
     }
@@ -257,7 +260,8 @@ impl Counts {
                 for (space, totals) in self.totals.iter_mut().enumerate() {
                     counting.1.correct(space, totals, counted.totals[space]);
                 }
-                (self.known, self.may_have_strays) = (Known::All, counted.has_strays);
+                self.known = Known::All;
+                self.may_have_strays = counted.has_strays;
             }
             Err(fail) => {
                 tracing::warn!(error = %fail.line(), "the keys were not counted: DBSIZE and maxmemory may not work");

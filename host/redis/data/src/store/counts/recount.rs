@@ -110,7 +110,8 @@ fn has_strays(backend: &Weak<dyn Backend>) -> Answer<bool> {
     let backend = || backend.upgrade().ok_or(Error::Closed);
     let mut cursor = backend()?.scan_keys(Table::Keys(0), &[], None)?;
     while cursor.advance()? {
-        let (time, key) = (cursor.expires_at()?, cursor.key());
+        let time = cursor.expires_at()?;
+        let key = cursor.key();
         // The second lookup excludes a key that was deleted with its row during this scan.
         if time != 0
             && backend()?.expiry_of(Table::Expiries, &redis::expiry_key(0, time, key))?.is_none()

@@ -52,8 +52,8 @@ pub(super) fn lacks_system_family<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<
     }
     let mut may_have_heads = false;
     for (id, family) in &db.manifest().families {
-        let (is_redis, is_recovered) =
-            (NAMES.contains(&family.name.as_str()), family.name.starts_with(RECOVERED));
+        let is_redis = NAMES.contains(&family.name.as_str());
+        let is_recovered = family.name.starts_with(RECOVERED);
         may_have_heads |= is_redis || is_recovered;
         if (is_redis || is_recovered)
             && family.dropped_at.is_none()

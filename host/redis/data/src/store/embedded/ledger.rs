@@ -145,7 +145,8 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
 impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
     fn load(&self) -> Result<Option<[Totals; SPACES]>> {
         let mut is_loaded = self.ledger.gate.write();
-        let (system, mut rows) = (self.location_of(Table::System).cf, [Row::default(); SPACES + LANES]);
+        let system = self.location_of(Table::System).cf;
+        let mut rows = [Row::default(); SPACES + LANES];
         for (number, row) in (0..).zip(&mut rows) {
             if let Some(entry) = self.db.get_stored(system, &[PREFIX, number])? {
                 // A row of a later release counts as absent, which leaves a gap.
@@ -182,7 +183,8 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         let Some((baseline, mut gap)) = spaces.recount.take_if(|_| ticket == spaces.ticket) else {
             return Ok(());
         };
-        let (mut rows, mut batch) = (spaces.rows, WriteBatch::new());
+        let mut rows = spaces.rows;
+        let mut batch = WriteBatch::new();
         for (space, row) in rows.iter_mut().enumerate() {
             baseline.correct(space, &mut row.totals, counted[space]);
             if space == 0 || *row != spaces.rows[space] {

@@ -80,7 +80,8 @@ pub fn repair<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<
 
 impl<V: Vfs, I: MemIndex> Inspection<V, I> {
     fn resolve(&self, finding: &Finding) -> Result<()> {
-        let (mut batch, mut scratch) = (WriteBatch::new(), Vec::new());
+        let mut batch = WriteBatch::new();
+        let mut scratch = Vec::new();
         let cf = |table| self.backend.location_of(table).cf;
         let delete_rows = |batch: &mut WriteBatch, space, rows: &OwnedRows| {
             let (lower, upper) = rows.bounds(space);
@@ -90,7 +91,8 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
         match &finding.remedy {
             Remedy::Nothing | Remedy::CreateFamily => return Ok(()),
             Remedy::DeleteKey { space, rows } => {
-                let (location, key) = (self.backend.location_of(Table::Keys(*space)), finding.key.as_deref());
+                let location = self.backend.location_of(Table::Keys(*space));
+                let key = finding.key.as_deref();
                 batch.delete(location.cf, location.key(key.unwrap_or_default(), &mut scratch))?;
                 rows.iter().try_for_each(|rows| delete_rows(&mut batch, *space, rows))?;
             }
@@ -104,7 +106,8 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
 
     /// If the record that the database has the optimized format is lost, writes it again.
     fn restore_format(&self) -> Result<()> {
-        let (db, system) = (&self.backend.db, self.backend.location_of(Table::System).cf);
+        let db = &self.backend.db;
+        let system = self.backend.location_of(Table::System).cf;
         let stored = db.get_cf(system, SYSTEM_SPACES)?;
         if stored.as_ref().is_some_and(|row| redis::packed::is_allowed_by(row)) {
             return Ok(());
@@ -153,8 +156,10 @@ impl<V: Vfs, I: MemIndex> Saved<'_, V, I> {
     }
 
     fn create(&self) -> Result<(V::File, String)> {
-        let (fs, first) = (self.db.engine().fs(), join(self.db.engine().dir(), SAVED_NAME));
-        let (mut path, mut number) = (first.clone(), 1u64);
+        let fs = self.db.engine().fs();
+        let first = join(self.db.engine().dir(), SAVED_NAME);
+        let mut path = first.clone();
+        let mut number = 1u64;
         loop {
             match fs.size(&path) {
                 Ok(_) => number += 1,

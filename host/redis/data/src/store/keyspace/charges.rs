@@ -49,7 +49,8 @@ impl Keyspace {
     #[doc(hidden)]
     #[inline]
     pub fn set_budget(&mut self, budget: Budget) {
-        (self.budget, self.counted) = (budget, Counted::default());
+        self.budget = budget;
+        self.counted = Counted::default();
     }
 
     #[doc(hidden)]

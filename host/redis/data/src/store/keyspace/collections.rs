@@ -78,7 +78,9 @@ impl Keyspace {
         let packed = self.may_pack(kind).then(Packed::default);
         let number = if packed.is_some() { PACKED_NUMBER } else { self.place_new(key) };
         let head = Head { collection: number, count: 0, longest: 0, flags: 0, ends: None, bytes: Some(0) };
-        let (stream, mut elements, space) = (State::default(), Elements::of(&head), self.space(db));
+        let stream = State::default();
+        let mut elements = Elements::of(&head);
+        let space = self.space(db);
         elements.packed = packed;
         Collection { db, key, kind, expires_at: 0, head, stream, exists: false, space, elements }
     }
@@ -154,7 +156,9 @@ impl Keyspace {
         let takes_more = !has_ranges && self.txn.changes().bytes() <= STEP_BYTES_MAX;
         for table in tables {
             let mut cursor = self.txn.scan(*table, &lower, Some(&upper), false)?;
-            let (mut keys, mut bytes, mut fits) = (Vec::new(), 0, true);
+            let mut keys = Vec::new();
+            let mut bytes = 0;
+            let mut fits = true;
             while fits && cursor.advance()? {
                 keys.push(cursor.key().to_vec());
                 if takes_more {

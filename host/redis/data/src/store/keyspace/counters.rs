@@ -12,7 +12,8 @@ impl Keyspace {
     /// The background count failed, or the backend is shared.
     #[doc(hidden)]
     pub fn totals(&mut self, db: u8) -> Answer<Option<Totals>> {
-        let (space, mut pending) = (self.space(db), self.txn.deltas().clone());
+        let space = self.space(db);
+        let mut pending = self.txn.deltas().clone();
         let Some(mut totals) = self.counts.totals(space)? else { return Ok(None) };
         pending.complete(&self.effects.counts);
         pending.of(space).apply_to(&mut totals);
@@ -48,7 +49,8 @@ impl Keyspace {
     }
 
     pub(super) fn count_flush(&mut self, space: u8) {
-        let (pending, at) = (&self.effects.counts, usize::from(space));
+        let pending = &self.effects.counts;
+        let at = usize::from(space);
         let stored = if pending.zeroed[at] { Some(0) } else { self.counts.of(space).ok().flatten() };
         // Each removed key is a change. If their number is unknown, the transaction counts as at least one.
         let at_least = u64::from(stored.is_none());

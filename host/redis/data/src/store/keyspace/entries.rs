@@ -26,7 +26,8 @@ impl Keyspace {
     /// # Errors
     /// Returns an error if a storage operation fails.
     pub fn put_in_place(&mut self, slot: Slot<'_>, value: Vec<u8>, expires_at: u64) -> Answer<()> {
-        let (space, key) = (self.space(slot.db), slot.key);
+        let space = self.space(slot.db);
+        let key = slot.key;
         self.note_rewrite(space, slot.found.as_ref().map_or(0, |_| value.len()));
         let tag = self.in_place.tag(space, key, &value);
         self.put(slot, value, expires_at)?;

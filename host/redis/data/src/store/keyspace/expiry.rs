@@ -72,7 +72,8 @@ impl Due {
     /// Adopts the fork's scan positions, then rewinds them to any earlier row that was added in the meantime.
     pub(super) fn take_back(&mut self, lent: &Self) {
         let Some(added) = self.added.take() else { return };
-        (self.next, self.first) = (lent.next.clone(), lent.first);
+        self.next = lent.next.clone();
+        self.first = lent.first;
         self.add_all(&added);
     }
 
@@ -142,10 +143,11 @@ pub(super) fn read_collection(
     space: u8,
     (key, number): (&[u8], u64),
 ) -> nokv_core::Result<()> {
-    let (lower, upper) =
-        (redis::collection_prefix(space, number), redis::collection_prefix(space, number.saturating_add(1)));
+    let lower = redis::collection_prefix(space, number);
+    let upper = redis::collection_prefix(space, number.saturating_add(1));
     let scan = |table| {
-        let (mut cursor, mut rows) = (backend.scan(table, &lower, Some(&upper), false)?, 0);
+        let mut cursor = backend.scan(table, &lower, Some(&upper), false)?;
+        let mut rows = 0;
         while rows <= SINGLE_DELETES_MAX && cursor.advance()? {
             rows += 1;
         }

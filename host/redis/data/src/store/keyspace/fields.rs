@@ -71,7 +71,8 @@ impl Keyspace {
         fields: impl Iterator<Item = &'f [u8]>,
     ) {
         if self.is_shared && field_expiry::first(&of.head).is_some() {
-            let (backend, fields) = (self.txn.backend(), fields.collect::<Vec<_>>());
+            let backend = self.txn.backend();
+            let fields = fields.collect::<Vec<_>>();
             with_prefix(&of.element(&by_field(&[])), &fields, |rows| backend.prefetch(Table::Scores, rows));
         }
     }
@@ -263,7 +264,8 @@ impl Keyspace {
         times: RangeInclusive<u64>,
         limit: usize,
     ) -> Answer<bool> {
-        let (mut due, mut bytes) = (Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut bytes = 0;
         let mut cursor = self.fields_by_time(&of, times)?;
         let mut has_more = cursor.advance()?;
         while has_more && due.len() < limit && bytes < STEP_BYTES {

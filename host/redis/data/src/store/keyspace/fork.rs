@@ -90,7 +90,8 @@ impl Keyspace {
 
     /// Adopts the mapping of databases that another transaction has committed.
     pub const fn set_spaces(&mut self, spaces: [u8; SPACES]) {
-        (self.spaces, self.spaces_now) = (spaces, spaces);
+        self.spaces = spaces;
+        self.spaces_now = spaces;
     }
 
     /// Chooses whether reads may wait for the disk or the network. If not, they fail with

@@ -145,7 +145,9 @@ impl Keyspace {
     /// expiries set through this keyspace.
     #[doc(hidden)]
     pub fn transient(backend: Arc<dyn Backend>, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) -> Self {
-        let (numbers, due, ranks) = (Numbers::reserved(numbers), Due::from(u64::MAX), Ranks::none());
+        let numbers = Numbers::reserved(numbers);
+        let due = Due::from(u64::MAX);
+        let ranks = Ranks::none();
         Self { numbers, due, ranks, ..Self::new(Txn::new(backend), spaces) }
     }
 

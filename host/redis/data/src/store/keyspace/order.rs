@@ -56,7 +56,8 @@ impl Keyspace {
 
     pub(super) fn save_order(&mut self, of: &Collection<'_>) -> Result<()> {
         let OrderEdits { may_be_stored, edits } = &of.elements.order;
-        let (edits, is_needed) = (edits.take(), has_order_row(of.kind, &of.head));
+        let edits = edits.take();
+        let is_needed = has_order_row(of.kind, &of.head);
         if of.is_packed() || !self.may_be_optimized() {
             return Ok(());
         }

@@ -39,7 +39,8 @@ pub(super) const fn bytes_max(kind: Kind) -> usize {
 /// Returns whether the head shows that a collection in rows would stay packed for a while.
 fn is_worth_packing(kind: Kind, head: &Head) -> bool {
     let overhead = if matches!(kind, Kind::List | Kind::SortedSet) { 10 } else { 2 };
-    let (most, longest) = (bytes_max(kind) as u64, u64::from(head.longest));
+    let most = bytes_max(kind) as u64;
+    let longest = u64::from(head.longest);
     let bytes = head.bytes.unwrap_or(head.count.saturating_mul(longest));
     most > 0
         && !head.has(Head::EXPIRING_FIELDS | Head::STALE_ROWS)
@@ -75,7 +76,8 @@ impl Collection<'_> {
     /// Returns whether the collection is packed, and would be too large with this element set.
     pub(crate) fn is_outgrown_by(&self, part: &[u8], value: &[u8]) -> bool {
         self.elements.packed.as_ref().is_some_and(|packed| {
-            let (bytes, most) = (packed.bytes() + Packed::bytes_of(part, value), bytes_max(self.kind));
+            let bytes = packed.bytes() + Packed::bytes_of(part, value);
+            let most = bytes_max(self.kind);
             bytes > most && bytes - packed.get(part).map_or(0, |old| Packed::bytes_of(part, old)) > most
         })
     }
@@ -271,9 +273,11 @@ impl Keyspace {
             return Ok(());
         }
         let mut cursor = self.all_elements(of)?;
-        let (mut elements, mut bytes) = (Vec::new(), 0);
+        let mut elements = Vec::new();
+        let mut bytes = 0;
         while cursor.advance()? {
-            let (part, value) = (part_of(cursor.key()), cursor.entry()?.value);
+            let part = part_of(cursor.key());
+            let value = cursor.entry()?.value;
             bytes += Packed::bytes_of(part, &value);
             // The head only estimates the size. Damaged rows stay for the command to report.
             if bytes > bytes_max(of.kind) || !Packed::is_valid(of.kind, part, &value) {
@@ -349,7 +353,8 @@ pub(super) struct Rows {
 
 impl Rows {
     fn of(packed: &Packed, space: u8, table: Table) -> Self {
-        let (prefix, count) = (redis::collection_prefix(space, packed::NUMBER), packed.iter().count());
+        let prefix = redis::collection_prefix(space, packed::NUMBER);
+        let count = packed.iter().count();
         let mut bytes = Vec::with_capacity(packed.bytes() + count * COLLECTION_PREFIX_BYTES);
         let mut rows = Vec::with_capacity(count);
         for (part, mut value) in packed.iter() {
@@ -372,7 +377,8 @@ impl Rows {
         count: u64,
         rank: impl Fn(&[u8]) -> R,
     ) -> Result<Box<dyn Cursor>> {
-        let (mut bytes, mut rows) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut rows = Vec::new();
         while (rows.len() as u64) < count && from.advance()? {
             let key = bytes.len();
             bytes.extend_from_slice(from.key());

@@ -79,7 +79,8 @@ impl Keyspace {
     pub fn begin_footprint(&mut self, now: u64) {
         self.begin(now);
         let footprint = self.footprint.get_or_insert_default();
-        (footprint.since, footprint.first_expiry) = (self.txn.since(), None);
+        footprint.since = self.txn.since();
+        footprint.first_expiry = None;
         footprint.accesses.clear();
     }
 
@@ -98,7 +99,8 @@ impl Keyspace {
 impl Keyspace {
     /// Returns whether no commit has written one of the keys since they were read.
     pub fn is_unchanged(&self, footprint: &Footprint) -> bool {
-        let (backend, since) = (self.txn.backend(), footprint.since);
+        let backend = self.txn.backend();
+        let since = footprint.since;
         backend.seq() == since
             || footprint.keys(Access::Read).all(|(space, key)| {
                 backend

@@ -167,7 +167,8 @@ impl Keyspace {
                 }
                 survey.next.push(0);
                 survey.fences.push(cursor.key());
-                (left, survey.debt) = (left - 1, survey.debt.saturating_sub(1));
+                left -= 1;
+                survey.debt = survey.debt.saturating_sub(1);
             }
             let fences = std::mem::take(&mut survey.fences);
             survey.next.clear();

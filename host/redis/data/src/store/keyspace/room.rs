@@ -141,7 +141,8 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn evict(&mut self, policy: Policy, samples: usize, bytes: u64, limit: usize) -> Answer<usize> {
         self.hand.follow(policy);
-        let (mut tried, mut vain) = (Vec::new(), 0);
+        let mut tried = Vec::new();
+        let mut vain = 0;
         let mut gone = 0;
         while gone < limit && self.size().is_some_and(|size| size > bytes) {
             if let Some(candidate) = self.next_victim() {
@@ -152,7 +153,8 @@ impl Keyspace {
                     tried.drain(..).rev().for_each(|lost| self.hand.found.push_front(lost))
                 })? > 0
                 {
-                    (gone, vain) = (gone + 1, 0);
+                    gone += 1;
+                    vain = 0;
                 }
                 continue;
             }
@@ -181,7 +183,8 @@ impl Keyspace {
 
     /// Adds the coldest keys of a sampling pass to the candidates.
     fn rank(&mut self, mut seen: Vec<Candidate>, samples: usize, skips_warm: bool) {
-        let (usual, policy) = (self.hand.usual, self.hand.policy);
+        let usual = self.hand.usual;
+        let policy = self.hand.policy;
         let is_by_use = policy.is_lru() || policy.is_lfu();
         if policy != Policy::VolatileTtl {
             for of in &mut seen {
@@ -321,7 +324,8 @@ impl Keyspace {
         wanted: usize,
         seen: &mut Vec<Candidate>,
     ) -> Answer<bool> {
-        let (space, from) = (self.hand.space, std::mem::take(&mut self.hand.next));
+        let space = self.hand.space;
+        let from = std::mem::take(&mut self.hand.next);
         let is_volatile = policy.is_volatile();
         let mut cursor = if is_volatile {
             // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
@@ -330,7 +334,8 @@ impl Keyspace {
         } else {
             self.txn.scan(Table::Keys(space), &from, until, false)?
         };
-        let (mut first, mut is_through) = (None, true);
+        let mut first = None;
+        let mut is_through = true;
         while cursor.advance()? {
             let row = cursor.key();
             if seen.len() == wanted {
@@ -367,7 +372,8 @@ impl Keyspace {
             // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
             let from = self.due.resume_key(space);
             let mut cursor = self.txn.scan(Table::Expiries, &from, Some(&[space + 1]), false)?;
-            let (mut first, wanted) = (None, seen.len() + FOUND_MAX);
+            let mut first = None;
+            let wanted = seen.len() + FOUND_MAX;
             while seen.len() < wanted && cursor.advance()? {
                 let (time, key) = redis::split_expiry_key(cursor.key())?;
                 first.get_or_insert_with(|| (time, key.to_vec()));

@@ -143,7 +143,8 @@ impl Keyspace {
             behind.push(0);
             // Only the span is deleted, so that successive range tombstones do not overlap.
             for (lower, upper) in of.stale_ranges() {
-                let (lower, upper) = (lower.max(lowest.clone()), upper.min(behind.clone()));
+                let lower = lower.max(lowest.clone());
+                let upper = upper.min(behind.clone());
                 self.txn.delete_range(Table::Elements, &lower, Some(&upper));
             }
         }
@@ -159,7 +160,9 @@ impl Keyspace {
         }
         of.head.flags &= !Head::STALE_ROWS;
         if let Some(removed) = self.removals.of.get_mut(&(of.space, of.head.collection)) {
-            (removed.count, removed.rows, removed.span) = (0, 0, None);
+            removed.count = 0;
+            removed.rows = 0;
+            removed.span = None;
         }
     }
 

@@ -30,7 +30,8 @@ fn length_of(head: &Head) -> Answer<usize> {
 
 /// Copies the bytes that two pieces of a string share, given the offsets at which they start.
 fn overlay(to: &mut [u8], to_at: usize, from: &[u8], from_at: usize) {
-    let (start, end) = (to_at.max(from_at), (to_at + to.len()).min(from_at.saturating_add(from.len())));
+    let start = to_at.max(from_at);
+    let end = (to_at + to.len()).min(from_at.saturating_add(from.len()));
     if start < end {
         to[start - to_at..end - to_at].copy_from_slice(&from[start - from_at..end - from_at]);
     }
@@ -78,7 +79,8 @@ pub(crate) struct Parts<'k> {
 impl<'k> Parts<'k> {
     /// Takes the result of [`Keyspace::stored_slot`]. Fails if the key has another type.
     pub(crate) fn of(keys: &Keyspace, mut slot: Slot<'k>) -> Answer<Self> {
-        let (mut whole, mut chunks) = (Value::owned(Vec::new()), None);
+        let mut whole = Value::owned(Vec::new());
+        let mut chunks = None;
         match &mut slot.found {
             Some(found) if found.kind == Kind::String => std::mem::swap(&mut whole, &mut found.value),
             Some(found) if is_chunked(found) => chunks = Some(keys.collection_of(slot.db, slot.key, found)?),
@@ -157,7 +159,8 @@ impl<'k> Parts<'k> {
         };
         keys.budget.note_value(bytes.len());
         for start in (at - at % CHUNK_BYTES..end).step_by(CHUNK_BYTES) {
-            let (row, len) = (of.element(&chunked::part_at(start)), CHUNK_BYTES.min(end - start));
+            let row = of.element(&chunked::part_at(start));
+            let len = CHUNK_BYTES.min(end - start);
             let is_replaced = at <= start && len == CHUNK_BYTES;
             let old = if is_replaced { None } else { keys.txn.get(Table::Elements, &row)? };
             let mut chunk = old.map_or_else(Vec::new, |old| old.value.into_vec());
@@ -248,7 +251,9 @@ impl Keyspace {
         self.replace(slot)?;
         let mut build = self.build(slot.db, slot.key, chunked::KIND);
         let of = &mut build.collection;
-        (of.head.flags, of.head.count, of.expires_at) = (Head::CHUNKED_STRING, 1, expires_at);
+        of.head.flags = Head::CHUNKED_STRING;
+        of.head.count = 1;
+        of.expires_at = expires_at;
         of.set_bytes(value.len() as u64);
         for (index, chunk) in value.chunks(CHUNK_BYTES).enumerate() {
             build.part(self, &chunked::part_at(index * CHUNK_BYTES), chunk.to_vec())?;

@@ -44,7 +44,8 @@ impl Ranks {
         let start = if reverse { rank + own.removed() } else { rank.saturating_sub(own.added()) };
         let find = |fences: &Fences| fences.of_rank(start.min(fences.entries.saturating_sub(1)));
         let Some((at, index)) = self.settle(txn.backend().as_ref(), &name, find)? else { return Ok(None) };
-        let ((first, end), (lower, upper)) = (of.bounds(table), index.bounds(at));
+        let (first, end) = of.bounds(table);
+        let (lower, upper) = index.bounds(at);
         Ok(if reverse {
             let up_to = own.before(&upper, at.before + index.fences.run(at).entries);
             up_to.checked_sub(rank + 1).map(|skip| Walk { lower: first, upper, skip })

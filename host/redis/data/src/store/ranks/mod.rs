@@ -222,7 +222,8 @@ impl Ranks {
         let end = of.end();
         let as_of = rows.seq();
         let mut cursor = rows.scan(table, &prefix, Some(&end), false)?;
-        let (run, bytes_max) = (self.sizes.run_of(stored), self.sizes.bytes_max);
+        let run = self.sizes.run_of(stored);
+        let bytes_max = self.sizes.bytes_max;
         let Some(runs) = runs_of(cursor.as_mut(), Box::default(), run, bytes_max / 2)? else {
             return Ok(None);
         };
@@ -244,7 +245,8 @@ impl Ranks {
         if self.are_elsewhere {
             return Err(nokv_core::Error::WouldBlock);
         }
-        let (prefix, end) = (redis::collection_prefix(of.space(), of.head.collection), of.end());
+        let prefix = redis::collection_prefix(of.space(), of.head.collection);
+        let end = of.end();
         let changed_max = of.head.count / self.sizes.changed_one_in;
         let changed = txn.changes().range(table, &prefix, Some(&end)).zip(0..=changed_max).count() as u64;
         if changed > changed_max
@@ -274,7 +276,8 @@ impl Ranks {
         let uses = self.uses;
         let Some(index) = self.by_key.get_mut(name) else { return Ok(None) };
         index.used = uses;
-        let (mut at, run) = (find(&index.fences), self.sizes.run_of(index.fences.entries));
+        let mut at = find(&index.fences);
+        let run = self.sizes.run_of(index.fences.entries);
         if index.fences.run(at).entries > 2 * run {
             let before = index.fences.bytes;
             let (lower, upper) = index.bounds(at);

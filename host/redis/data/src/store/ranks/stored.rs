@@ -40,7 +40,8 @@ impl Ranks {
         of: &Collection<'_>,
     ) -> Result<Option<(&'t dyn RankIndex, Own<'t>)>> {
         let Some(index) = txn.backend().rank_index() else { return Ok(None) };
-        let (prefix, end) = (redis::collection_prefix(of.space(), of.head.collection), of.end());
+        let prefix = redis::collection_prefix(of.space(), of.head.collection);
+        let end = of.end();
         if of.head.count < ENTRIES_MIN
             || txn.changes().range(table, &prefix, Some(&end)).nth(CHANGES_MAX).is_some()
             || overlaps(txn.changes(), table, &prefix, &end)

@@ -29,10 +29,12 @@ struct Piece {
 
 impl Keyspace {
     pub(super) fn write_layouts_ahead(&mut self) -> Result<()> {
-        let (mut piece, mut created) = (Piece::default(), std::mem::take(&mut self.builds().created));
+        let mut piece = Piece::default();
+        let mut created = std::mem::take(&mut self.builds().created);
         created.sort_unstable();
         for of in changed(self.txn().changes()).collect::<Vec<_>>() {
-            let (changes, (lower, upper)) = (self.txn().changes(), of.bounds());
+            let changes = self.txn().changes();
+            let (lower, upper) = of.bounds();
             if ROW_TABLES.iter().any(|table| !changes.ranges_in(*table, &lower, Some(&upper)).is_empty())
                 || of.sum(changes, |key, put| key.len() + put.map_or(0, |put| put.value.len())) < BYTES_MIN
             {
@@ -63,7 +65,8 @@ impl Keyspace {
     /// Unpacks a collection that the transaction has saved, and returns its number. Its weight stays the same.
     fn unpack_written(&mut self, space: u8, key: &[u8], kind: Kind) -> Answer<u64> {
         let put = self.txn().changes().get(Table::Keys(space), key).flatten().ok_or(Fail::NO_SUCH_KEY)?;
-        let (value, expires_at) = (Value::owned(put.value.clone()), put.expires_at);
+        let value = Value::owned(put.value.clone());
+        let expires_at = put.expires_at;
         let mut of =
             self.collection_of(self.db_of(space), key, &Found { kind, expires_at, value, weight: 0 })?;
         for (table, row, value) in self.take_packed(&mut of) {

@@ -74,7 +74,8 @@ impl Changed {
 impl Keyspace {
     /// Commits the transaction, rebuilding collections until it fits.
     pub(super) fn commit_rebuilt(&mut self) -> std::result::Result<u64, CommitError> {
-        let (mut has_misfit, mut may_shrink) = (false, self.may_be_optimized());
+        let mut has_misfit = false;
+        let mut may_shrink = self.may_be_optimized();
         loop {
             let result = self.txn().commit();
             let (changed, near_key) = match result {
@@ -114,8 +115,9 @@ impl Keyspace {
     /// The collection with the most changes, if it has enough to be worth rebuilding and can be written before the
     /// commit.
     fn most_changed(&mut self) -> Option<Changed> {
-        let (next, piece_bytes, changes) =
-            (self.next_number(), self.builds().piece_bytes(), self.txn().changes());
+        let next = self.next_number();
+        let piece_bytes = self.builds().piece_bytes();
+        let changes = self.txn().changes();
         let bytes =
             |key: &[u8], put: Option<&Put>| key.len() + put.map_or(0, |put| put.value.len()) + WRITE_BYTES;
         let free = changed(changes)
@@ -127,14 +129,16 @@ impl Keyspace {
 
     /// Finds a collection with a new row whose key is too long for its current placement.
     fn misfit(&self) -> Option<Changed> {
-        let (changes, backend) = (self.txn_ref().changes(), self.txn_ref().backend());
+        let changes = self.txn_ref().changes();
+        let backend = self.txn_ref().backend();
         changed(changes)
             .find(|of| of.sum(changes, |key, put| usize::from(put.is_some() && !backend.fits(key))) > 0)
     }
 
     /// Co-locates the small collections that the transaction changes with their keys.
     pub(super) fn bring_home(&mut self) -> Result<()> {
-        let (changes, backend) = (self.txn_ref().changes(), self.txn_ref().backend());
+        let changes = self.txn_ref().changes();
+        let backend = self.txn_ref().backend();
         if !backend.is_shared() {
             return Ok(());
         }
@@ -155,7 +159,8 @@ impl Keyspace {
     fn has_few_rows(&self, of: &Changed) -> Result<bool> {
         let (lower, upper) = of.bounds();
         let mut cursor = self.txn_ref().scan(Table::Elements, &lower, Some(&upper), false)?;
-        let (mut rows, mut bytes) = (0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
         while cursor.advance()? {
             let key_bytes = cursor.key().len();
             rows += 1;
@@ -230,7 +235,8 @@ fn changed(changes: &Changes) -> impl Iterator<Item = Changed> {
         writes.iter().filter_map(move |(key, put)| {
             let put = put.as_ref().filter(|put| !redis::packed::is_packed(&put.value))?;
             let kind = Kind::from_byte(put.kind).filter(|kind| !kind.is_single())?;
-            let (head, stream) = (Head::decode(&put.value).ok()?, state_of(kind, &put.value).ok()?);
+            let head = Head::decode(&put.value).ok()?;
+            let stream = state_of(kind, &put.value).ok()?;
             Some(Changed { space, key: key.clone(), kind, expires_at: put.expires_at, head, stream })
         })
     })

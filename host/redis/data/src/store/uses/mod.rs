@@ -75,7 +75,8 @@ impl Uses {
         if is_same {
             return;
         }
-        (self.slots, self.used) = (Vec::new(), 0);
+        self.slots = Vec::new();
+        self.used = 0;
         if noted != Noted::Nothing {
             // The OS commits the reserved pages only when they are written.
             self.slots.reserve_exact(SETS_MAX * WAYS);

@@ -209,7 +209,8 @@ mod tests {
     #[test]
     fn few_and_many_are_the_same() {
         for count in [0, 1, FEW - 1, FEW, FEW + 1, 5 * FEW] {
-            let (mut writes, mut tree) = (Writes::default(), BTreeMap::new());
+            let mut writes = Writes::default();
+            let mut tree = BTreeMap::new();
             for n in 0..count {
                 // Some of them twice, in no order.
                 let key = (n * 37 % (count - count / 4)).to_string().into_bytes();

@@ -43,7 +43,8 @@ impl SharedTree {
     /// A walk over `lower..upper`, which must not be empty.
     pub(super) fn walk(&self, lower: &[u8], upper: Option<&[u8]>, reverse: bool) -> Walk {
         let upper = upper.map_or(Bound::Unbounded, |upper| Bound::Excluded(upper.to_vec()));
-        let (tree, bounds) = (Some(self.tree.clone()), (Bound::Included(lower.to_vec()), upper));
+        let tree = Some(self.tree.clone());
+        let bounds = (Bound::Included(lower.to_vec()), upper);
         let rest = Arc::new(Mutex::new(Rest { copied: VecDeque::new(), tree, bounds, reverse }));
         let mut walks = lock(&self.walks);
         if walks.len() == walks.capacity() {

@@ -69,7 +69,8 @@ impl Cell {
 
     /// As `of`, but clamps a point on the grid's northern or eastern edge to the last row or column.
     pub fn around(place: GeoPoint, step: u32) -> Self {
-        let (cell, last) = (Self::of(place, step), (1 << step) - 1);
+        let cell = Self::of(place, step);
+        let last = (1 << step) - 1;
         Self { column: cell.column.min(last), row: cell.row.min(last), step }
     }
 
@@ -77,7 +78,8 @@ impl Cell {
     /// past the last row or column.
     pub fn with_edges(self) -> impl Iterator<Item = Self> {
         let last = (1 << self.step) - 1;
-        let (is_north, is_east) = (self.row == last, self.column == last);
+        let is_north = self.row == last;
+        let is_east = self.column == last;
         let all = [(0, 0, true), (0, 1, is_north), (1, 0, is_east), (1, 1, is_north && is_east)];
         all.into_iter().filter(|(_, _, exists)| *exists).map(move |(east, north, _)| Self {
             column: self.column + east,

@@ -42,7 +42,8 @@ impl GeoPoint {
     /// The center of the cell that a score encodes. Every score decodes to a valid point.
     pub fn from_score(score: f64) -> Self {
         let cell = Cell::from_bits(score as u64);
-        let ((west, east), (south, north)) = (cell.longitudes(), cell.latitudes());
+        let (west, east) = cell.longitudes();
+        let (south, north) = cell.latitudes();
         Self {
             longitude: ((west + east) / 2.0).clamp(-LONGITUDE_MAX, LONGITUDE_MAX),
             latitude: ((south + north) / 2.0).clamp(-LATITUDE_MAX, LATITUDE_MAX),
@@ -55,7 +56,8 @@ impl GeoPoint {
         if across == 0.0 {
             return self.distance_north(to);
         }
-        let (latitude, other) = (self.latitude.to_radians(), to.latitude.to_radians());
+        let latitude = self.latitude.to_radians();
+        let other = to.latitude.to_radians();
         let along = ((other - latitude) / 2.0).sin();
         let square = along * along + latitude.cos() * other.cos() * across * across;
         2.0 * EARTH_RADIUS * square.sqrt().asin()

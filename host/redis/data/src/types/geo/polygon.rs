@@ -9,9 +9,12 @@ impl Polygon {
     /// A circle that contains the polygon. Its middle, from which distances are measured, is the mean direction
     /// of the vertices.
     pub(crate) fn enclosing(&self) -> Area {
-        let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
+        let mut x = 0.0;
+        let mut y = 0.0;
+        let mut z = 0.0;
         for vertex in &self.0 {
-            let (longitude, latitude) = (vertex.longitude.to_radians(), vertex.latitude.to_radians());
+            let longitude = vertex.longitude.to_radians();
+            let latitude = vertex.latitude.to_radians();
             x += latitude.cos() * longitude.cos();
             y += latitude.cos() * longitude.sin();
             z += latitude.sin();

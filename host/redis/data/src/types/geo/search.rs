@@ -57,7 +57,8 @@ impl Area {
         match self.shape {
             Shape::Circle(radius) => (radius, radius, radius),
             Shape::Box { width, height } => {
-                let (side, up) = (width / 2.0, height / 2.0);
+                let side = width / 2.0;
+                let up = height / 2.0;
                 (side, up, (side * side + up * up).sqrt())
             }
         }
@@ -66,7 +67,8 @@ impl Area {
     /// The degrees of longitude that the area extends to each side of its center.
     fn half_width(&self) -> f64 {
         let (side, up, _) = self.reach();
-        let (latitude, arc) = (self.middle.latitude.abs().to_radians(), side / EARTH_RADIUS);
+        let latitude = self.middle.latitude.abs().to_radians();
+        let arc = side / EARTH_RADIUS;
         let angle = match self.shape {
             Shape::Circle(_) if latitude + arc >= FRAC_PI_2 => PI,
             Shape::Circle(_) => (arc.sin() / latitude.cos()).min(1.0).asin(),
@@ -93,7 +95,8 @@ impl Area {
 
     /// Returns whether a cell and its neighbours span the area's width, continuing past the 180th meridian.
     fn fits_around(&self, cell: Cell) -> bool {
-        let ((west, east), longitude) = (cell.longitudes(), self.middle.longitude);
+        let (west, east) = cell.longitudes();
+        let longitude = self.middle.longitude;
         (longitude - west).min(east - longitude) + (east - west) >= self.half_width()
     }
 

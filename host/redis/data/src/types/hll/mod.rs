@@ -219,7 +219,8 @@ fn dense_get(registers: &[u8], at: usize) -> u8 {
 
 fn dense_set(registers: &mut [u8], at: usize, value: u8) {
     let (byte, bit) = dense_offset(at);
-    let (mask, value) = ((63u16 << bit).to_le_bytes(), (u16::from(value) << bit).to_le_bytes());
+    let mask = (63u16 << bit).to_le_bytes();
+    let value = (u16::from(value) << bit).to_le_bytes();
     registers[byte] = registers[byte] & !mask[0] | value[0];
     if let Some(next) = registers.get_mut(byte + 1) {
         *next = *next & !mask[1] | value[1];

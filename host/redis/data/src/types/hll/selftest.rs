@@ -20,11 +20,13 @@ pub fn selftest(seed: u64, sparse_max: usize) -> Answer<()> {
         (0..REGISTERS).for_each(|at| dense_set(&mut registers, at, value(at) & 63));
         let wrong = (0..REGISTERS).find(|at| dense_get(&registers, *at) != value(*at) & 63);
         if let Some(at) = wrong {
-            let (value, got) = (value(at) & 63, dense_get(&registers, at));
+            let value = value(at) & 63;
+            let got = dense_get(&registers, at);
             return failed(format!("Register {at} should be {value} but is {got}"));
         }
     }
-    let (mut dense, mut hll) = (Hll::new(), Hll::new());
+    let mut dense = Hll::new();
+    let mut hll = Hll::new();
     dense.make_dense()?;
     let mut look_at = 1;
     for n in 1..=ELEMENTS {

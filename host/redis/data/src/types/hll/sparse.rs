@@ -58,7 +58,8 @@ fn run_at(bytes: &[u8], first: usize) -> Answer<Run> {
 
 /// Decodes all runs and checks that they cover exactly all registers.
 pub fn checked(mut bytes: &[u8]) -> Answer<Vec<Run>> {
-    let (mut runs, mut first) = (Vec::new(), 0);
+    let mut runs = Vec::new();
+    let mut first = 0;
     while !bytes.is_empty() {
         let run = run_at(bytes, first)?;
         first += run.len;
@@ -124,7 +125,9 @@ pub fn raise(
     if value > VALUE_MAX {
         return Ok(Raised::NoRoom);
     }
-    let (mut at, mut first, mut before) = (start, 0, start);
+    let mut at = start;
+    let mut first = 0;
+    let mut before = start;
     // This is the hot loop.
     while let Some(byte) = hll.get(at) {
         let (len, bytes) = match byte {
@@ -135,14 +138,17 @@ pub fn raise(
         if register < first + len {
             break;
         }
-        (before, at, first) = (at, at + bytes, first + len);
+        before = at;
+        at += bytes;
+        first += len;
     }
     let run = run_at(hll.get(at..).unwrap_or_default(), first)?;
     if run.value >= value {
         return Ok(Raised::Same);
     }
     let mut split = Vec::with_capacity(5);
-    let (left, right) = (register - run.first, run.first + run.len - register - 1);
+    let left = register - run.first;
+    let right = run.first + run.len - register - 1;
     let push_rest = |split: &mut Vec<u8>, len| match (len, run.value) {
         (0, _) => {}
         (len, 0) => push_zeros(split, len),

@@ -129,7 +129,8 @@ impl Filter {
                 Ok(exists)
             }
             Self::Compares(left, comparison, right) => {
-                let (left, right) = (left.select(root, current, work)?, right.select(root, current, work)?);
+                let left = left.select(root, current, work)?;
+                let right = right.select(root, current, work)?;
                 let holds = any(left.values(), |a| any(right.values(), |b| comparison.holds(a, b, work)))?;
                 left.release(work);
                 right.release(work);

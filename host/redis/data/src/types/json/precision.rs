@@ -22,7 +22,8 @@ fn two_to(exponent: i32) -> f64 {
 
 /// The value of the bits of an IEEE 754 binary16 number.
 pub(crate) fn from_f16(bits: u16) -> f64 {
-    let (exponent, fraction) = (i32::from((bits >> 10) & 31), f64::from(bits & 1023));
+    let exponent = i32::from((bits >> 10) & 31);
+    let fraction = f64::from(bits & 1023);
     let size = match exponent {
         0 => fraction * two_to(-24),
         31 => f64::NAN,

@@ -76,7 +76,9 @@ impl<'b> Work<'b> {
 
 /// Estimates the memory usage of a JSON text once parsed.
 pub(crate) fn parsed_bytes(text: &[u8]) -> usize {
-    let (mut bytes, mut in_string, mut is_escaped) = (text.len() + VALUE_BYTES, false, false);
+    let mut bytes = text.len() + VALUE_BYTES;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in text {
         match byte {
             _ if is_escaped => is_escaped = false,

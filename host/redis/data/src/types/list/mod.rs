@@ -375,7 +375,8 @@ pub fn insert(
     element: &[u8],
 ) -> Answer<bool> {
     let mut cursor = walk_from(keys, of, Side::Left)?;
-    let (mut before, mut found) = (None, None);
+    let mut before = None;
+    let mut found = None;
     while cursor.advance()? {
         let at = position(cursor.key())?;
         if *cursor.entry()?.value == *pivot {

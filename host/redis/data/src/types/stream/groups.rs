@@ -97,7 +97,8 @@ pub fn all(keys: &mut Keyspace, of: &Collection<'_>) -> Answer<Vec<Group>> {
     if of.stream.groups == 0 {
         return Ok(groups);
     }
-    let (lower, upper) = (of.element(&group_part(b"")), of.element(&GROUPS_END));
+    let lower = of.element(&group_part(b""));
+    let upper = of.element(&GROUPS_END);
     let mut cursor = keys.txn().scan(Table::Elements, &lower, Some(&upper), false)?;
     while cursor.advance()? {
         let Part::Group(name) = Part::decode(part_of(cursor.key()))? else { return Err(WRONG_PART) };
@@ -188,8 +189,8 @@ pub fn consumer(
 /// Returns an error if a storage operation fails.
 pub fn consumers(keys: &mut Keyspace, of: &Collection<'_>, group: &Group) -> Answer<Vec<Consumer>> {
     let number = group.row.number;
-    let (lower, upper) =
-        (of.element(&consumer_part(number, b"")), of.element(&pending_part(number, Id::MIN)));
+    let lower = of.element(&consumer_part(number, b""));
+    let upper = of.element(&pending_part(number, Id::MIN));
     let mut cursor = keys.txn().scan(Table::Elements, &lower, Some(&upper), false)?;
     let mut consumers = Vec::new();
     while cursor.advance()? {

@@ -55,7 +55,8 @@ impl Entries {
         (first, last): (Id, Id),
         reverse: bool,
     ) -> Answer<Self> {
-        let (first, last) = (first.max(of.stream.first), last.min(of.stream.last));
+        let first = first.max(of.stream.first);
+        let last = last.min(of.stream.last);
         if of.head.count == 0 || first > last {
             return Ok(Self(None));
         }

@@ -196,7 +196,9 @@ impl Producers {
 
     /// Counts the producers and the requests that are remembered.
     pub(crate) fn count(&self, keys: &mut Keyspace, of: &Collection<'_>) -> Answer<(u64, u64)> {
-        let (mut producers, mut requests, mut previous) = (0, 0, Vec::new());
+        let mut producers = 0;
+        let mut requests = 0;
+        let mut previous = Vec::new();
         if self.recorded == 0 {
             return Ok((0, 0));
         }

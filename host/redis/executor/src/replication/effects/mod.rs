@@ -166,7 +166,8 @@ pub(crate) fn rewrite(
 
 /// Rewrites the `SET` family: makes the expiry absolute and drops any comparison.
 fn set(call: &mut Ran<'_>) -> Answer<Vec<Args>> {
-    let (args, key) = (call.args, call.args[1]);
+    let args = call.args;
+    let key = call.args[1];
     let is_plain = call.name == "set";
     let options = if is_plain { &args[3..] } else { &[] };
     if is_plain && options.iter().all(|word| ["nx", "xx", "get", "keepttl"].iter().any(|w| is(word, w))) {

@@ -16,7 +16,8 @@ pub(super) fn replication_form(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<
         return claimed(call, reply);
     }
     let args = call.args;
-    let (key, group) = (args[1], args[2]);
+    let key = args[1];
+    let group = args[2];
     let [_, given, deleted @ ..] = items(reply) else { return Ok(Vec::new()) };
     let mut out = Vec::new();
     if items(given).is_empty() {
@@ -54,7 +55,8 @@ fn claim(key: &[u8], group: &[u8], consumer: &[u8], ids: impl Iterator<Item = Ve
 /// XCLAIM key group consumer idle ids [IDLE ms | TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID] [LASTID id]
 fn claimed(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     let args = call.args;
-    let (key, group) = (args[1], args[2]);
+    let key = args[1];
+    let group = args[2];
     // Entries deleted from the stream leave the pending list.
     let mut ack = words(&[b"XACK", key, group]);
     if let Some(of) = call.keys.collection(call.db, key, Kind::Stream)? {

@@ -91,7 +91,8 @@ impl Contents {
         origin: Origin,
     ) {
         self.clock += 1;
-        let (pool, now) = (&mut self.pools[origin as usize], self.clock);
+        let pool = &mut self.pools[origin as usize];
+        let now = self.clock;
         pool.order.insert(now, name);
         pool.bytes += text.len() + SCRIPT_OVERHEAD;
         self.names.insert(text.clone(), name);
@@ -112,7 +113,8 @@ impl Contents {
 
     /// Evicts scripts of `origin` until the rest are within the limits. Returns how many.
     fn evict(&mut self, origin: Origin, scripts_max: usize, bytes_max: usize) -> u64 {
-        let (mut evicted, mut skips) = (0, 0);
+        let mut evicted = 0;
+        let mut skips = 0;
         while let pool = &mut self.pools[origin as usize]
             && (pool.order.len() > scripts_max || pool.bytes > bytes_max)
             && skips < SKIPS_MAX
@@ -122,7 +124,8 @@ impl Contents {
             // `scripts` and `names` hold one reference each.
             if Arc::strong_count(&script.text) > 2 {
                 self.clock += 1;
-                (script.used_at, skips) = (self.clock, skips + 1);
+                script.used_at = self.clock;
+                skips += 1;
             }
             if script.used_at == script.queued_at {
                 self.remove(&name);
@@ -210,7 +213,8 @@ impl ScriptCache {
         if let Some(name) = self.contents.names.get(body) {
             return Ok(*name);
         }
-        let (name, compiled) = (sha1::name_of(body), self.contents.compile(body, self.bytes_max / 2)?);
+        let name = sha1::name_of(body);
+        let compiled = self.contents.compile(body, self.bytes_max / 2)?;
         let room = (self.bytes_max / 4).saturating_sub(body.len() + SCRIPT_OVERHEAD);
         // Two texts can have the same SHA-1. The first one stays.
         if !self.contents.scripts.contains_key(&name) {
@@ -284,7 +288,8 @@ impl ScriptCache {
 
     /// On a worker or leader, between batches: shrinks the cache to its limit.
     pub(crate) fn trim(&mut self) {
-        let (texts, bytes_max) = (self.contents.text_bytes(), self.detached_bytes_max());
+        let texts = self.contents.text_bytes();
+        let bytes_max = self.detached_bytes_max();
         let bytes = texts + self.contents.heap_bytes();
         // A collection does not shrink the arenas of a heap that has grown far beyond the limit.
         if bytes > bytes_max && (bytes > 2 * bytes_max || texts + self.contents.collect() > bytes_max / 4 * 3)

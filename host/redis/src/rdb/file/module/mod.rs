@@ -59,7 +59,8 @@ impl<R: Read> Input for FileInput<'_, R> {
 impl<R: Read> FileReader<R> {
     /// Reads the value that follows the module id `id`, and passes its elements to `take`.
     pub(super) fn module(&mut self, id: u64, take: Taker<'_>) -> Outcome<()> {
-        let (offset, mut has_taker_failed) = (self.offset, false);
+        let offset = self.offset;
+        let mut has_taker_failed = false;
         let mut input = FileInput { file: self, trouble: None };
         let read = module::read(id, &mut input, &mut |element| {
             take(element).inspect_err(|_| has_taker_failed = true)

@@ -108,7 +108,8 @@ impl<D, I> Pipe<D, I> {
 
     /// Answers a demand with input, with the end of the input, or with both.
     pub(super) fn deliver(&mut self, input: Option<I>, end: Option<End>) -> Option<Waker> {
-        (self.input, self.end) = (input, end);
+        self.input = input;
+        self.end = end;
         self.reader.take()
     }
 

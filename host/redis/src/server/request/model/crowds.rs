@@ -11,13 +11,13 @@ fn draw(world: &mut World, key: &str) -> (String, String) {
     let limit =
         if world.below(200) == 0 { RARE_SIZES[world.below(2)] } else { SIZES[world.below(SIZES.len())] };
     let value = &"v".repeat(limit - 48 + world.below(64));
-    let (kind, length) = (world.below(20), LENGTHS[world.below(LENGTHS.len())] - 1 + world.below(3));
+    let kind = world.below(20);
+    let length = LENGTHS[world.below(LENGTHS.len())] - 1 + world.below(3);
     if kind < 12 {
         assert_eq!(world.ask(array(&["RPUSH", key, value])), ":1");
     }
-    let (counts, numbers) = (array(&["INCR", key]).repeat(length), || {
-        String::from_iter((1..=length).map(|n| format!(":{n}\r\n")))
-    });
+    let counts = array(&["INCR", key]).repeat(length);
+    let numbers = || String::from_iter((1..=length).map(|n| format!(":{n}\r\n")));
     match kind {
         0..8 => (array(&["BLPOP", key, "0"]), array(&[key, value])),
         8..10 => (array(&["LPOP", key]).repeat(2), bulk(value) + "$-1\r\n"),

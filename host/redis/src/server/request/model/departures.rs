@@ -68,7 +68,9 @@ fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
         }));
     }
     world.settle(&mut peers);
-    let (pages, is_shared, own) = ([0, 15, 17, 41, 200][world.below(5)], world.below(2) == 0, peers.len());
+    let pages = [0, 15, 17, 41, 200][world.below(5)];
+    let is_shared = world.below(2) == 0;
+    let own = peers.len();
     let mode = if habit == Habit::WantsNoReply { "OFF" } else { "ON" };
     let pipeline = format!(
         "CLIENT REPLY {mode}\n{request}\nSET behind 1\n{}",
@@ -98,7 +100,8 @@ fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
     world.ask("CLIENT UNPAUSE\n");
     world.settle(&mut peers);
     let is_cancelled = habit == Habit::TimesOut || (request.starts_with("BL") && habit != Habit::Stays);
-    let (is_taken, replies) = (world.ask("LLEN q\n") == ":0", String::from_utf8_lossy(&peers[0].received));
+    let is_taken = world.ask("LLEN q\n") == ":0";
+    let replies = String::from_utf8_lossy(&peers[0].received);
     assert_eq!(world.ask("EXISTS behind\n") == ":0", is_cancelled, "{case}");
     // A worker that reads the disk has begun its attempt.
     assert!(

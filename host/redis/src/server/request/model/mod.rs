@@ -65,8 +65,10 @@ impl World {
         let mut server = bench.server;
         server.state.config.clients_bytes_max = LIMIT;
         server.state.resize_pool();
-        let (spawned, work) = (Rc::<RefCell<Vec<_>>>::default(), Rc::<RefCell<Vec<_>>>::default());
-        let (tasks, queue) = (spawned.clone(), work.clone());
+        let spawned = Rc::<RefCell<Vec<_>>>::default();
+        let work = Rc::<RefCell<Vec<_>>>::default();
+        let tasks = spawned.clone();
+        let queue = work.clone();
         let shared = Shared::new(server, SyncHandle::needless(), move |task| tasks.borrow_mut().push(task));
         Scheduler::install(&shared, false, move |work| queue.borrow_mut().push(work));
         Self {
@@ -95,13 +97,14 @@ impl World {
     }
 
     fn connect(&self, request: Vec<u8>, expected: Vec<u8>) -> Peer {
-        let (state, (stream, far)) =
-            (&mut self.shared.server.borrow_mut().state, tokio::io::duplex(SOCKET_BYTES));
+        let state = &mut self.shared.server.borrow_mut().state;
+        let (stream, far) = tokio::io::duplex(SOCKET_BYTES);
         let mut client = Client::new(state.next_client(), String::new(), String::new(), state.common.clone());
         client.user = state.acl.at_start();
         let client = ClientRef::new(client.into());
         state.clients.insert(client.borrow().id, client.clone());
-        let (shared, own) = (self.shared.clone(), client.clone());
+        let shared = self.shared.clone();
+        let own = client.clone();
         match self.lanes.iter().cycle().nth(client.borrow().id as usize) {
             Some(lane) => self.shared.spawn(serve_piped(shared, own, lane.attach(far))),
             None => self.shared.spawn(async move {
@@ -165,13 +168,15 @@ struct Peer {
 impl Peer {
     /// Returns the bytes that it has moved.
     fn step(&mut self) -> usize {
-        let (context, before) = (&mut Context::from_waker(Waker::noop()), self.credit);
+        let context = &mut Context::from_waker(Waker::noop());
+        let before = self.credit;
         let rest = &self.request[self.sent..];
         let next = &rest[..rest.len().min(self.credit)];
         if !next.is_empty()
             && let Poll::Ready(Ok(bytes)) = Pin::new(&mut self.stream).poll_write(context, next)
         {
-            (self.sent, self.credit) = (self.sent + bytes, self.credit - bytes);
+            self.sent += bytes;
+            self.credit -= bytes;
         }
         let mut space = [std::mem::MaybeUninit::uninit(); SOCKET_BYTES];
         let mut buffer = ReadBuf::uninit(&mut space[..self.credit.min(SOCKET_BYTES)]);
@@ -208,7 +213,8 @@ fn array(words: &[&str]) -> String {
 
 /// Draws what client `n` does, and stores the job that it pops.
 fn draw(world: &mut World, n: usize) -> (Peer, Manner) {
-    let (key, kind) = (&n.to_string(), world.below(12));
+    let key = &n.to_string();
+    let kind = world.below(12);
     let value = &format!("{n:04}").repeat((50_000 + world.below(VALUE_BYTES_MAX - 50_000)) / 4);
     let part = &value[..value.len() / 16];
     if kind < 6 {
@@ -251,10 +257,12 @@ fn act(peer: &mut Peer, manner: &mut Manner) {
         Manner::Steady(bytes) => peer.credit = bytes,
         Manner::Impatient(0) if is_held_up => {
             peer.close_sending_side();
-            (peer.expected, *manner) = (format!("-{CANCELLED}\r\n").into(), Manner::Gone);
+            peer.expected = format!("-{CANCELLED}\r\n").into();
+            *manner = Manner::Gone;
         }
         Manner::Impatient(ticks) => {
-            (peer.credit, *manner) = (1 << 20, Manner::Impatient(ticks - u32::from(is_held_up)))
+            peer.credit = 1 << 20;
+            *manner = Manner::Impatient(ticks - u32::from(is_held_up));
         }
         Manner::Stuck | Manner::Gone => {}
     }
@@ -276,7 +284,8 @@ fn run(seed: u64, io_threads: usize) -> Result<(), String> {
     let idle_tasks = world.tasks.len();
     assert_eq!(world.ask(array(&["SET", "page", &"p".repeat(PAGE_BYTES)])), "+OK");
     let (mut peers, mut manners): (Vec<_>, Vec<_>) = (0..CLIENTS).map(|n| draw(world, n)).unzip();
-    let (pool, pause_at) = (world.shared.server.borrow().state.pool.clone(), world.rng.below(20));
+    let pool = world.shared.server.borrow().state.pool.clone();
+    let pause_at = world.rng.below(20);
     for tick in 0.. {
         peers.iter_mut().zip(&mut manners).for_each(|(peer, manner)| act(peer, manner));
         let (request, reply) = match tick.cmp(&pause_at) {
@@ -376,7 +385,8 @@ fn a_slow_upload_above_the_pool_delays_no_other_upload_and_is_not_idle() {
         let set = |bytes| array(&["SET", "key", &"v".repeat(bytes)]);
         let mut peers = [world.connect(set(10 << 20).into(), Vec::new())];
         for tick in 0..10 {
-            let (start, active) = (std::time::Instant::now(), |peer: &Peer| peer.client.borrow().active);
+            let start = std::time::Instant::now();
+            let active = |peer: &Peer| peer.client.borrow().active;
             peers[0].credit = 1 << 20;
             world.settle(&mut peers);
             world.tick(tick);
@@ -389,7 +399,8 @@ fn a_slow_upload_above_the_pool_delays_no_other_upload_and_is_not_idle() {
 #[test]
 fn a_pop_above_half_of_the_limit_is_delivered_with_the_reply_behind_it() {
     without_time(|| {
-        let (world, job) = (&mut World::new(1), "j".repeat(9 << 20));
+        let world = &mut World::new(1);
+        let job = "j".repeat(9 << 20);
         assert_eq!(world.ask(array(&["RPUSH", "jobs", &job])), ":1");
         assert!(world.ask("MULTI\nLPOP jobs\nUNWATCH\nEXEC\n").ends_with(&format!("{job}\r\n+OK")));
     });
@@ -398,7 +409,8 @@ fn a_pop_above_half_of_the_limit_is_delivered_with_the_reply_behind_it() {
 #[test]
 fn a_woken_pop_that_waits_for_memory_lets_others_push_and_can_be_unblocked() {
     without_time(|| {
-        let (world, job) = (&mut World::new(1), "j".repeat(5 << 20));
+        let world = &mut World::new(1);
+        let job = "j".repeat(5 << 20);
         world.ask(array(&["SET", "file", &job]));
         let mut peers = Vec::from(
             ["GET file\n", "BRPOP q 0\n", "BRPOP q 0\n"].map(|line| world.connect(line.into(), Vec::new())),
@@ -445,7 +457,8 @@ fn a_reader_without_progress_for_ten_seconds_keeps_a_pop_and_loses_a_read_that_o
     let pops = ["LPOP jobs", "BLPOP jobs 0", "MULTI\nCLIENT GETNAME\nLPOP jobs\nEXEC", script];
     for request in pops.into_iter().chain(["GET file"]) {
         without_time(|| {
-            let (world, job) = (&mut World::new(1), "j".repeat(5 << 20));
+            let world = &mut World::new(1);
+            let job = "j".repeat(5 << 20);
             world.ask(array(&["SET", "file", &job]));
             world.ask(array(&["RPUSH", "jobs", &job]));
             let mut peers =
@@ -467,11 +480,13 @@ fn a_reader_without_progress_for_ten_seconds_keeps_a_pop_and_loses_a_read_that_o
 #[test]
 fn after_a_stall_the_write_of_a_closed_connection_runs_before_that_of_an_open_one() {
     without_time(|| {
-        let (world, now) = (&mut World::new(1), std::time::Instant::now());
+        let world = &mut World::new(1);
+        let now = std::time::Instant::now();
         let peers = [(); 2].map(|()| world.connect(Vec::new(), Vec::new()));
         peers[1].client.borrow_mut().note_end_of_input();
         let mut links = peers.each_ref().map(|peer| Connection::new(&world.shared, &peer.client));
-        (links[0].input, links[1].input) = ("SET k new\n".into(), "SET k old\n".into());
+        links[0].input = "SET k new\n".into();
+        links[1].input = "SET k old\n".into();
         for (end, has_more) in
             [(now + std::time::Duration::from_secs(3600), [true, false]), (now, [false; 2])]
         {
@@ -487,7 +502,8 @@ fn after_a_stall_the_write_of_a_closed_connection_runs_before_that_of_an_open_on
 fn the_last_replies_on_an_io_thread_reach_a_slow_reader_unless_it_is_killed() {
     for is_killed in [false, true] {
         without_time(|| {
-            let (world, value) = (&mut World::new(1).with_io_threads(1), "v".repeat(25_000));
+            let world = &mut World::new(1).with_io_threads(1);
+            let value = "v".repeat(25_000);
             world.ask(array(&["SET", "k", &value]));
             let mut peers = [world.connect(Vec::new(), Vec::new())];
             // The third reply counts as sent, but does not fit the socket.
@@ -515,7 +531,8 @@ fn the_last_replies_on_an_io_thread_reach_a_slow_reader_unless_it_is_killed() {
 #[cfg(unix)]
 #[tokio::test]
 async fn a_push_that_overtakes_the_close_of_a_waiter_on_an_io_thread_keeps_its_element() {
-    let (mut bench, (near, far)) = (Bench::new(), tokio::net::UnixStream::pair().expect("a socket pair"));
+    let mut bench = Bench::new();
+    let (near, far) = tokio::net::UnixStream::pair().expect("a socket pair");
     let waiter = bench.connect();
     waiter.borrow_mut().request =
         super::RequestState { socket: Some(near.into()), is_piped: true, ..Default::default() };
@@ -526,7 +543,8 @@ async fn a_push_that_overtakes_the_close_of_a_waiter_on_an_io_thread_keeps_its_e
 
 #[test]
 fn the_head_start_after_a_stall_waits_for_input_that_an_io_thread_holds() {
-    let (mut bench, end) = (Bench::new(), std::time::Instant::now());
+    let mut bench = Bench::new();
+    let end = std::time::Instant::now();
     bench.client.borrow_mut().note_end_of_input();
     bench.client.borrow_mut().request.is_piped = true;
     bench.server.state.watch.stall = Stall::Draining(end);

@@ -98,7 +98,8 @@ impl Report {
 
     /// The line of `nokv cluster status`; `None` if the version is unknown.
     fn version_text(&self) -> Option<String> {
-        let (version, ids) = (self.0.cluster_version?, self.0.version_held_back_by());
+        let version = self.0.cluster_version?;
+        let ids = self.0.version_held_back_by();
         if ids.is_empty() {
             return Some(format!("cluster version {version}"));
         }

@@ -150,7 +150,8 @@ impl View {
     }
 
     async fn survey_with_vars(&self, is_enough: impl Fn(&Survey) -> bool + Send) -> Arc<Report> {
-        let (report, mut asked) = (self.survey(is_enough).await, Vec::new());
+        let report = self.survey(is_enough).await;
+        let mut asked = Vec::new();
         for member in (self.members)() {
             let store = member["id"].as_u64().and_then(|id| report.0.store(id)).filter(|store| store.is_up());
             asked.extend(
@@ -208,7 +209,8 @@ impl View {
         };
         let vars = self.vars.lock().get(&id).cloned();
         let mut shown = members.iter().find(|member| member["id"] == id).cloned().unwrap_or_default();
-        (shown["id"], shown["addr"]) = (id.into(), store.info.address.clone().into());
+        shown["id"] = id.into();
+        shown["addr"] = store.info.address.clone().into();
         shown["is_up"] = store.is_up().into();
         shown["why_down"] = store.why_down.clone().into();
         shown["state"] = state(store).into();
@@ -223,7 +225,8 @@ impl View {
 
     /// Returns the nodes and regions as JSON for the web page.
     pub(crate) fn to_json(&self) -> Json {
-        let (report, members) = (self.report(), (self.members)());
+        let report = self.report();
+        let members = (self.members)();
         let survey = &report.0;
         json!({
             "regions": survey.regions.iter().map(region_json).collect::<Vec<_>>(),

@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn concurrent_callers_share_a_run_and_later_ones_get_a_new_one() {
-        let (shared, runs) = (Shared::default(), Cell::new(0));
+        let shared = Shared::default();
+        let runs = Cell::new(0);
         let job = async || {
             // Every caller starts before the run ends, even if the timer is due at its first poll.
             tokio::task::yield_now().await;
