@@ -64,7 +64,7 @@ impl HostSignals {
     /// Logs that writers wait for background work, at most as often as a failure.
     pub(crate) fn note_throttle(&self, now_ns: u64) {
         if self.should_log_failure("throttle", now_ns) {
-            tracing::info!("writes are throttled until flushes and compactions catch up");
+            tracing::info!("writes are throttled until flushes, compactions or garbage collection catch up");
         }
     }
 

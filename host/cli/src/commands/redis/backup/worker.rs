@@ -113,7 +113,7 @@ impl Worker {
         let Settings { address, given_address, .. } = &self.settings;
         let writer = self.claim.last_writer().unwrap_or("another server").escape_debug();
         let request = format!(
-            "to back up this server there, stop that one and run CONFIG SET nokv-backup {given_address}"
+            "unless that one is the master or the production server, stop it and run CONFIG SET nokv-backup {given_address}"
         );
         match wait {
             Wait::ForPromotion | Wait::ForData => None,
