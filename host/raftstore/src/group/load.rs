@@ -35,8 +35,8 @@ pub struct Load {
     right: u64,
     /// The candidate split key separates keys that a coprocessor unit uses together, or gains nothing.
     is_ruled_out: bool,
-    /// The store is saturated, and most of its commands are this region's.
-    saturates_store: bool,
+    /// The store is saturated, and most of its commands are this region's. `None` if only requests count.
+    saturates_store: Option<bool>,
     split_key: Option<Bytes>,
     /// The longest prefix that the candidate shares with a key to its left. One more byte divides the load alike.
     shared_bytes: usize,
@@ -126,10 +126,10 @@ impl Load {
         self.all
     }
 
-    /// Records that `store_commands` have saturated the store in this window. The rate of requests does not show that, because
+    /// Records whether `store_commands` have saturated the store in this window. The rate of requests does not show that, because
     /// gateways send fewer and larger ones as the leader gets busier.
-    pub(crate) const fn note_saturation(&mut self, store_commands: u64) {
-        self.saturates_store = 3 * self.all > 2 * store_commands;
+    pub(crate) const fn note_saturation(&mut self, is_saturated: bool, store_commands: u64) {
+        self.saturates_store = Some(is_saturated && 3 * self.all > 2 * store_commands);
     }
 
     /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables load-based
@@ -138,7 +138,11 @@ impl Load {
         let window_ms = now_ms.saturating_sub(self.since_ms).max(1);
         let rate = self.requests * 1000 / window_ms;
         let commands_per_second = self.all * 1000 / window_ms;
-        let is_costly = self.saturates_store && COSTLY_COMMANDS_PER_SECOND.contains(&commands_per_second);
+        let is_costly =
+            self.saturates_store == Some(true) && COSTLY_COMMANDS_PER_SECOND.contains(&commands_per_second);
+        // The halves of such a split get few requests too. They may merge only once their stores have capacity.
+        let may_be_costly = self.saturates_store.is_some()
+            && commands_per_second * LOW_LOAD_DIVISOR >= COSTLY_COMMANDS_PER_SECOND.start;
         let is_overloaded = limit > 0 && (rate >= limit || is_costly);
         let is_good = is_overloaded && !self.is_ruled_out && self.left.min(self.right) * 4 >= self.all;
         *self = Self {
@@ -151,7 +155,7 @@ impl Load {
             } else {
                 0
             },
-            is_busy: limit > 0 && rate * LOW_LOAD_DIVISOR >= limit,
+            is_busy: limit > 0 && (rate * LOW_LOAD_DIVISOR >= limit || may_be_costly),
             commands_per_second,
             ..Self::default()
         };
@@ -240,8 +244,9 @@ mod tests {
             let mut load = Load::default();
             for second in 1..=u64::from(WINDOWS) {
                 load.count_units(&[([7_u8], [7]), ([3], [3])].repeat(commands / 2));
-                load.note_saturation(store_commands);
+                load.note_saturation(true, store_commands);
                 load.end_window(second * 1000, 3000);
+                assert_eq!(load.is_busy(), commands > 10);
             }
             !load.split_key().is_empty()
         };

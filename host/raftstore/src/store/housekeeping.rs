@@ -156,8 +156,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if is_automatic {
                 group.load().require_gain(self.utilization.is_saturated());
                 // A split helps only if another store can lead one half.
-                if self.utilization.is_known_saturated() && group.region().peers.len() > 1 {
-                    group.load().note_saturation(store_commands);
+                if self.utilization.is_measured() && group.region().peers.len() > 1 {
+                    group.load().note_saturation(self.utilization.is_saturated(), store_commands);
                 }
             }
             group.load().end_window(now_ms, self.options.split_load);

@@ -39,8 +39,8 @@ impl Utilization {
         !self.is_below(SATURATED_PERCENT)
     }
 
-    pub fn is_known_saturated(&self) -> bool {
-        self.percent.is_some() && self.is_saturated()
+    pub const fn is_measured(&self) -> bool {
+        self.percent.is_some()
     }
 
     /// Updates the busy state. Call it for each heartbeat.
@@ -48,7 +48,7 @@ impl Utilization {
         let (changes, after_ms) = if self.is_busy {
             (self.is_below(CALM_PERCENT), CALM_MS)
         } else {
-            (self.is_known_saturated(), SATURATED_MS)
+            (self.is_measured() && self.is_saturated(), SATURATED_MS)
         };
         self.changing_ms = changes.then_some(self.changing_ms.unwrap_or(now_ms));
         self.is_busy ^= self.changing_ms.take_if(|since_ms| *since_ms + after_ms <= now_ms).is_some();
