@@ -53,6 +53,7 @@ impl Reader<'_> {
         self.files.push(name);
         self.text(&bytes);
         self.files.pop();
+        super::rewrite::note_inherited(self.config);
         Ok(())
     }
 }

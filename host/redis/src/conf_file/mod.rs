@@ -89,6 +89,9 @@ pub fn load(path: &Path, config: &mut Config) -> Result<(), ConfError> {
 /// [`ConfError`].
 pub fn load_first(path: &Path, config: &mut Config) -> Result<(), ConfError> {
     let bytes = read_bounded(path, 0).map_err(ConfError::whole)?;
+    if config.file.is_some() {
+        rewrite::note_inherited(config);
+    }
     config.file = Some(std::path::absolute(path).map_err(ConfError::whole)?);
     let mut reader = Reader::new(config)?;
     reader.files.push(fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()));

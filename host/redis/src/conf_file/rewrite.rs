@@ -11,10 +11,30 @@ use crate::rdb::save::sync_dir;
 use crate::settings;
 use nokv_db::text;
 
+/// The key in [`Config::noted`] of the settings that a file other than the rewritten one may set.
+const INHERITED: &str = "inherited settings";
+
+/// Call it after reading a file that is not rewritten. Its settings must be overridden even when they return to their defaults:
+/// otherwise a promoted replica would follow its old master after a restart.
+pub(super) fn note_inherited(config: &mut Config) {
+    let default = Config::default();
+    let changed = settings::all().filter(|setting| setting.get(config) != setting.get(&default));
+    let names: Vec<&str> = changed.map(|setting| setting.name).collect();
+    config.noted.insert(INHERITED, names.join(" "));
+}
+
+fn is_inherited(config: &Config, name: &str) -> bool {
+    config.noted.get(INHERITED).is_some_and(|names| names.split(' ').any(|other| other == name))
+}
+
 /// Returns `text` updated with `config` and `users`. Each user is the argument list of a `user` line.
 pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8> {
     let default = Config::default();
-    let line_of = |setting: &settings::Setting| setting_line(setting, config);
+    let line_of = |setting: &settings::Setting| {
+        // A `save` line adds to the earlier ones.
+        let reset = if setting.name == "save" && is_inherited(config, "save") { "save \"\"\n" } else { "" };
+        format!("{reset}{}", setting_line(setting, config))
+    };
     // Decode as the parser does: strip the BOM and convert UTF-16 to UTF-8.
     let text = text::settings(text).unwrap_or(text.into());
     let mut out = Vec::new();
@@ -36,7 +56,11 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
     }
     let more = settings::all()
         .filter(|s| !written.contains(&s.name) && s.name != "dir")
-        .filter(|s| config.is_chosen(s.name).unwrap_or_else(|| s.get(config) != s.get(&default)))
+        .filter(|s| {
+            config
+                .is_chosen(s.name)
+                .unwrap_or_else(|| is_inherited(config, s.name) || s.get(config) != s.get(&default))
+        })
         .map(line_of);
     let users = users.iter().map(|words| {
         let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();

@@ -305,3 +305,23 @@ fn reading_is_bounded() {
     let endless = load(Path::new("/dev/zero"), &mut Config::default()).expect_err("no end");
     assert_eq!(endless.what, "the configuration is larger than 16 MiB");
 }
+
+#[test]
+fn a_rewrite_overrides_other_files_also_with_a_default() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let first = dir.path().join("first.conf");
+    let last = dir.path().join("last.conf");
+    fs::write(&first, "replicaof old 6379\nmaxmemory 1gb\nsave 60 1\n").expect("a file");
+    let values = |config: &Config| Vec::from_iter(settings::all().map(|setting| setting.get(config)));
+    for (files, text) in [(vec![&first, &last], ""), (vec![&last], "include first.conf\n")] {
+        let start = |text: &[u8]| {
+            fs::write(&last, text).expect("a file");
+            let mut config = Config::default();
+            files.iter().for_each(|file| load(file, &mut config).expect("settings"));
+            config
+        };
+        let mut config = start(text.as_bytes());
+        read("replicaof no one\nmaxmemory 0", &mut config).expect("settings");
+        assert_eq!(values(&start(&rewritten(text.as_bytes(), &config, &[]))), values(&config));
+    }
+}

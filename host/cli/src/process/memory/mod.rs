@@ -315,7 +315,7 @@ impl Shares {
             config.clients_bytes_max = nokv_redis::Config::default().clients_bytes_max;
         }
         match self.budget {
-            // The user's limit does not lift the budget. A low one leaves a request about what a derived one would.
+            // Only an explicit "no limit" lifts the budget. A low limit leaves a request about what a derived one would.
             Budget::Given(bytes) | Budget::Cgroup(bytes) if half > 0 => {
                 half.max(usize::try_from(bytes / 5).unwrap_or(usize::MAX))
             }
