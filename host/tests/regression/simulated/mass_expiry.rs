@@ -101,21 +101,21 @@ fn expiry_keeps_up_with_writers_although_each_round_trip_is_slow() {
     let cluster = lab.cluster.clone();
     lab.wait(async move { cluster.allow_attached().await }).expect("the cluster version");
     let (process, redis) = lab.gateway();
-    let writers = Vec::from_iter((0..8).map(|_| lab.connect()));
-    process.set_lag(150);
-    // The writers add 1,600 keys a second, and a round trip for each 256 keys would not delete that many.
+    let writers = Vec::from_iter((0..20).map(|_| lab.connect()));
+    process.set_lag(500);
+    // The writers add 1,000 keys a second. A round trip for each 256 keys would delete half as many.
+    let mut pipelines = Vec::new();
     for round in 0..20 {
         for (number, writer) in writers.iter().enumerate() {
             let prefix = ["a", "b", "c", "d"][number % 4];
-            drop(lab.start(
-                writer,
-                &Vec::from_iter((0..200).map(|n| format!("SET {prefix}{number}:{round}:{n} 1 PX 500"))),
-            ));
+            let commands =
+                Vec::from_iter((0..50).map(|n| format!("SET {prefix}{number}:{round}:{n} 1 PX 500")));
+            pipelines.push(lab.start(writer, &commands));
         }
         lab.clients.run(1000);
     }
-    let info = lab.ask(&redis, "INFO stats").expect("a reply");
-    let expired =
-        info.word().lines().find_map(|line| line.strip_prefix("expired_keys:")?.parse::<u64>().ok());
-    assert!(expired >= Some(24_000), "{expired:?} of 32000");
+    let answers = pipelines.iter_mut().filter_map(|pipeline| pipeline.try_recv().ok());
+    let written = answers.flat_map(|(answers, _)| answers).filter(Result::is_ok).count();
+    let stored = lab.number(&redis, "DBSIZE");
+    assert!(written >= 18_000 && stored < 6000, "{stored} of {written} keys are stored");
 }

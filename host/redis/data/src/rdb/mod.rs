@@ -50,7 +50,7 @@ pub use writer::{Writer, payload};
 
 use crc::crc64;
 
-/// The newest supported RDB version, that of Redis 8.8.
+/// The newest supported RDB version, that of Redis 8.10.
 pub const VERSION_MAX: u16 = 15;
 /// The version of Valkey 9, which is read too.
 pub const VERSION_VALKEY: u16 = 80;

@@ -122,7 +122,7 @@ fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
 fn the_footer_is_checked() {
     let good = payload(b"\x00\x01a", 11);
     assert_eq!(body(&good), Some(redis(b"\x00\x01a")));
-    let dialects = [14, 15, 79, 80, 81].map(|version| body(&payload(b"", version)).map(|body| body.dialect));
+    let dialects = [15, 16, 79, 80, 81].map(|version| body(&payload(b"", version)).map(|body| body.dialect));
     assert_eq!(dialects, [Some(Dialect::Redis), None, None, Some(Dialect::Valkey), None]);
     for at in 0..good.len() {
         let mut bad = good.clone();

@@ -81,12 +81,12 @@ fn the_backlog_leaves_a_disk_that_is_short() {
 fn a_damaged_backlog_causes_a_full_sync() {
     let damage = |master: &mut Node| {
         await_files(master);
-        let dir = master.dir.path().join(&master.files()[0]);
+        let dir = master.dir.path().join(&master.files()[0]).join("log");
         let segments = || {
             let paths = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
             Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|it| it == "wal")))
         };
-        until("the first segment is full", || segments().len() > 1);
+        until("the first segment is full", || dir.exists() && segments().len() > 1);
         let first = segments().into_iter().min().unwrap();
         let mut bytes = std::fs::read(&first).unwrap();
         bytes[500_000] ^= 1;
