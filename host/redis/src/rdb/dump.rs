@@ -32,7 +32,7 @@ pub struct Source {
     pub stream_db: Option<u8>,
     /// The kind of server that must be able to load the file, which decides the RDB dialect.
     pub target: Target,
-    /// Expired keys are written too. Other replicas still have them, so whoever is promoted must send their deletion.
+    /// Expired keys are written too. Other replicas still have them, so a promoted replica must send their deletion.
     pub(crate) is_for_replica: bool,
     view: Box<dyn View>,
     pub(crate) backend: Arc<dyn Backend>,

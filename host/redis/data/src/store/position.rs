@@ -1,5 +1,5 @@
 //! The stored replication position of a single server. It claims that the data is exactly that of a replication stream at
-//! an offset, so whoever changes the data in another way deletes it first.
+//! an offset, so any other writer of the data deletes it first.
 
 use std::sync::Arc;
 
