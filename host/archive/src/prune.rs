@@ -7,7 +7,7 @@
 //! | b. remove the bases before it; sync the directory | files that no base needs, which the next prune removes |
 //! | c. remove the changes before it, and the pieces that no base has | fewer of those |
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use nokv_core::vfs::{Vfs, join};
 use nokv_db::{Error, Result};
@@ -41,8 +41,38 @@ enum Stage {
     Bases,
     Sync,
     Changes { shards: Vec<u64> },
-    Pieces { next_base: usize, needed: HashSet<String> },
+    Pieces,
     Done,
+}
+
+/// Which bases need which pieces. A base never changes, so successive prunes download each one once.
+#[derive(Default)]
+pub(crate) struct PieceUsers {
+    read: BTreeSet<BaseName>,
+    /// The last of those bases that names each piece.
+    last_user: HashMap<String, BaseName>,
+}
+
+impl PieceUsers {
+    /// `kept` is sorted, and not empty.
+    fn keep_only(&mut self, kept: &[BaseName]) {
+        self.read.retain(|base| *base >= kept[0]);
+        self.last_user.retain(|_, base| *base >= kept[0]);
+        // If a later base has gone, it is unknown whether an earlier one needs its pieces.
+        if self.read.iter().any(|base| kept.binary_search(base).is_err()) {
+            *self = Self::default();
+        }
+    }
+
+    fn add(&mut self, archive: &Archive<impl Vfs>, name: BaseName) -> Result<()> {
+        let (base, _) = archive.read_base(name)?;
+        for piece in base.pieces() {
+            let last = self.last_user.entry(piece.clone()).or_insert(name);
+            *last = name.max(*last);
+        }
+        self.read.insert(name);
+        Ok(())
+    }
 }
 
 impl Prune {
@@ -81,7 +111,7 @@ impl Prune {
     }
 
     /// Returns whether more steps follow. After an error, start a new prune.
-    pub(crate) fn step(&mut self, archive: &Archive<impl Vfs>) -> Result<bool> {
+    pub(crate) fn step(&mut self, archive: &Archive<impl Vfs>, users: &mut PieceUsers) -> Result<bool> {
         if !self.doomed.is_empty() {
             let paths = self.doomed.split_off(self.doomed.len().saturating_sub(REMOVALS));
             return at_once(&paths, |path| remove(&archive.fs, path)).map(|()| true);
@@ -119,26 +149,24 @@ impl Prune {
                     })?;
                     Stage::Changes { shards }
                 }
-                None => Stage::Pieces { next_base: self.kept, needed: HashSet::new() },
+                None => {
+                    users.keep_only(&self.bases[self.kept..]);
+                    Stage::Pieces
+                }
             },
-            Stage::Pieces { next_base, mut needed } if next_base < self.bases.len() => {
-                // A damaged base fails the prune: a good copy of it would need its pieces.
-                needed.extend(
-                    archive
-                        .read_base(self.bases[next_base])?
-                        .0
-                        .files
-                        .into_iter()
-                        .flat_map(|file| file.pieces),
-                );
-                Stage::Pieces { next_base: next_base + 1, needed }
-            }
-            Stage::Pieces { needed, .. } => {
-                self.doom(archive, &archive.pieces_dir(), |name| {
-                    is_piece_name(name).then(|| !needed.contains(name))
-                })?;
-                Stage::Done
-            }
+            Stage::Pieces => match self.bases[self.kept..].iter().find(|base| !users.read.contains(base)) {
+                Some(unread) => {
+                    // A damaged base fails the prune: a good copy of it would need its pieces.
+                    users.add(archive, *unread)?;
+                    Stage::Pieces
+                }
+                None => {
+                    self.doom(archive, &archive.pieces_dir(), |name| {
+                        is_piece_name(name).then(|| !users.last_user.contains_key(name))
+                    })?;
+                    Stage::Done
+                }
+            },
             Stage::Done => return Ok(false),
         };
         Ok(true)
@@ -200,7 +228,8 @@ impl<D: Vfs> Archive<D> {
     /// What a prune would remove at the time `now_ms`.
     pub fn prunable(&self, now_ms: u64, retention_ms: u64) -> Result<Pruned> {
         let mut prune = Prune::new(self, now_ms, retention_ms, true)?;
-        while prune.step(self)? {}
+        let mut users = PieceUsers::default();
+        while prune.step(self, &mut users)? {}
         Ok(prune.pruned)
     }
 }

@@ -314,6 +314,7 @@ impl Model {
             [requests, bases, rounds, ticks, written, uploaded, downloaded]
                 .map(|count| count.load(Ordering::Relaxed));
         let (piece, costs) = (16 << 10, &self.costs);
+        println!("{costs:?}");
 
         assert!(uploaded <= 4 * written + 500 * ticks + piece * bases, "{costs:?}");
         assert!(downloaded <= 2 * piece * (bases + rounds), "{costs:?}");

@@ -8,8 +8,6 @@
 //!
 //! So the database knows every file that its log can have produced. Any other one is of a copy, and ends the history.
 
-use std::hash::{BuildHasher, RandomState};
-
 use nokv_core::engine::backup_notes::RETAINED_BYTES;
 use nokv_core::vfs::join;
 use nokv_db::{Db, Kind, Result, Seq, Vfs, WriteBatch};
@@ -100,8 +98,16 @@ fn kept_values(ops: &WriteBatch) -> Vec<u64> {
     bits
 }
 
+#[cfg(not(test))]
 pub(super) fn random() -> u64 {
-    RandomState::new().hash_one(0)
+    std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0)
+}
+
+/// The ids order files, so a seeded test needs the same ones in each run.
+#[cfg(test)]
+pub(super) fn random() -> u64 {
+    thread_local!(static DRAWS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
+    nokv_core::splitmix::nth(1, DRAWS.replace(DRAWS.get() + 1))
 }
 
 pub(super) fn read_log<V: Vfs>(db: &Db<V>, since: u64, until: u64) -> Result<WriteBatch> {

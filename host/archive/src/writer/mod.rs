@@ -11,6 +11,7 @@ use nokv_db::{Db, Error, Result, Vfs};
 
 pub use self::claim::{Claim, Outcome, Standing};
 use self::history::{History, random};
+use self::oldest::OldestBase;
 use self::records::DESTINATION_FILE;
 pub use self::records::Destination;
 pub use self::rule::Wait;
@@ -25,11 +26,12 @@ use crate::Progress;
 use crate::files::is_damage;
 use crate::format::{Archive, BaseName};
 use crate::plan::Pruned;
-use crate::prune::Prune;
+use crate::prune::{PieceUsers, Prune};
 
 mod claim;
 mod history;
 mod holder;
+mod oldest;
 mod records;
 mod rule;
 mod steps;
@@ -105,9 +107,9 @@ pub struct Writer<D: Vfs, V: Vfs> {
     /// `None` until a base has had the chance to take up the pieces of an interrupted one.
     pruned_ms: Option<u64>,
     pruned: Result<Pruned>,
+    piece_users: PieceUsers,
     restorable_ms: Option<u64>,
-    /// The first base that had all its pieces at the last check.
-    oldest: Option<BaseName>,
+    oldest: OldestBase,
     /// The uploads of changes since the end of the history was last listed.
     unchecked_uploads: u64,
 }
@@ -165,7 +167,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             history,
             job: None,
             steps: 0,
-            oldest: None,
+            oldest: OldestBase::default(),
             unchecked_uploads: 0,
             known: None,
             recorded_ms: 0,
@@ -175,6 +177,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             base_bytes: 0,
             covered_bytes: 0,
             pruned_ms: None,
+            piece_users: PieceUsers::default(),
             pruned: Ok(Pruned::default()),
         })
     }
@@ -186,7 +189,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     /// The first such time.
     pub fn oldest_ms(&self) -> Option<u64> {
-        self.oldest.map(|base| base.unix_ms)
+        self.oldest.name().map(|base| base.unix_ms)
     }
 
     /// Whether a restore of the latest moment gets the changes that are being stored.
@@ -384,21 +387,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             bytes if self.job.is_none() => self.base_bytes = bytes?,
             bytes => drop(bytes?),
         }
-        self.oldest = self.first_whole_base(&bases)?;
-        Ok(())
-    }
-
-    fn first_whole_base(&self, bases: &[BaseName]) -> Result<Option<BaseName>> {
-        for base in bases.iter().copied().filter(|base| Some(*base) >= self.oldest) {
-            if Some(base) == self.base() {
-                return Ok(Some(base));
-            }
-            match self.target.archive.read_whole_base(base) {
-                Err(error) if is_damage(&error) => {}
-                read => return read.map(|_| Some(base)),
-            }
-        }
-        Ok(None)
+        let newest = self.base();
+        self.oldest.check(&self.target.archive, &bases, newest)
     }
 
     fn fail_base(&mut self, error: Error) -> Error {
@@ -514,10 +504,10 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
                     stepped?;
                 }
             },
-            Some(Job::Prune(mut prune)) => match prune.step(&self.target.archive) {
+            Some(Job::Prune(mut prune)) => match prune.step(&self.target.archive, &mut self.piece_users) {
                 Ok(true) => self.job = Some(Job::Prune(prune)),
                 ended => {
-                    self.oldest = self.oldest.max(prune.first_kept());
+                    self.oldest.advance_to(prune.first_kept());
                     // The next base replaces the damaged pieces that it shares.
                     self.known.take_if(|_| {
                         prune.damage.as_ref().is_some_and(|error| !is_missing(error)) && self.pruned.is_ok()
