@@ -73,3 +73,4 @@ mod settings;
 pub mod snapshot;
 pub mod store;
 mod tombstones;
+mod work;

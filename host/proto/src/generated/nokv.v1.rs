@@ -471,6 +471,12 @@ pub struct RegionReport {
     /// The recent load. Earlier releases report none.
     #[prost(uint32, tag = "200")]
     pub commands_per_second: u32,
+    /// The work that only the leader does, in small reads per second. Releases up to 0.6 report none.
+    #[prost(uint32, optional, tag = "210")]
+    pub serving_work: ::core::option::Option<u32>,
+    /// The work that each replica does, in the same unit.
+    #[prost(uint32, tag = "211")]
+    pub applying_work: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LostPeer {

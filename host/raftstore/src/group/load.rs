@@ -1,4 +1,4 @@
-//! Load-based splitting: measures a region's request rate and looks for a key that divides the load.
+//! Load-based splitting: measures a region's requests and [`Work`], and looks for a key that divides the load.
 //!
 //! The candidate split key is taken from a recent command. It must divide the commands in several consecutive windows.
 //! So a single hot key, a sequential load, and commands that span the candidate cause no split.
@@ -9,6 +9,8 @@
 
 use nokv_proto::{Bytes, attached};
 
+use crate::work::{COMMAND, Work};
+
 /// Number of consecutive windows in which a candidate split key must divide the load.
 const WINDOWS: u32 = 10;
 /// A candidate that has divided the load for this many windows, and that nothing has spanned, overrides an affinity.
@@ -18,9 +20,11 @@ const UNSPANNED_WINDOWS: u32 = 600;
 const LOW_LOAD_DIVISOR: u64 = 8;
 /// A command that spans a boundary costs about five times as much, so a split gains only if at most one in so many does.
 const SPANNING_DIVISOR: u64 = 16;
-/// A region that saturates its leader splits at these rates of commands, however few requests carry them. Fewer commands do not
-/// explain the saturation. More come in pipelines, which a boundary would turn into transactions.
-const COSTLY_COMMANDS_PER_SECOND: std::ops::Range<u64> = 100..40_000;
+/// A region that saturates its leader splits from this work per second on, however few requests carry it. Less does not
+/// explain the saturation.
+const SATURATING_WORK_MIN: u64 = 100 * COMMAND;
+/// So many commands in few requests come in pipelines, which a boundary would turn into transactions.
+const PIPELINED_COMMANDS_PER_SECOND: u64 = 40_000;
 
 /// Load statistics of one region.
 #[derive(Debug, Default)]
@@ -35,7 +39,7 @@ pub struct Load {
     right: u64,
     /// The candidate split key separates keys that a coprocessor unit uses together, or gains nothing.
     is_ruled_out: bool,
-    /// The store is saturated, and most of its commands are this region's. `None` if only requests count.
+    /// The store is saturated, and most of its work is this region's. `None` if only requests count.
     saturates_store: Option<bool>,
     split_key: Option<Bytes>,
     /// The longest prefix that the candidate shares with a key to its left. One more byte divides the load alike.
@@ -45,6 +49,9 @@ pub struct Load {
     is_busy: bool,
     /// Commands and coprocessor units per second in the last complete window.
     commands_per_second: u64,
+    /// The work of the current window, and its rate in the last complete one.
+    pub(crate) work: Work,
+    pub(super) work_per_second: Work,
 }
 
 fn shared_if_left(key: &[u8], split_key: &[u8]) -> usize {
@@ -63,6 +70,7 @@ impl Load {
             &self.split_key.get_or_insert_with(|| Bytes::copy_from_slice(attached::owner(first)))[..];
         self.requests += 1;
         self.all += 1;
+        self.work.serving += COMMAND;
         let is_left = first < split_key;
         self.shared_bytes = self.shared_bytes.max(shared_if_left(first, split_key));
         let mut keys =
@@ -82,6 +90,7 @@ impl Load {
             let prefix = &lowest[..lowest.iter().zip(highest).take_while(|(a, b)| a == b).count()];
             let split_key = &self.split_key.get_or_insert_with(|| Bytes::copy_from_slice(prefix))[..];
             self.all += 1;
+            self.work.serving += COMMAND;
             if prefix >= split_key {
                 self.right += 1;
             } else if lowest != highest && split_key.starts_with(prefix) {
@@ -121,15 +130,10 @@ impl Load {
         self.is_ruled_out |= !is_saturated || spanning * SPANNING_DIVISOR > self.all;
     }
 
-    /// The commands of the current window.
-    pub(crate) const fn commands(&self) -> u64 {
-        self.all
-    }
-
-    /// Records whether `store_commands` have saturated the store in this window. The rate of requests does not show that, because
+    /// Records whether `store_work` has saturated the store in this window. The rate of requests does not show that, because
     /// gateways send fewer and larger ones as the leader gets busier.
-    pub(crate) const fn note_saturation(&mut self, is_saturated: bool, store_commands: u64) {
-        self.saturates_store = Some(is_saturated && 3 * self.all > 2 * store_commands);
+    pub(crate) const fn note_saturation(&mut self, is_saturated: bool, store_work: u64) {
+        self.saturates_store = Some(is_saturated && 3 * self.work.total() > 2 * store_work);
     }
 
     /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables load-based
@@ -138,16 +142,18 @@ impl Load {
         let window_ms = now_ms.saturating_sub(self.since_ms).max(1);
         let rate = self.requests * 1000 / window_ms;
         let commands_per_second = self.all * 1000 / window_ms;
-        let is_costly =
-            self.saturates_store == Some(true) && COSTLY_COMMANDS_PER_SECOND.contains(&commands_per_second);
+        let work_per_second = self.work.per_second(window_ms);
+        let is_costly = self.saturates_store == Some(true)
+            && work_per_second.total() >= SATURATING_WORK_MIN
+            && commands_per_second < PIPELINED_COMMANDS_PER_SECOND;
         // The halves of such a split get few requests too. They may merge only once their stores have capacity.
         let may_be_costly = self.saturates_store.is_some()
-            && commands_per_second * LOW_LOAD_DIVISOR >= COSTLY_COMMANDS_PER_SECOND.start;
+            && work_per_second.total() * LOW_LOAD_DIVISOR >= SATURATING_WORK_MIN;
         let is_overloaded = limit > 0 && (rate >= limit || is_costly);
         let is_good = is_overloaded && !self.is_ruled_out && self.left.min(self.right) * 4 >= self.all;
         *self = Self {
             since_ms: now_ms,
-            split_key: self.split_key.take().filter(|_| is_good),
+            split_key: if is_good { self.split_key.take() } else { None },
             shared_bytes: if is_good { self.shared_bytes } else { 0 },
             good_windows: if is_good { self.good_windows.saturating_add(1) } else { 0 },
             unspanned_windows: if is_good && self.left + self.right == self.all {
@@ -157,13 +163,17 @@ impl Load {
             },
             is_busy: limit > 0 && (rate * LOW_LOAD_DIVISOR >= limit || may_be_costly),
             commands_per_second,
+            work_per_second,
             ..Self::default()
         };
     }
 
     /// The key at which the region should be split. Empty if no split is needed.
     pub fn split_key(&self) -> Bytes {
-        let key = self.split_key.clone().filter(|_| self.good_windows >= WINDOWS).unwrap_or_default();
+        if self.good_windows < WINDOWS {
+            return Bytes::new();
+        }
+        let key = self.split_key.clone().unwrap_or_default();
         key.slice(..key.len().min(self.shared_bytes + 1))
     }
 
@@ -244,7 +254,7 @@ mod tests {
             let mut load = Load::default();
             for second in 1..=u64::from(WINDOWS) {
                 load.count_units(&[([7_u8], [7]), ([3], [3])].repeat(commands / 2));
-                load.note_saturation(true, store_commands);
+                load.note_saturation(true, store_commands * COMMAND);
                 load.end_window(second * 1000, 3000);
                 assert_eq!(load.is_busy(), commands > 10);
             }

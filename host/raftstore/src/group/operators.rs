@@ -64,7 +64,7 @@ impl Group {
     /// The region's report for the scheduler. The store fills in the size.
     pub fn report(&self) -> RegionReport {
         let gc = self.gc.report();
-        RegionReport {
+        self.stats.load.work_per_second.report(RegionReport {
             clean: gc.clean && self.state().tombstones.is_empty(),
             members: self.applied.state().members.clone(),
             ready: self.raft.ready(),
@@ -72,7 +72,7 @@ impl Group {
             cut: self.stats.load.split_key(),
             commands_per_second: u32::try_from(self.commands_per_second()).unwrap_or(u32::MAX),
             ..gc
-        }
+        })
     }
 
     /// Proposes an admin entry. If the proposal is dropped, the scheduler sends the operator again.

@@ -50,6 +50,11 @@ impl Statistics {
         if !matches!(command, Command::Run(_)) {
             self.load.count_keys(keys_of(command));
         }
+        if let Command::Write(Write { mutations, .. }) | Command::Prewrite(Prewrite { mutations, .. }) =
+            command
+        {
+            self.load.work.add_writes(mutations);
+        }
         true
     }
 

@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use nokv_proto::Bytes;
 use nokv_proto::v1::{Crossing, StoreState};
 
-use super::load::COMMAND;
 use super::plan::{StoreView, leader_share};
 use super::{RegionStatus, Scheduler};
 use crate::affinity::common_prefix;
 use crate::region::{covers, is_on};
+use crate::work::COMMAND;
 
 /// A boundary is healed once this many units have crossed it, over at least this many milliseconds.
 const UNITS_MIN: u64 = 16;
@@ -135,7 +135,7 @@ impl Scheduler {
         if regions.len() > SHORT_CHAIN_REGIONS.max(self.regions.len() / stores.len()) {
             return false;
         }
-        let load: u64 = regions.iter().map(|status| status.load.rate).sum();
+        let load: u64 = regions.iter().map(|status| status.load.rate.serving).sum();
         let per_minute = regions.iter().map(|status| status.crossings.per_minute(now_ms)).max().unwrap_or(0);
         load <= share || load <= per_minute.saturating_mul(COMMAND * CROSSING_DIVISOR) / 60
     }

@@ -5,9 +5,8 @@
 
 use super::plan::REGION_BYTES;
 use super::{RegionStatus, Scheduler};
+use crate::work::Work;
 
-/// One command per second, in the unit of all loads in the scheduler.
-pub(super) const COMMAND: u64 = 100;
 /// The time constant of the moving average.
 const SMOOTHING_MS: u64 = 8_000;
 /// A region is warm, and hot, from these percentages of the mean load per byte.
@@ -31,7 +30,7 @@ pub enum Heat {
 
 #[derive(Debug, Default)]
 pub(super) struct RegionLoad {
-    pub rate: u64,
+    pub rate: Work,
     pub heat: Heat,
     updated_ms: Option<u64>,
     hot_since_ms: Option<u64>,
@@ -50,18 +49,20 @@ impl Scheduler {
         let mut bytes = 0;
         for status in self.regions.values_mut() {
             let load = &mut status.load;
-            let reported = u64::from(status.report.commands_per_second) * COMMAND;
+            let reported = Work::reported(&status.report);
             let passed_ms = load
                 .updated_ms
                 .replace(now_ms)
                 .map_or(SMOOTHING_MS, |ms| now_ms.saturating_sub(ms).min(SMOOTHING_MS));
-            load.rate = (load.rate * (SMOOTHING_MS - passed_ms) + reported * passed_ms) / SMOOTHING_MS;
-            rates += u128::from(load.rate);
+            let smooth = |old, new| (old * (SMOOTHING_MS - passed_ms) + new * passed_ms) / SMOOTHING_MS;
+            load.rate.serving = smooth(load.rate.serving, reported.serving);
+            load.rate.applying = smooth(load.rate.applying, reported.applying);
+            rates += u128::from(load.rate.total());
             bytes += u128::from(status.weight());
         }
         for status in self.regions.values_mut() {
-            let percent =
-                u128::from(status.load.rate) * bytes * 100 / (rates * u128::from(status.weight())).max(1);
+            let percent = u128::from(status.load.rate.total()) * bytes * 100
+                / (rates * u128::from(status.weight())).max(1);
             let load = &mut status.load;
             load.hot_since_ms = (percent >= HOT_PERCENT).then_some(load.hot_since_ms.unwrap_or(now_ms));
             load.heat = match load.hot_since_ms {

@@ -24,6 +24,7 @@ use self::plan::{Action, REGION_BYTES, StoreView};
 use crate::group::{StoreContext, control};
 use crate::region::{covers, replaces};
 use crate::settings::Setting;
+use crate::work::Work;
 
 mod admin;
 mod crossings;
@@ -94,6 +95,8 @@ struct RegionStatus {
     source: Option<u64>,
     /// The store that is to get a learner, until the region reports it.
     target: Option<u64>,
+    /// The store to which the leader of a hot region is moving. Another voter leads until its replica is ready.
+    next_leader: Option<u64>,
     /// When this scheduler last saw the region split.
     split_ms: Option<u64>,
 }
@@ -424,8 +427,8 @@ impl Scheduler {
                     bytes: 0,
                     led: 0,
                     is_absent: silent_ms >= ABSENT_MS,
-                    load: 0,
-                    led_load: 0,
+                    load: Work::default(),
+                    is_busy: status.is_some_and(|status| status.is_busy),
                     incoming: 0,
                     outgoing: 0,
                 },
@@ -435,10 +438,10 @@ impl Scheduler {
             for peer in &status.region.peers {
                 if let Some(store) = views.get_mut(&peer.store) {
                     store.bytes += status.report.bytes + REGION_BYTES;
-                    store.load += status.load.rate;
+                    store.load.applying += status.load.rate.applying;
                     if peer.store == status.leader {
                         store.led += 1;
-                        store.led_load += status.load.rate;
+                        store.load.serving += status.load.rate.serving;
                     }
                     if status.copying().any(|learner| learner == peer.id) {
                         store.expect(status.report.bytes);

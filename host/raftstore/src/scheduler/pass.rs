@@ -52,14 +52,14 @@ impl RegionStatus {
     }
 
     fn count_transfer(&self, views: &mut Stores) {
-        let Some(to) = self.transferee else { return };
+        let Some(to) = self.next_leader.or(self.transferee) else { return };
         views.entry(to).and_modify(|store| {
             store.led += 1;
-            store.led_load += self.load.rate;
+            store.load.serving += self.load.rate.serving;
         });
         views.entry(self.leader).and_modify(|store| {
             store.led = store.led.saturating_sub(1);
-            store.led_load = store.led_load.saturating_sub(self.load.rate);
+            store.load.serving = store.load.serving.saturating_sub(self.load.rate.serving);
         });
     }
 
@@ -72,31 +72,39 @@ impl RegionStatus {
     }
 
     fn count_move(&self, views: &mut Stores) {
+        let applying = self.load.rate.applying;
         if let Some(to) = self.target
             && let Some(target) = views.get_mut(&to)
         {
             target.bytes += self.weight();
-            target.load += self.load.rate;
+            target.load.applying += applying;
             target.expect(self.report.bytes);
             self.count_copy(to, views);
         }
         if let Some(store) = self.source.and_then(|from| views.get_mut(&from)) {
             store.bytes = store.bytes.saturating_sub(self.weight());
-            store.load = store.load.saturating_sub(self.load.rate);
+            store.load.applying = store.load.applying.saturating_sub(applying);
         }
     }
 
     /// Counts what earlier passes have begun.
     fn count_pending(&mut self, views: &mut Stores, now_ms: u64) {
         let is_due = self.cooldown_until <= now_ms;
-        self.transferee.take_if(|_| is_due || planted::is(Bug::MovingLeadersAreMiscounted));
+        if is_due || planted::is(Bug::MovingLeadersAreMiscounted) {
+            self.transferee = None;
+        }
+        let is_abandoned = |to| is_due && (!is_on(&self.region, to) || now_ms >= self.version_ms + MOVE_MS);
+        self.next_leader.take_if(|to| *to == self.leader || is_abandoned(*to));
         self.count_transfer(views);
         let voters = self.report.members.as_ref().map_or(0, |members| members.voters.len());
         let has_spare = self.region.peers.len() > odd(voters);
         self.source.take_if(|from| !is_on(&self.region, *from) || is_due && !has_spare);
         self.target.take_if(|to| is_due || is_on(&self.region, *to));
         self.count_move(views);
-        for peer in self.region.peers.iter().filter(|_| now_ms < self.version_ms + MOVE_MS) {
+        if now_ms >= self.version_ms + MOVE_MS {
+            return;
+        }
+        for peer in &self.region.peers {
             if self.copying().any(|learner| learner == peer.id) {
                 self.count_copy(peer.store, views);
             }
@@ -111,7 +119,9 @@ impl RegionStatus {
             Action::Leader(peer) => {
                 self.transferee =
                     self.region.peers.iter().find(|other| other.id == peer).map(|peer| peer.store);
-                self.count_transfer(views);
+                if self.next_leader.is_none() {
+                    self.count_transfer(views);
+                }
                 return true;
             }
             Action::Split(_) | Action::Members(..) | Action::Demote(_) => return true,
@@ -122,6 +132,10 @@ impl RegionStatus {
             self.source = from;
             self.target = Some(to);
             self.count_move(views);
+            if self.load.heat == Heat::Hot && from == Some(self.leader) && self.next_leader.is_none() {
+                self.next_leader = Some(to);
+                self.count_transfer(views);
+            }
         }
         has_slots
     }
@@ -169,8 +183,10 @@ impl Scheduler {
             let may_split = self.regions.len() < REGIONS_MAX && !healing.unsplit.contains(&id);
             let Some(status) = self.regions.get_mut(&id) else { continue };
             let Some(members) = &status.report.members else { continue };
-            let joined =
-                healing.leaders.get(&id).filter(|to| views.get(to).is_some_and(|to| !to.lacks_links));
+            let can_lead = |to: &&u64| views.get(to).is_some_and(|to| to.is_healthy && !to.lacks_links);
+            let joined = healing.leaders.get(&id).or(status.next_leader.as_ref()).filter(can_lead);
+            // Shedding a gathered or a chosen leader would only be undone in the next pass.
+            let is_pinned = joined.is_some() || status.has_manual_leader();
             let view = RegionView {
                 region: &status.region,
                 members,
@@ -184,13 +200,14 @@ impl Scheduler {
                 leader: status.leader,
                 partner: partners.get(&id),
                 wanted_leader: joined.or(colocated.get(&id)).copied(),
-                leader_share: share.filter(|_| joined.is_none() && !status.has_manual_leader()),
+                leader_share: if is_pinned { None } else { share },
                 primary,
             };
             let replicas =
                 if self.replicas == 0 { odd(members.voters.len()) } else { self.replicas as usize };
             let may_move = may_balance
                 && (nth(now_ms, id) % counts[rank as usize] < SEARCHES || view.partner.is_some())
+                && status.next_leader.is_none()
                 && status.can_send(&views)
                 && !self.split_size.may_split_soon(view.bytes, now_ms);
             let Some(action) = plan(&view, &views, replicas, may_move) else { continue };

@@ -6,6 +6,7 @@ use nokv_proto::v1::RaftMembers;
 use super::*;
 
 const BYTES: u64 = 8 << 20;
+const HOT_COMMANDS: u32 = 1000;
 
 #[derive(Default)]
 struct Model {
@@ -31,11 +32,13 @@ impl Model {
             let peers: Vec<_> =
                 (0..3).map(|n| Peer { id: id * 3 + n, store: 1 + (id + n) % founders }).collect();
             let voters: Vec<_> = peers.iter().map(|peer| peer.id).collect();
+            let commands = if id > (regions - hot).max(1) { HOT_COMMANDS } else { 0 };
             let report = RegionReport {
                 ready: voters.clone(),
                 members: Some(RaftMembers { voters, ..RaftMembers::default() }),
                 bytes: BYTES / 2 + nokv_db::core::splitmix::nth(1, id) % BYTES,
-                commands_per_second: if id > (regions - hot).max(1) { 100 } else { 0 },
+                serving_work: Some(commands),
+                applying_work: commands,
                 ..RegionReport::default()
             };
             let region =
@@ -91,6 +94,15 @@ impl Model {
         operators.len()
     }
 
+    /// Gives each of `hot` this work, and the other regions none.
+    fn set_work(&mut self, hot: &[u64], serving: u32, applying: u32) {
+        for (id, status) in &mut self.scheduler.regions {
+            let factor = u32::from(hot.contains(id));
+            status.report.serving_work = Some(factor * serving);
+            status.report.applying_work = factor * applying;
+        }
+    }
+
     fn converge(&mut self) {
         while (0..10).map(|_| self.pass()).sum::<usize>() > 0 {
             assert!(self.now_ms < 4_000_000, "the moves do not end");
@@ -108,12 +120,12 @@ fn grows_evenly(founders: u64, stores: u64, zones: u64, regions: u64, hot: u64) 
         model.moved.len()
     );
     assert!(model.moved.len() as u64 * 2 <= necessary * 3 && !model.moved.contains(&control::REGION));
-    let share = hot * 100 * load::COMMAND / stores;
+    let share = hot * u64::from(HOT_COMMANDS) * crate::work::COMMAND / stores;
     for store in views.values() {
         let least = views.values().filter(|other| other.zone == store.zone).map(|other| other.bytes).min();
         assert!(Some(store.bytes * 100 / 120) <= least, "{store:?} beside {least:?}");
         assert!(
-            store.led_load <= 2 * share && store.load <= 2 * 3 * share,
+            store.load.serving <= 2 * share && store.load.applying <= 2 * 3 * share,
             "{store:?} with a share of {share}"
         );
     }
@@ -176,5 +188,49 @@ fn a_silent_store_is_gone_after_five_minutes_or_the_set_time() {
             model.pass();
         }
         assert_eq!(model.now_ms - died_ms, gone_ms);
+    }
+}
+
+/// Nine stores at rest, and nine regions that all lie on the first three.
+fn balanced_with_neighbours() -> (Model, Vec<u64>) {
+    let mut model = Model::new(9, 9, 0, 90, 0);
+    model.scheduler.regions.values_mut().for_each(|status| status.report.bytes = BYTES);
+    model.converge();
+    assert_eq!(model.moved, [0_u64; 0]);
+    (model, (1..=9).map(|n| 9 * n).collect())
+}
+
+#[test]
+fn a_light_hot_spot_that_moves_around_copies_no_replica() {
+    for applying in [0, 50] {
+        let (mut model, hot) = balanced_with_neighbours();
+        for shift in 0..9 {
+            model.set_work(&Vec::from_iter(hot.iter().map(|id| id + shift)), 50, applying);
+            model.converge();
+        }
+        assert_eq!(model.moved, [0_u64; 0]);
+    }
+}
+
+#[test]
+fn heavy_reads_move_only_leaders_where_followers_can_take_them() {
+    let (mut model, hot) = balanced_with_neighbours();
+    model.set_work(&hot[..3], 5000, 0);
+    model.converge();
+    assert_eq!(model.moved, [0_u64; 0]);
+    assert_eq!(model.views().values().filter(|store| store.load.serving > 0).count(), 3);
+}
+
+#[test]
+fn heavy_load_on_three_stores_spreads_to_the_others_and_then_rests() {
+    for applying in [0, 5000] {
+        let (mut model, hot) = balanced_with_neighbours();
+        model.set_work(&hot, 5000, applying);
+        model.converge();
+        let loads = Vec::from_iter(model.views().values().map(|store| store.load.total()));
+        let mean = loads.iter().sum::<u64>() / 9;
+        assert!(loads.iter().all(|load| *load <= 2 * mean), "{loads:?}");
+        let hot_moves = model.moved.iter().filter(|id| hot.contains(id)).count();
+        assert!(hot_moves <= if applying == 0 { 9 } else { 27 }, "{hot_moves}");
     }
 }

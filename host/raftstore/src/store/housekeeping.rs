@@ -146,10 +146,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     fn end_load_windows(&mut self, now_ms: u64) {
         let is_automatic = self.automatic_splits().load;
-        let store_commands: u64 = self
+        let store_work: u64 = self
             .run_queue
             .in_use()
-            .filter_map(|region| Some(self.groups.get_mut(region)?.load().commands()))
+            .filter_map(|region| Some(self.groups.get_mut(region)?.load().work.total()))
             .sum();
         for region in self.run_queue.in_use() {
             let Some(group) = self.groups.get_mut(region) else { continue };
@@ -157,7 +157,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.load().require_gain(self.utilization.is_saturated());
                 // A split helps only if another store can lead one half.
                 if self.utilization.is_measured() && group.region().peers.len() > 1 {
-                    group.load().note_saturation(self.utilization.is_saturated(), store_commands);
+                    group.load().note_saturation(self.utilization.is_saturated(), store_work);
                 }
             }
             group.load().end_window(now_ms, self.options.split_load);

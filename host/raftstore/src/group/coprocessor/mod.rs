@@ -223,6 +223,8 @@ impl Group {
         } else {
             self.stats.load.count_reading_units(&touched);
         }
+        self.stats.load.work.add_writes(&effects.writes);
+        self.stats.load.work.add_sent_bytes(reply.len() as u64);
         self.stats.count_reads(effects.touched.read_keys());
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();

@@ -4,14 +4,20 @@
 //! 2. A replica moves from above their mean to below it, and leaves the source with no less than the target. So moves
 //!    converge, and few replicas move twice.
 //! 3. The control region moves only for zones, or to a store that holds no data.
+//! 4. A copy is expensive. Load causes one only if the source feels it, and a leader transfer would not do.
 
 use nokv_proto::v1::{Peer, StoreState};
 
 use super::{Action, MOVES_MAX, REGION_BYTES, RegionView, StoreView, Stores};
 use crate::group::control;
 use crate::region::is_on;
-use crate::scheduler::load::{COMMAND, Heat};
+use crate::scheduler::load::Heat;
+use crate::work::COMMAND;
 
+/// A store feels a load from this one on, or if it is busy.
+const FELT_LOAD: u64 = 2000 * COMMAND;
+/// A follower is worth moving if it does at least this fraction of the work of serving.
+const WRITES_DIVISOR: u64 = 4;
 /// Smaller differences of load move nothing.
 const LOAD_MIN: u64 = 20 * COMMAND;
 /// Nor do differences below these fractions of the source's load and bytes.
@@ -66,17 +72,26 @@ fn best_target(view: &RegionView<'_>, voters: &[Peer], from: u64, stores: &Store
             amount(target) + least < amount(source) && (amount(target)..=amount(source)).contains(&mean);
         is_worthwhile.then(|| (amount(source) - amount(target), *to))
     };
+    let source_load = source.load.total();
+    let leads = from == view.leader;
+    let moved = if leads { view.load.total() } else { view.load.applying };
+    let is_felt = source.is_busy || source_load >= FELT_LOAD;
+    let can_hand_over =
+        staying.iter().any(|other| other.load.serving + view.load.serving * 3 / 2 < source.load.serving);
+    let needs_copy = view.load.applying * WRITES_DIVISOR >= view.load.serving || leads && !can_hand_over;
     // Half a region above the break-even point keeps small changes from moving it back.
-    let least = (view.load * 3 / 2).max(LOAD_MIN).max(source.load / LOAD_TOLERANCE_DIVISOR);
+    let least = (moved * 3 / 2).max(LOAD_MIN).max(source_load / LOAD_TOLERANCE_DIVISOR);
     if view.heat == Heat::Hot
-        && let Some((gap, to)) = relief(|store| store.load, least, &|_| true)
+        && is_felt
+        && needs_copy
+        && let Some((gap, to)) = relief(|store| store.load.total(), least, &|_| true)
     {
         return Some((Gain::Load(gap), to));
     }
     let admits = |store: &StoreView| match view.heat {
         _ if view.region.id == control::REGION => store.no_data,
         Heat::Cool => true,
-        Heat::Warm | Heat::Hot => store.load + view.load <= source.load.max(LOAD_MIN),
+        Heat::Warm | Heat::Hot => store.load.total() + moved <= source_load.max(LOAD_MIN),
     };
     let tolerance = if view.was_split { 0 } else { source.bytes / BYTES_TOLERANCE_DIVISOR };
     relief(|store| store.bytes, tolerance.max(2 * (view.bytes + REGION_BYTES)), &admits)
@@ -88,26 +103,32 @@ pub fn leader_share(stores: &Stores, replicas: u64) -> Option<u64> {
     let count =
         stores.values().filter(|store| store.state == StoreState::Good && !store.no_data).count() as u64;
     (count > replicas.max(3))
-        .then(|| LOAD_MIN.max(stores.values().map(|store| store.led_load).sum::<u64>() / count))
+        .then(|| LOAD_MIN.max(stores.values().map(|store| store.load.serving).sum::<u64>() / count))
 }
 
 /// Whether `store` can lead the region without having to shed it again.
 pub(super) fn may_lead(view: &RegionView<'_>, store: &StoreView) -> bool {
-    view.load == 0
-        || view.leader_share.is_none_or(|share| store.led_load + view.load <= share / 100 * TAKE_PERCENT)
+    view.load.serving == 0
+        || view
+            .leader_share
+            .is_none_or(|share| store.load.serving + view.load.serving <= share / 100 * TAKE_PERCENT)
 }
 
 /// The peer that should take over from a leader whose store leads far more than its share.
 pub(super) fn relieving_leader(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64> {
     let share = view.leader_share?;
     let leader = stores.get(&view.leader)?;
-    if leader.led_load <= share / 100 * SHED_PERCENT || 4 * view.load * leader.led < leader.led_load {
+    if leader.load.serving <= share / 100 * SHED_PERCENT
+        || 4 * view.load.serving * leader.led < leader.load.serving
+    {
         return None;
     }
     let ready = voters.iter().filter(|peer| view.ready.contains(&peer.id));
     let able = ready.filter_map(|peer| {
         let store = stores.get(&peer.store)?;
-        (store.is_healthy && !store.lacks_links).then_some((store.led_load, peer.id))
+        (store.is_healthy && !store.lacks_links).then_some((store.load.serving, peer.id))
     });
-    able.min().filter(|(load, _)| load + view.load * 3 / 2 < leader.led_load).map(|(_, peer)| peer)
+    able.min()
+        .filter(|(load, _)| load + view.load.serving * 3 / 2 < leader.load.serving)
+        .map(|(_, peer)| peer)
 }

@@ -26,6 +26,7 @@ use self::voters::Roles;
 use super::load::Heat;
 use crate::group::control;
 use crate::region::is_on;
+use crate::work::Work;
 
 mod balance;
 mod voters;
@@ -55,10 +56,10 @@ pub struct StoreView {
     pub bytes: u64,
     /// The number of regions that the store leads.
     pub led: u64,
-    /// The load of the regions of which the store has a replica.
-    pub load: u64,
-    /// The load of the regions that it leads.
-    pub led_load: u64,
+    /// The work of serving the regions that it leads, and of applying the writes of all its replicas.
+    pub load: Work,
+    /// Its event loop has been saturated, or it does not measure that.
+    pub is_busy: bool,
     /// The snapshots of moves that it is receiving.
     pub incoming: usize,
     /// Those that it is sending.
@@ -113,7 +114,7 @@ pub struct RegionView<'a> {
     /// The region's approximate size.
     pub bytes: u64,
     /// The region's smoothed load.
-    pub load: u64,
+    pub load: Work,
     /// How that compares with its size.
     pub heat: Heat,
     /// The region has recently been split.
@@ -319,7 +320,7 @@ fn target(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64
             !store.invites(view),
             taken(&store.zone),
             is_urgent && store.incoming >= MOVES_MAX,
-            (view.heat == Heat::Hot).then_some(store.load),
+            (view.heat == Heat::Hot).then_some(store.load.total()),
             store.bytes,
             **id,
         )

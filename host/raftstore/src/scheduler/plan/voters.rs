@@ -48,7 +48,7 @@ impl<'a> Roles<'a> {
 
     /// The store that should hold the only voter, if the region is to have one voter and one learner.
     fn primary(&self) -> Option<u64> {
-        self.view.primary.filter(|_| self.copies == 2)
+        if self.copies == 2 { self.view.primary } else { None }
     }
 
     /// How many learners to promote to reach the next odd number of voters. `None` if the region should have no more
