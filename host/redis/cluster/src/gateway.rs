@@ -28,6 +28,7 @@ use crate::counts::Counts;
 use crate::cursor::PageCursor;
 use crate::events::EventBus;
 use crate::expiry_index::ExpiryIndex;
+use crate::late_regions::LateRegions;
 use crate::layout::{self, Layout, key_of};
 use crate::reader::Reader;
 use crate::sample::Weights;
@@ -51,6 +52,7 @@ pub(crate) struct Shared<N: Net> {
     pub(crate) snapshots: Arc<Snapshots<N>>,
     pub(crate) batcher: Arc<Batcher<N>>,
     pub(crate) expiry_index: ExpiryIndex<N>,
+    pub(crate) late_regions: Mutex<LateRegions>,
     pub(crate) event_bus: EventBus<N>,
     /// Collections are not relocated before this monotonic time, because disks were full.
     pub(crate) full_until_ms: AtomicU64,
@@ -112,6 +114,7 @@ pub(crate) struct Snapshot<N: Net> {
     pub(crate) deadline_ms: u64,
     /// The range lease that it owns, or 0.
     pub(crate) lease: u64,
+    pub(crate) skips_late_regions: bool,
     numbers: Range<u64>,
     /// Holds back garbage collection.
     pin: Option<SnapshotPin<N>>,
@@ -126,6 +129,7 @@ impl<N: BlockingNet> Snapshot<N> {
             unused: None,
             deadline_ms: u64::MAX,
             lease: 0,
+            skips_late_regions: false,
             numbers: 0..0,
             pin: None,
         }
@@ -183,6 +187,7 @@ impl<N: BlockingNet> Gateway<N> {
             client,
             layout,
             expiry_index,
+            late_regions: Mutex::default(),
             full_until_ms: AtomicU64::new(0),
             newest: AtomicU64::new(0),
             weights: Mutex::default(),
@@ -326,7 +331,9 @@ impl<N: BlockingNet> Gateway<N> {
 
     fn cursor(&self, table: Table, span: Span, skip: usize, whole: Option<Span>) -> Result<Box<dyn Cursor>> {
         let reader = self.reader.clone();
-        let expiry_index = self.shared.expiry_index.clone();
+        let shared = self.shared.clone();
+        let is_cleanup =
+            table == Table::Expiries && !span.keys_only && self.snapshot.lock().skips_late_regions;
         let at = self.at()?;
         let mut rest = Some(span);
         let mut limit = if whole.is_some() { FIRST_CACHED_PAGE } else { FIRST_PAGE };
@@ -338,12 +345,13 @@ impl<N: BlockingNet> Gateway<N> {
             let Some(span) = &rest else { return Ok(None) };
             let mut page = match &whole {
                 Some(whole) => reader.scan_collection(at, (span, whole), limit, ahead)?,
+                None if is_cleanup => shared.scan_due(&reader, at, span, limit)?,
                 None => reader.scan(at, span, limit)?,
             };
             match table {
                 Table::Keys(_) => reader.note_scanned(at, span, page.rest.as_ref()),
-                Table::Expiries if !span.keys_only => {
-                    expiry_index.resolve(&mut page.pairs, &mut |keys| reader.live(at, keys))?
+                Table::Expiries if !span.keys_only && !is_cleanup => {
+                    shared.expiry_index.resolve(&mut page.pairs, &mut |keys| reader.live(at, keys))?
                 }
                 _ => {}
             }

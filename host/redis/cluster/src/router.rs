@@ -13,11 +13,13 @@ use nokv_db::Result;
 use nokv_redis::internal::{Cancellation, Later, UnitBatch, UnitReport};
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::unit::{SpaceKey, Unit};
+use parking_lot::MutexGuard;
 
 use crate::batcher::Wake;
 use crate::counts::{self, ClusterTotals};
 use crate::feed::{self, RedisFeed};
 use crate::gateway::Gateway;
+use crate::late_regions::LateRegions;
 use crate::layout::key_of;
 use crate::rows::name_of;
 use crate::services::{Bus, Fence, KeyFeed, Lease, Loader, Location, Router, Target, Transaction};
@@ -248,6 +250,10 @@ impl<N: BlockingNet> Router for Gateway<N> {
         self.shared.expiry_index.take_written()
     }
 
+    fn late_regions(&self) -> MutexGuard<'_, LateRegions> {
+        self.shared.late_regions.lock()
+    }
+
     fn recover_expiries(&self) {
         self.shared.expiry_index.find_lost();
     }
@@ -334,6 +340,10 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
 
     fn commit_for(&self, clients: Vec<Cancellation>) {
         *self.clients.lock() = clients;
+    }
+
+    fn skip_late_regions(&self) {
+        self.snapshot.lock().skips_late_regions = true;
     }
 
     fn use_lease(&self, lease: &Lease) {

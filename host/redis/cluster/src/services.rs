@@ -12,7 +12,9 @@ use nokv_db::Result;
 use nokv_redis::internal::{Cancellation, ClusterVersion, Later, Peer, UnitBatch, UnitReport};
 use nokv_redis::store::backend::Backend;
 use nokv_redis_data::unit::{SpaceKey, Unit};
+use parking_lot::MutexGuard;
 
+use crate::late_regions::LateRegions;
 use crate::messages::{BusEvent, BusUpdate};
 
 /// Runs units on a cluster.
@@ -102,6 +104,9 @@ pub trait Router: Send + Sync {
 
     /// Returns the spaces that gained expiry index entries since the last call, each with the earliest time.
     fn take_new_expiries(&self) -> Vec<(u8, u64)>;
+
+    /// The regions that expire their keys apart from the others.
+    fn late_regions(&self) -> MutexGuard<'_, LateRegions>;
 
     /// Starts a search for expiries that were never indexed because their gateway crashed.
     fn recover_expiries(&self);
@@ -195,6 +200,10 @@ pub trait Transaction: Backend {
 
     /// From now on, a commit fails with a conflict if one of `clients` leaves first. Not for the connection thread.
     fn commit_for(&self, clients: Vec<Cancellation>);
+
+    /// From now on, scans of the expiry index leave out the keys of [`Router::late_regions`], and give no values for
+    /// entries that are not due.
+    fn skip_late_regions(&self);
 
     /// Lets this transaction write into the ranges of a lease.
     fn use_lease(&self, lease: &Lease);

@@ -33,8 +33,14 @@ impl Lab {
     }
 
     pub fn with(options: WorldOptions) -> Self {
+        Self::prepared(options, |_| {})
+    }
+
+    /// `prepare` runs before any store has joined the founders.
+    pub fn prepared(options: WorldOptions, prepare: impl FnOnce(&mut World)) -> Self {
         let options = WorldOptions { evaluator: Some(Arc::new(Commands)), ..options };
         let mut clients = Clients::new(World::new(options));
+        prepare(&mut clients.world);
         clients.run(9_000);
         Self { cluster: clients.client(ClusterOptions::default()), clients, ports: Vec::new() }
     }

@@ -16,7 +16,7 @@ const PROMPT_MS: u64 = 50;
 const SLACK_MS: u64 = 350;
 
 /// Kills two stores of the region of `victim`. Returns the names in the regions that keep their majority.
-fn take_majority(lab: &mut Lab, victim: &str) -> Vec<&'static str> {
+pub fn take_majority(lab: &mut Lab, victim: &str) -> Vec<&'static str> {
     let mut before = Vec::new();
     for _ in 0..60 {
         let cluster = lab.cluster.clone();

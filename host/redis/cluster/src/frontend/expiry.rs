@@ -7,26 +7,23 @@
 //!    such as large collections.
 //! 3. The work is paced, so that clients keep most of their speed. Deletions that are [owed](super::backlog) are made
 //!    without a pause, and with as many requests in flight as the debt needs. So the time of a sync does not limit their rate.
+//! 4. Neither a transaction nor a step waits long for one region: see [`crate::late_regions`].
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use nokv_core::formats::redis::{expiry_key, split_expiry_key};
 use nokv_redis::fail::Answer;
-use nokv_redis::internal::{Stop, UnitBatch, UnitReport};
-use nokv_redis::resp::reply::Protocol;
 use nokv_redis::server::exec::Server;
 use nokv_redis::store::backend::{Backend, Table};
-use nokv_redis_data::unit::{Audience, Caller, Unit};
 
 use super::backlog::{BEHIND_MS, Report};
+use super::region_expiry::Failure;
 use super::signals::Signal;
 use super::{Frontend, Task};
-use crate::services::Target;
-
-const LOG_TARGET: &str = "nokv_redis::server::dispatch::mass_expiry";
+use crate::late_regions::{DueKey, patience_ms};
 
 /// The index entries of one scan, and the keys that are deleted between two pauses, while nothing is owed.
 const SCAN_KEYS: usize = 2048;
@@ -36,13 +33,8 @@ const CATCH_UP_FACTOR: usize = 4;
 const STEP_KEYS_MAX: usize = 16_384;
 /// A scan ends early after this many bytes of keys.
 const SCAN_BYTES_MAX: usize = 4 << 20;
-const REQUEST_KEYS: usize = 256;
 /// After this many scans of one database, the others get their turn.
 const SCANS_MAX: usize = 16;
-/// Longer keys are left to transactions, so that a request stays small.
-const KEY_BYTES_MAX: usize = 1024;
-/// A step has at most this many rounds of requests. A leader ends a request at each key that it cannot delete.
-const ROUNDS_MAX: usize = 8;
 /// Each step is followed by a pause of this many times its duration, up to `PAUSE_MS_MAX`.
 const PAUSE_FACTOR: u64 = 3;
 const PAUSE_MS_MAX: u64 = 1000;
@@ -52,10 +44,7 @@ const LAG_MS_MAX: u64 = 300_000;
 const RETRY_MS: u64 = 1000;
 
 /// The longest delay of one batch of a writer.
-const THROTTLE_MS_MAX: u64 = 500;
-
-/// The expiry time and the name of a key.
-type DueKey = (u64, Vec<u8>);
+pub(super) const THROTTLE_MS_MAX: u64 = 500;
 
 /// Reads up to `limit` entries of the expiry index from `from` on that are due at `now_ms`.
 fn due_keys(
@@ -72,7 +61,7 @@ fn due_keys(
     while due.len() < limit && bytes < SCAN_BYTES_MAX && cursor.advance()? {
         let (time, key) = split_expiry_key(cursor.key())?;
         bytes += key.len();
-        due.push((time, key.to_vec()));
+        due.push(DueKey { time, space, name: key.to_vec() });
     }
     Ok(due)
 }
@@ -138,11 +127,13 @@ impl Task {
     }
 
     async fn cleanup_snapshot(&self) -> Answer<Arc<dyn Backend>> {
+        self.scheduler.met.borrow_mut().retain(|(space, key)| !self.is_in_late_region(*space, key));
         let keys = self.scheduler.met.borrow().clone();
         let transaction = self.begin_transaction(keys, self.deadline()).await?;
         // The cluster may have become a replica; its master then controls expiry.
         self.load_newer_state().await?;
         transaction.allow_blocking();
+        transaction.skip_late_regions();
         Ok(transaction)
     }
 
@@ -202,72 +193,59 @@ impl Task {
                 Ok(due) => due,
                 Err(fail) => return Some(Err(fail)),
             };
+            let patience_ms = patience_ms(self.router.now_ms() - began_ms);
             let mut done = 0;
             for step in due.chunks(self.step_keys()) {
                 if !may_expire_actively(&self.server()) || self.backlog.is_cleaned_elsewhere() {
                     return Some(Ok(()));
                 }
-                let deleted = self.expire_step(space, step).await;
+                let deleted = self.expire_step(step, patience_ms).await;
                 done += deleted;
-                self.pace_expiry(began_ms, step[0].0, deleted).await;
+                self.pace_expiry(began_ms, step[0].time, deleted).await;
                 began_ms = self.router.now_ms();
             }
             // A failure is reported by the transaction that follows.
             if due.len() < SCAN_KEYS || done < due.len() / 2 {
                 return Some(Ok(()));
             }
-            let (time, key) = due.last()?;
-            from = [&expiry_key(space, *time, key)[..], &[0]].concat();
+            let last = due.last()?;
+            from = [&expiry_key(space, last.time, &last.name)[..], &[0]].concat();
         }
         Some(Ok(()))
     }
 
-    /// Sends keys to their leaders, all regions at once. Returns the number of keys that the leaders have handled.
-    async fn expire_step(&self, space: u8, due: &[DueKey]) -> usize {
-        let mut unsent = Vec::new();
-        for (region, keys) in self.by_region(space, due) {
-            unsent.extend(keys.chunks(REQUEST_KEYS).map(|keys| (region, keys.to_vec())));
-        }
-        let mut done = 0;
-        for _ in 0..ROUNDS_MAX {
-            let mut requests = Vec::new();
-            for (region, keys) in std::mem::take(&mut unsent) {
-                let deadline_ms = self.router.now_ms() + self.router.timeout_ms();
-                let Some((target, batch)) = expiry_batch(&self.server(), region, space, &keys, deadline_ms)
-                else {
-                    continue;
-                };
-                requests.push((region, batch.caller.db, keys, self.router.evaluate(target, batch)));
+    /// Sends keys to their leaders, all regions at once. Returns the number of keys that are handled or deferred.
+    async fn expire_step(&self, due: &[DueKey], patience_ms: u64) -> usize {
+        let steps = self.by_region(due).into_iter().map(async |(region, keys)| {
+            let is_late = self.router.late_regions().contains(region);
+            if !is_late {
+                match self.expire_in_region(region, &keys, patience_ms).await {
+                    Ok(done) => return done,
+                    Err(Failure::Refused) => return 0,
+                    Err(Failure::Silent) => {}
+                }
             }
-            for (region, db, mut keys, request) in requests {
-                let report = match request.await {
-                    Ok(report) => report,
-                    Err(error) => {
-                        tracing::debug!(target: LOG_TARGET, region, %error, "a leader did not delete expired keys");
-                        continue;
-                    }
-                };
-                let count = report.replies.len().min(keys.len());
-                publish_expired(&mut self.server(), db, &keys[..count], &report);
-                let is_declined = !matches!(report.stop, Stop::Resend);
-                keys.drain(..keys.len().min(count + usize::from(is_declined)));
-                unsent.push((region, keys));
-                done += count;
-            }
-        }
-        done
+            let count = keys.len();
+            self.router.late_regions().defer(region, keys, self.router.now_ms());
+            count
+        });
+        join_all(steps).await.into_iter().sum()
     }
 }
 
 impl Frontend {
-    fn by_region<'a>(&self, space: u8, due: &'a [DueKey]) -> BTreeMap<u64, Vec<&'a [u8]>> {
-        let mut by_region = BTreeMap::<u64, Vec<&[u8]>>::new();
-        for (_, key) in due.iter().filter(|(_, key)| key.len() <= KEY_BYTES_MAX) {
-            if let Some(route) = self.router.locate(space, key) {
-                by_region.entry(route.region).or_default().push(key);
+    fn by_region(&self, due: &[DueKey]) -> BTreeMap<u64, Vec<DueKey>> {
+        let mut by_region = BTreeMap::<u64, Vec<DueKey>>::new();
+        for key in due {
+            if let Some(route) = self.router.locate(key.space, &key.name) {
+                by_region.entry(route.region).or_default().push(key.clone());
             }
         }
         by_region
+    }
+
+    fn is_in_late_region(&self, space: u8, key: &[u8]) -> bool {
+        self.router.locate(space, key).is_some_and(|route| self.router.late_regions().contains(route.region))
     }
 }
 
@@ -275,52 +253,6 @@ pub(super) fn cleaner_id(server: &Server) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(&server.state.run_id)
 }
 
-fn may_expire_actively(server: &Server) -> bool {
+pub(super) fn may_expire_actively(server: &Server) -> bool {
     server.state.config.active_expire && server.may_expire()
-}
-
-fn expiry_batch<'k>(
-    server: &Server,
-    region: u64,
-    space: u8,
-    keys: &[&'k [u8]],
-    deadline_ms: u64,
-) -> Option<(Target<'k>, UnitBatch<Cow<'static, Unit>>)> {
-    let key = (space, *keys.first()?);
-    let version = server.state.remote_status.version;
-    let spaces = server.keys.spaces();
-    let caller = Caller {
-        db: spaces.iter().position(|other| *other == space)? as u8,
-        spaces,
-        protocol: Protocol::V2,
-        settings: server.state.data_settings(),
-        events: server.state.listened(),
-        user: None,
-        code: Vec::new(),
-        audience: Audience::default(),
-    };
-    // No expiry time is less than 0, so the condition never holds.
-    let unit = |key: &&[u8]| Unit {
-        args: [&b"PEXPIREAT"[..], key, b"0", b"XX", b"GT"].map(<[u8]>::to_vec).into(),
-        ..Unit::default()
-    };
-    let batch = UnitBatch {
-        caller,
-        units: keys.iter().map(unit).map(Cow::Owned).collect(),
-        writes: true,
-        reports_writes: false,
-        reply_bytes_max: 0,
-    };
-    Some((Target { region, key, needs_time: true, version, deadline_ms, client: None }, batch))
-}
-
-fn publish_expired(server: &mut Server, db: u8, keys: &[&[u8]], report: &UnitReport) {
-    server.state.counters.expired += report.expired;
-    server.keys.counts().expired_fields += report.expired_fields;
-    report.notifications.iter().for_each(|notification| server.state.publish_notification(notification));
-    // A client that is blocked in XREADGROUP must learn that its stream is gone.
-    if report.expired > 0 && server.state.has_blocked() {
-        server.state.wake(keys.iter().map(|key| (db, key.to_vec())).collect());
-        server.serve_waiting();
-    }
 }

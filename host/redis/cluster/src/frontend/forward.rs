@@ -14,6 +14,7 @@ use nokv_redis::server::exec::Server;
 use nokv_redis_data::budget::MemorySource;
 use nokv_redis_data::unit::{Args, Unit};
 
+use super::expiry::THROTTLE_MS_MAX;
 use super::route::Next;
 use super::{Frontend, Task};
 use crate::services::Target;
@@ -37,6 +38,8 @@ impl Task {
         let next = self.conclude_batch(client, (units, count), (region, deadline_ms), result, started);
         if sets_expiry && self.backlog.slows_writers() {
             Box::pin(self.yield_to_expiry()).await;
+        } else if sets_expiry && self.router.late_regions().slows_writers(region) {
+            self.router.sleep(THROTTLE_MS_MAX).await;
         }
         next
     }

@@ -168,12 +168,15 @@ impl Frontend {
     }
 
     /// Polls the store for changes whose events may have been lost.
-    pub(super) fn poll_store(&self, Server { keys, state, .. }: &mut Server) {
+    pub(super) fn poll_store(&self, Server { keys, state, clock, .. }: &mut Server) {
         let now_ms = self.router.now_ms();
         self.router.release_snapshot();
         self.backlog.tick(now_ms);
-        state.remote_status.expiry_lag_ms = self.backlog.lag_ms();
-        for (space, time) in self.router.take_new_expiries() {
+        self.serve_late_regions();
+        let late_ms = self.router.late_regions().oldest().map(|time| clock.unix_ms().saturating_sub(time));
+        state.remote_status.expiry_lag_ms = self.backlog.lag_ms().max(late_ms);
+        let rewinds = self.router.late_regions().take_rewinds();
+        for (space, time) in self.router.take_new_expiries().into_iter().chain(rewinds) {
             keys.expect_expiry(space, time);
         }
         if is_due(&self.members.expiries_polled, now_ms, EXPIRY_POLL_MS) {

@@ -61,6 +61,7 @@ mod members;
 mod memory;
 mod peers;
 mod refresh;
+mod region_expiry;
 mod route;
 mod shared;
 mod signals;

@@ -1,0 +1,196 @@
+//! Has one region's leader delete expired keys: in a step of the [common cleanup](super::expiry), or in the task of a
+//! [late region](crate::late_regions).
+
+use std::borrow::Cow;
+
+use nokv_redis::fail::Fail;
+use nokv_redis::internal::{Stop, UnitBatch, UnitReport};
+use nokv_redis::resp::reply::Protocol;
+use nokv_redis::server::exec::Server;
+use nokv_redis_data::unit::{Audience, Caller, Unit};
+use tokio::sync::oneshot;
+
+use super::expiry::may_expire_actively;
+use super::{Frontend, Task};
+use crate::late_regions::{DueKey, Step, patience_ms};
+use crate::services::Target;
+
+const LOG_TARGET: &str = "nokv_redis::server::dispatch::mass_expiry";
+
+const REQUEST_KEYS: usize = 256;
+/// Longer keys are left to transactions, so that a request stays small.
+const KEY_BYTES_MAX: usize = 1024;
+/// A step has at most this many rounds of requests. A leader ends a request at each key that it cannot delete.
+const ROUNDS_MAX: usize = 8;
+/// The keys of a late region's step: what a gateway has in flight for one region.
+const LATE_STEP_KEYS: usize = 2048;
+/// How often an empty queue is checked.
+const POLL_MS: u64 = 100;
+
+/// Why a step has ended early.
+pub(super) enum Failure {
+    /// The leader has not answered in time.
+    Silent,
+    /// A cleanup transaction deletes the keys instead, or reports the error.
+    Refused,
+}
+
+/// The answer to one request.
+struct Progress {
+    handled: usize,
+    /// The keys to send again.
+    rest: Vec<Vec<u8>>,
+}
+
+impl Frontend {
+    /// Starts the tasks of the regions that have become late.
+    pub(super) fn serve_late_regions(&self) {
+        let new = self.router.late_regions().take_new();
+        for region in new {
+            self.spawn(|task| async move {
+                task.drain_queue(region).await;
+                task.router.late_regions().rejoin(region);
+            });
+        }
+    }
+}
+
+impl Task {
+    async fn drain_queue(&self, region: u64) {
+        while may_expire_actively(&self.server()) {
+            let began_ms = self.router.now_ms();
+            let step = self.router.late_regions().next_step(region, LATE_STEP_KEYS, began_ms);
+            let keys = match step {
+                Step::Delete(keys) => keys,
+                Step::Wait => {
+                    self.router.sleep(POLL_MS).await;
+                    continue;
+                }
+                Step::Rejoin => return,
+            };
+            // The requests' own deadlines end the wait, so that they do not pile up.
+            match self.expire_in_region(region, &keys, 2 * self.router.timeout_ms()).await {
+                Ok(_) => {
+                    self.router.late_regions().finish_step(region, &keys, began_ms, self.router.now_ms())
+                }
+                Err(Failure::Silent) => {
+                    let fail = Fail::text(format!("TRYAGAIN region {region} does not answer"));
+                    self.server().warn_of_cleanup(&fail);
+                }
+                Err(Failure::Refused) => return,
+            }
+        }
+    }
+
+    /// Takes keys of one space, and waits up to `wait_ms` for each answer. Returns how many the leader has handled.
+    pub(super) async fn expire_in_region(
+        &self,
+        region: u64,
+        keys: &[DueKey],
+        wait_ms: u64,
+    ) -> Result<usize, Failure> {
+        let Some(space) = keys.first().map(|key| key.space) else { return Ok(0) };
+        let short_names = |keys: &[DueKey]| {
+            Vec::from_iter(
+                keys.iter().filter(|key| key.name.len() <= KEY_BYTES_MAX).map(|key| key.name.clone()),
+            )
+        };
+        let mut unsent = Vec::from_iter(keys.chunks(REQUEST_KEYS).map(short_names));
+        let mut handled = 0;
+        for _ in 0..ROUNDS_MAX {
+            let sent_ms = self.router.now_ms();
+            let requests = Vec::from_iter(
+                unsent.drain(..).filter_map(|names| self.request_expiry(region, space, names)),
+            );
+            for request in requests {
+                match self.router.within(wait_ms, request).await {
+                    Some(Ok(Ok(progress))) => {
+                        handled += progress.handled;
+                        unsent.push(progress.rest);
+                    }
+                    Some(Ok(Err(error))) => {
+                        tracing::debug!(target: LOG_TARGET, region, %error, "a leader did not delete expired keys");
+                        // Only a transaction may use the reserve of a full disk.
+                        let has_timed_out =
+                            self.router.now_ms() >= sent_ms + patience_ms(0) && !error.is_no_space();
+                        return Err(if has_timed_out { Failure::Silent } else { Failure::Refused });
+                    }
+                    // The server is stopping.
+                    Some(Err(_)) => return Err(Failure::Refused),
+                    None => return Err(Failure::Silent),
+                }
+            }
+        }
+        Ok(handled)
+    }
+
+    /// A task awaits the answer, so that the events are published even if the caller has left.
+    fn request_expiry(
+        &self,
+        region: u64,
+        space: u8,
+        mut keys: Vec<Vec<u8>>,
+    ) -> Option<oneshot::Receiver<nokv_db::Result<Progress>>> {
+        let (target, batch) = expiry_batch(&self.server(), region, space, &keys, self.deadline())?;
+        let db = batch.caller.db;
+        let request = self.router.evaluate(target, batch);
+        let (sender, receiver) = oneshot::channel();
+        self.spawn(|task| async move {
+            let progress = request.await.map(|report| {
+                let handled = report.replies.len().min(keys.len());
+                publish_expired(&mut task.server(), db, &keys[..handled], &report);
+                let is_declined = !matches!(report.stop, Stop::Resend);
+                keys.drain(..keys.len().min(handled + usize::from(is_declined)));
+                Progress { handled, rest: keys }
+            });
+            drop(sender.send(progress));
+        });
+        Some(receiver)
+    }
+}
+
+fn expiry_batch<'k>(
+    server: &Server,
+    region: u64,
+    space: u8,
+    keys: &'k [Vec<u8>],
+    deadline_ms: u64,
+) -> Option<(Target<'k>, UnitBatch<Cow<'static, Unit>>)> {
+    let key = (space, &keys.first()?[..]);
+    let version = server.state.remote_status.version;
+    let spaces = server.keys.spaces();
+    let caller = Caller {
+        db: spaces.iter().position(|other| *other == space)? as u8,
+        spaces,
+        protocol: Protocol::V2,
+        settings: server.state.data_settings(),
+        events: server.state.listened(),
+        user: None,
+        code: Vec::new(),
+        audience: Audience::default(),
+    };
+    // No expiry time is less than 0, so the condition never holds.
+    let unit = |key: &Vec<u8>| Unit {
+        args: [&b"PEXPIREAT"[..], key, b"0", b"XX", b"GT"].map(<[u8]>::to_vec).into(),
+        ..Unit::default()
+    };
+    let batch = UnitBatch {
+        caller,
+        units: keys.iter().map(unit).map(Cow::Owned).collect(),
+        writes: true,
+        reports_writes: false,
+        reply_bytes_max: 0,
+    };
+    Some((Target { region, key, needs_time: true, version, deadline_ms, client: None }, batch))
+}
+
+fn publish_expired(server: &mut Server, db: u8, keys: &[Vec<u8>], report: &UnitReport) {
+    server.state.counters.expired += report.expired;
+    server.keys.counts().expired_fields += report.expired_fields;
+    report.notifications.iter().for_each(|notification| server.state.publish_notification(notification));
+    // A client that is blocked in XREADGROUP must learn that its stream is gone.
+    if report.expired > 0 && server.state.has_blocked() {
+        server.state.wake(keys.iter().map(|key| (db, key.clone())).collect());
+        server.serve_waiting();
+    }
+}
