@@ -307,7 +307,10 @@ impl MemIndex for Art {
     fn prefetch(&self, keys: &[KeyRef<'_>]) {
         let mut path_nodes = [None; KEYS_MAX];
         for (key, node) in keys.iter().zip(&mut path_nodes) {
-            *node = self.root().filter(|_| self.recent.get(TreeKey::new(*key)).is_none());
+            *node = self.root();
+            if node.is_some() && self.recent.get(TreeKey::new(*key)).is_some() {
+                *node = None;
+            }
         }
         let mut goes_on = true;
         while core::mem::take(&mut goes_on) {

@@ -83,7 +83,9 @@ impl<'a> Plan<'a> {
                 units.push(op.parts.clone());
                 continue;
             }
-            if let Some(first) = op.parts.first().filter(|_| op.replaced) {
+            if op.replaced
+                && let Some(first) = op.parts.first()
+            {
                 units.push(Vec::from([Assign { node: None, ..first.clone() }]));
             }
             units.extend(op.parts.iter().map(|part| Vec::from([part.clone()])));
@@ -141,7 +143,10 @@ impl<'a> Plan<'a> {
                     _ => self.rng.coin(),
                 },
             };
-            for part in unit.iter().filter(|_| persists) {
+            if !persists {
+                continue;
+            }
+            for part in unit {
                 let Some(dir) = names.get_mut(&part.dir) else { continue };
                 let dir = Arc::make_mut(dir);
                 match part.node {

@@ -55,8 +55,10 @@ impl Root {
 fn below<'a>(dir: &str, path: &'a str) -> Option<&'a str> {
     let rest = if dir.is_empty() {
         Some(path).filter(|path| std::path::Path::new(path).is_relative())?
+    } else if path.is_empty() {
+        return None;
     } else {
-        let rest = path.strip_prefix(dir.trim_end_matches('/')).filter(|_| !path.is_empty())?;
+        let rest = path.strip_prefix(dir.trim_end_matches('/'))?;
         if rest.is_empty() { rest } else { rest.strip_prefix('/')?.trim_start_matches('/') }
     };
     rest.split('/').all(|name| name != "..").then_some(rest)
@@ -91,7 +93,7 @@ impl RootRef {
 
     pub(crate) fn upgrade(self) -> Option<Arc<Root>> {
         let slot = self.slot.read().unwrap_or_else(PoisonError::into_inner);
-        slot.root.clone().filter(|_| slot.generation == self.generation)
+        if slot.generation == self.generation { slot.root.clone() } else { None }
     }
 }
 

@@ -208,7 +208,9 @@ impl Volume {
                 .blocks
                 .drain(end.div_ceil(block_bytes)..)
                 .for_each(|block| self.pool.release(block & !ESCAPED));
-            entry.head.take_if(|_| end == 0);
+            if end == 0 {
+                entry.head = None;
+            }
             entry.can_append &= end == entry.end;
             entry.end = end;
             entry.tail = tail;

@@ -153,7 +153,9 @@ impl Entry {
             emit(format::BLOCKS, index, &data[..2 * piece.len()])?;
             index += piece.len();
         }
-        if let Some(head) = self.head.as_ref().filter(|_| head_mask != 0) {
+        if head_mask != 0
+            && let Some(head) = &self.head
+        {
             data[..8].copy_from_slice(&head_mask.to_le_bytes());
             let mut len = 8;
             for at in (0..HEAD_BYTES).filter(|at| head_mask >> at & 1 == 1) {

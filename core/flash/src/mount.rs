@@ -21,7 +21,10 @@ use crate::volume::{ENTRIES_MAX, Volume};
 fn read_record(chip: &mut Chip, header: &Header, at: Cursor, record: &mut Record) -> IoResult<Option<usize>> {
     let Some(&block) = header.blocks().get(at.index) else { return Ok(None) };
     let is_read = chip.try_read(block, at.offset, &mut record.bytes[..1])?;
-    let Some(len) = record.framed_len().filter(|_| is_read) else { return Ok(None) };
+    if !is_read {
+        return Ok(None);
+    }
+    let Some(len) = record.framed_len() else { return Ok(None) };
     let is_read = chip.try_read(block, at.offset + 1, &mut record.bytes[1..len])?;
     Ok((is_read && record.is_intact(header.generation, chip.address(block, at.offset))).then_some(len))
 }
@@ -99,7 +102,9 @@ impl Volume {
             }
             newer.push(header.list[0]);
         }
-        if let Some(block) = newer.first().filter(|_| headers.is_empty()) {
+        if headers.is_empty()
+            && let Some(block) = newer.first()
+        {
             return Err(MountError::Damaged { offset: self.chip.address(*block, 0) });
         }
         self.pool = Pool::new(self.chip.geometry.blocks);

@@ -70,7 +70,7 @@ mod cell {
         fn drop(&mut self) {
             drop(self.with(|slot| {
                 slot.owners -= 1;
-                slot.value.take_if(|_| slot.owners == 0)
+                if slot.owners == 0 { slot.value.take() } else { None }
             }));
         }
     }

@@ -26,7 +26,7 @@ pub(crate) fn overlap_cuts<'a, T: TableInfo>(
     let limit = options.base_bytes;
     let mut bytes = 0u64;
     let mut tables = 0;
-    let next = version.levels().get(usize::from(level) + 1).filter(|_| level > 0);
+    let next = if level > 0 { version.levels().get(usize::from(level) + 1) } else { None };
     next.into_iter().flat_map(move |next| next.overlapping(level + 1, &range)).filter_map(move |table| {
         let is_full = bytes >= limit && tables >= 2;
         if is_full {

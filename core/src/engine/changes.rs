@@ -75,8 +75,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<WriteBatch> {
         let mut batch = WriteBatch::new();
         let mut next = since.0 + 1;
-        let found = self.wal.log().filter(|_| since < until).map(|log| log.seek(Seq(next))).transpose()?;
-        let Some((log, from)) = found.flatten() else { return Ok(batch) };
+        let found = match self.wal.log() {
+            Some(log) if since < until => log.seek(Seq(next))?,
+            _ => None,
+        };
+        let Some((log, from)) = found else { return Ok(batch) };
         log.visit_while(from, &mut |record| {
             let mut seq = record.first_seq.0;
             let malformed = |m| Error::malformed("log record", record.start.offset, m);

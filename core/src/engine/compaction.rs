@@ -87,10 +87,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let picker = if has_run_out { picker.within(self.output_bytes_max()) } else { picker };
         let fits = |choice: &Choice| self.surely_fits(&view.tables, choice);
         // The outputs may be far smaller than the inputs, so a larger compaction is tried until it has failed.
-        let urgent = picker
-            .urgent(&pressure)
-            .find(fits)
-            .or_else(|| picker.most_urgent(&pressure).filter(|_| !has_run_out));
+        let mut urgent = picker.urgent(&pressure).find(fits);
+        if urgent.is_none() && !has_run_out {
+            urgent = picker.most_urgent(&pressure);
+        }
         let optional = || match picker.for_scans(&pressure) {
             Some(choice) => Some((choice, Task::CompactForScans)),
             None => Some((picker.join_small(self.table_bytes())?, Task::Compact)),

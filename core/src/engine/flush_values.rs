@@ -90,7 +90,9 @@ impl<V: Vfs, I: MemIndex> Relocate for FlushValues<'_, V, I> {
 
 impl<V: Vfs, I: MemIndex> Drop for FlushValues<'_, V, I> {
     fn drop(&mut self) {
-        if let Some((separator, _uninstalled)) = self.started.take().filter(|_| !crate::sync::is_unwinding())
+        let started = self.started.take();
+        if !crate::sync::is_unwinding()
+            && let Some((separator, _uninstalled)) = started
         {
             separator.finish();
         }

@@ -253,8 +253,12 @@ impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
 
 impl<V: Vfs, I: MemIndex> Drop for Copies<'_, V, I> {
     fn drop(&mut self) {
+        let files = self.files.take();
         // The next open deletes any that remain.
-        for id in self.files.take().into_iter().filter(|_| !crate::sync::is_unwinding()) {
+        if crate::sync::is_unwinding() {
+            return;
+        }
+        for id in files {
             let _ = self.engine.fs().unlink(&self.engine.directory.table_path(id));
         }
     }

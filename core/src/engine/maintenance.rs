@@ -95,7 +95,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 budget: first_step.unwrap_or(budget),
             };
             let Some(choice) = picker.pick() else { break };
-            first_step = first_step.filter(|_| picker.cost(&choice) < STEP_BYTES);
+            if first_step.is_some() && picker.cost(&choice) >= STEP_BYTES {
+                first_step = None;
+            }
             budget = budget.saturating_sub(picker.cost(&choice).max(STEP_BYTES));
             let Some(token) = self.install.lock().busy.claim(&view.tables, &choice) else { break };
             drop(view);

@@ -81,9 +81,12 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
 
 impl<V: Vfs, I: MemIndex> Drop for NewTables<'_, V, I> {
     fn drop(&mut self) {
+        // After a panic, the next open deletes the files.
+        if crate::sync::is_unwinding() {
+            return;
+        }
         // The job failed, so these files are orphans. The next open deletes any that remain.
-        // After a panic, the next open deletes them.
-        for id in self.made.iter().filter(|_| !crate::sync::is_unwinding()) {
+        for id in &self.made {
             let _ = self.engine.fs().unlink(&self.engine.directory.table_path(*id));
         }
     }
@@ -142,9 +145,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let span = props().map(|props| &props.smallest).min().zip(props().map(|props| &props.largest).max());
         // Several tables are merged within a level only to make one.
         let joins = inputs.len() > 1 && inputs.iter().all(|input| input.level == to.level && !input.ingest);
-        let Some((low, high)) = span.filter(|_| to.level > 0 && !to.ingest && !joins) else {
+        if to.level == 0 || to.ingest || joins {
             return Cuts::default();
-        };
+        }
+        let Some((low, high)) = span else { return Cuts::default() };
         let needed = overlap_cuts(tables, to.level, low.as_ref()..=high.as_ref(), &self.pick_options());
         let mut keys: Vec<Cut> = needed.map(|key| Cut { key: key.clone(), bytes_min: 0 }).collect();
         // A table of one family can be removed unread when that is cleared, and is not in the way of appended keys.

@@ -62,7 +62,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             refusal.map(Problem::WritesRefused),
             stall_ms.map(Problem::WriteStall),
             // After a fatal error, no step runs that could end it.
-            self.transient_error().filter(|_| self.failure().is_none()).map(Problem::Background),
+            match self.transient_error() {
+                Some(error) if self.failure().is_none() => Some(Problem::Background(error)),
+                _ => None,
+            },
             self.gc_refusals().first().map(|refusal| Problem::GcRefused(refusal.to_string())),
             (free_bytes < LOW_SPACE_BYTES).then_some(Problem::LowSpace(free_bytes)),
         ];
@@ -103,11 +106,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[doc(hidden)]
     pub fn write_refusal(&self) -> Option<Error> {
         self.health.check_writable().ok()?;
-        self.recheck_refusal()
-            // A writer gets the error of the background step that it would wait for.
-            .or_else(|| self.transient_error().filter(|_| self.stall() == Stall::Stop))
-            // No writer may have come since the disk filled.
-            .or_else(|| self.is_short_of_space().then(|| self.probe_wal())?.err().filter(Error::is_no_space))
+        if let Some(refusal) = self.recheck_refusal() {
+            return Some(refusal);
+        }
+        // A writer gets the error of the background step that it would wait for.
+        if let Some(error) = self.transient_error()
+            && self.stall() == Stall::Stop
+        {
+            return Some(error);
+        }
+        // No writer may have come since the disk filled.
+        if self.is_short_of_space() {
+            return self.probe_wal().err().filter(Error::is_no_space);
+        }
+        None
     }
 
     /// The error of the last refused write, unless its cause has ended.

@@ -30,8 +30,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Error::Conflict`], or a read error.
     #[doc(hidden)]
     pub fn precheck_ranges(&self, batch: &mut WriteBatch) -> Result<()> {
-        let is_empty = batch.is_empty();
-        let Some(scans) = batch.scans.as_mut().filter(|_| !is_empty) else { return Ok(()) };
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let Some(scans) = batch.scans.as_mut() else { return Ok(()) };
         let (view, published) = self.view.pin(&self.publisher);
         let checked = published.min(Seq(view.active.first_seq().0.saturating_sub(1)));
         for range in scans.ranges.iter_mut().filter(|range| range.since < checked) {

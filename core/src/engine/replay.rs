@@ -110,7 +110,9 @@ impl<'o, I: MemIndex> Replay<'o, I> {
                 seq = Seq(seq.0 + 1);
             }
         }
-        if let Some(memtable) = self.filling.as_ref().filter(|_| !ranges.is_empty()) {
+        if let Some(memtable) = self.filling.as_ref()
+            && !ranges.is_empty()
+        {
             memtable.delete_ranges(ranges);
         }
         self.batches += u64::from(has_ops);

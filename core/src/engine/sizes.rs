@@ -69,13 +69,15 @@ pub(super) fn middle_key<V: Vfs>(
         table.pieces(from, upper, stride, &mut |piece| {
             let values = table.value_bytes_of(piece.blocks.clone())?;
             let mut undivided = values;
-            for block in piece.blocks.filter(|_| values > piece_bytes_max) {
-                let visited = table.visit_values(block, true, &mut |key, bytes| {
-                    undivided = undivided.saturating_sub(bytes);
-                    pieces.extend(is_within(key, from, upper).then(|| (key.user_key.to_vec(), bytes)));
-                });
-                // A damaged block stays undivided.
-                visited.or_else(|error| if error.is_corrupt() { Ok(()) } else { Err(error) })?;
+            if values > piece_bytes_max {
+                for block in piece.blocks {
+                    let visited = table.visit_values(block, true, &mut |key, bytes| {
+                        undivided = undivided.saturating_sub(bytes);
+                        pieces.extend(is_within(key, from, upper).then(|| (key.user_key.to_vec(), bytes)));
+                    });
+                    // A damaged block stays undivided.
+                    visited.or_else(|error| if error.is_corrupt() { Ok(()) } else { Err(error) })?;
+                }
             }
             pieces.extend(piece.behind.map(|key| (key, piece.bytes + undivided)));
             Ok(())

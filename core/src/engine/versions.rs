@@ -123,8 +123,10 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
     }
 
     fn start_key(&mut self) {
-        let ranges = self.ranges.as_ref().filter(|_| self.entries.valid());
-        let newest = ranges.and_then(|ranges| ranges.newest_covering(self.entries.key(), self.seq));
+        let newest = match &self.ranges {
+            Some(ranges) if self.entries.valid() => ranges.newest_covering(self.entries.key(), self.seq),
+            _ => None,
+        };
         self.hidden = Hidden { version: None, below: newest.unwrap_or_default() };
     }
 

@@ -183,7 +183,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for i in 0..group.len() {
             let (before, rest) = group.split_at_mut(i);
             let member = &mut rest[0];
-            if let Some(full) = refusal.as_ref().filter(|_| !member.disable_wal && !is_exempt(member.batch)) {
+            if let Some(full) = refusal.as_ref()
+                && !member.disable_wal
+                && !is_exempt(member.batch)
+            {
                 self.note_write_error(full, 0);
                 member.outcome = Some(Err(full.clone()));
                 continue;

@@ -209,7 +209,7 @@ impl<F: VfsFile> Frames<F> {
             let fresh = at < self.start || location.end > self.start + self.window.len() as u64;
             let bytes = self.bytes(at, head.frame_len)?;
             let is_whole = !fresh || matches!(frame_at(bytes, 0), Found::Record(_));
-            return Ok(bytes.get(inside).filter(|_| is_whole));
+            return Ok(if is_whole { bytes.get(inside) } else { None });
         }
         let mut long = core::mem::take(&mut self.long);
         let len = FRAME_HEAD_BYTES + head.payload_len;
@@ -222,7 +222,7 @@ impl<F: VfsFile> Frames<F> {
         self.long = long;
         let is_whole = read == self.long.len()
             && self.long.get(4..).is_some_and(|checked| head.check_crc(crc32c(checked)).is_ok());
-        Ok(self.long.get(inside).filter(|_| is_whole))
+        Ok(if is_whole { self.long.get(inside) } else { None })
     }
 
     /// Finds the first valid record at an 8-byte-aligned offset at or after `from`. Stops after checksumming

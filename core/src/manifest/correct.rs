@@ -62,7 +62,10 @@ pub(super) fn corrected(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
             (1, 0) | (0, 1) => {}
             (0, _) => {
                 let bit = wrong_bit(syndrome, checked.len())?;
-                *checked.get_mut(bit / 8).filter(|_| bit >= 32)? ^= 1 << (bit % 8);
+                if bit < 32 {
+                    return None;
+                }
+                *checked.get_mut(bit / 8)? ^= 1 << (bit % 8);
             }
             _ => return None,
         }

@@ -243,8 +243,9 @@ pub(crate) fn sync_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
 pub(crate) fn read_whole<V: Vfs>(fs: &V, path: &str, bytes_max: u64) -> Result<Vec<u8>> {
     let file = fs.open(path, OpenMode::Read).at("open", path)?;
     let size = file.size().at("get size of", path)?;
-    let Some(size) = usize::try_from(size).ok().filter(|_| size <= bytes_max) else {
-        return Err(Error::corrupt(path, bytes_max, "the file exceeds the maximum size"));
+    let size = match usize::try_from(size) {
+        Ok(len) if size <= bytes_max => len,
+        _ => return Err(Error::corrupt(path, bytes_max, "the file exceeds the maximum size")),
     };
     let mut bytes = vec![0; size];
     file.read_exact_at(&mut bytes, 0).at("read", path)?;

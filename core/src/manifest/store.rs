@@ -506,7 +506,9 @@ impl<V: Vfs> Manifest<V> {
         self.state.forget_retired();
         // ORDER: delete the old file only once CURRENT durably names the new one. If this fails, a later sweep
         // deletes it.
-        if let Some(old) = old.filter(|_| !self.torn) {
+        if let Some(old) = old
+            && !self.torn
+        {
             let _ = self.fs.unlink(&old);
         }
         Ok(())

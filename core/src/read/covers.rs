@@ -81,10 +81,13 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
     /// Counts steps over hidden keys for the source of the range delete over `key`, so that it is flushed or compacted
     /// sooner. It is that merge which drops the keys.
     pub(crate) fn add_skipped(&self, key: KeyRef<'_>, steps: u64) {
-        match self.newest.filter(|_| self.is_cached(key)).map(|(_, n)| &self.sources[n]) {
-            Some(Source::Memtable(memtable)) => memtable.add_skipped(steps),
-            Some(Source::Table(table, _)) => table.add_skipped(steps),
-            None => {}
+        let Some((_, source)) = self.newest else { return };
+        if !self.is_cached(key) {
+            return;
+        }
+        match &self.sources[source] {
+            Source::Memtable(memtable) => memtable.add_skipped(steps),
+            Source::Table(table, _) => table.add_skipped(steps),
         }
     }
 

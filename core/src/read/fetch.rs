@@ -147,7 +147,10 @@ impl Fetch {
             return Missed::Blocks;
         }
         let is_full = self.missed.len() >= MISSED_MAX || self.missed_bytes + id.2 > MISSED_BYTES_MAX;
-        let Some(file) = loader().filter(|_| !is_full && !self.has_failed) else { return Missed::Unnamed };
+        let Some(file) = loader() else { return Missed::Unnamed };
+        if is_full || self.has_failed {
+            return Missed::Unnamed;
+        }
         self.missed_bytes += id.2;
         self.missed.insert(id, Box::new(file));
         Missed::Blocks

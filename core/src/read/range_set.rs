@@ -148,7 +148,9 @@ impl RangeSet {
         while let Some((mut at, end, seq)) = deletes.next() {
             open.push((seq, KeyRef::new(at.cf, end)));
             let next_start = deletes.peek().map(|(start, ..)| *start);
-            while let Some(&(seq, end)) = open.peek().filter(|_| Some(at) != next_start) {
+            while let Some(&(seq, end)) = open.peek()
+                && Some(at) != next_start
+            {
                 if end <= at {
                     open.pop();
                     continue;

@@ -56,7 +56,9 @@ pub(crate) struct PanicWatch<'a>(Option<&'a PanicFlag>);
 impl Drop for PanicWatch<'_> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(flag) = self.0.filter(|_| is_unwinding()) {
+        if let Some(flag) = self.0
+            && is_unwinding()
+        {
             flag.set();
         }
     }

@@ -78,7 +78,10 @@ impl<'l, V: Vfs> BulkAppender<'l, V> {
 impl<V: Vfs> Drop for BulkAppender<'_, V> {
     /// Unwritten records leave a hole, at which a scan of the segment ends. So nothing more is appended after it.
     fn drop(&mut self) {
-        for bucket in self.extents.keys().filter(|_| !crate::sync::is_unwinding()) {
+        if crate::sync::is_unwinding() {
+            return;
+        }
+        for bucket in self.extents.keys() {
             self.log.buckets[usize::from(*bucket)].lock().seal();
         }
     }

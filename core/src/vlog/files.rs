@@ -60,7 +60,9 @@ fn segment_files<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<((u16, u32), DirEntry)
         let path = bucket_dir(dir, bucket);
         for file in fs.list(&path).at("list", &path)? {
             let segment = file.name.strip_suffix(".vlog").and_then(|n| number::<u32>(n, 5));
-            if let Some(segment) = segment.filter(|_| !file.is_dir) {
+            if let Some(segment) = segment
+                && !file.is_dir
+            {
                 segments.push(((bucket, segment), file));
             }
         }

@@ -106,7 +106,9 @@ impl<V: Vfs> SealedFiles<V> {
         self.change(|state, Open { readers, tick }| {
             if state.checked.contains(&id) {
                 let coldest = readers.iter().min_by_key(|(_, reader)| reader.used.load(Ordering::Relaxed));
-                if let Some((&coldest, _)) = coldest.filter(|_| readers.len() >= self.open_max) {
+                if let Some((&coldest, _)) = coldest
+                    && readers.len() >= self.open_max
+                {
                     readers.remove(&coldest);
                 }
                 reader.used.store(*tick, Ordering::Relaxed);

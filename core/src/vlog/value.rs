@@ -20,7 +20,10 @@ pub(crate) struct StoredValue<'a> {
 
 /// Returns the compressed form of `value`, if that saves an eighth. An incompressible first frame ends the attempt.
 pub(crate) fn compress(codec: Compression, value: &[u8]) -> Option<Vec<u8>> {
-    let (head, rest) = value.split_first_chunk().filter(|_| value.len() <= VALUE_BYTES_MAX)?;
+    if value.len() > VALUE_BYTES_MAX {
+        return None;
+    }
+    let (head, rest) = value.split_first_chunk()?;
     let mut out = Vec::new();
     let mut frame = Vec::new();
     compressed_value::begin(head, codec, value.len() as u32, &mut out);

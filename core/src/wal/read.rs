@@ -203,13 +203,13 @@ pub(super) fn read_payload<F: VfsFile>(
             file.read_at(out, offset).at("read", path)?
         }
     };
-    let head = match out.first_chunk().filter(|_| read >= FRAME_HEAD_BYTES) {
-        None => return Err(damaged(SHORT_HEAD)),
-        Some(head) => match Ahead::read(*head, free_bytes) {
+    let head = match out.first_chunk() {
+        Some(head) if read >= FRAME_HEAD_BYTES => match Ahead::read(*head, free_bytes) {
             Ahead::Frame(head) => head,
             Ahead::End => return Err(damaged("a record, found zeros")),
             Ahead::Damage(what) => return Err(damaged(what)),
         },
+        _ => return Err(damaged(SHORT_HEAD)),
     };
     // Move the payload read so far to the front, then read the rest.
     let here = read.min(head.frame_len);

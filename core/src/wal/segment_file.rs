@@ -211,9 +211,11 @@ impl<V: Vfs> SegmentFile<V> {
         state.alive()?;
         self.writable()?;
         check_log_index(index)?;
+        if state.sealed_in_memory {
+            return Err(Error::SegmentSealed(self.number));
+        }
         let State { open, frame, .. } = state;
-        let open =
-            open.as_mut().filter(|_| !state.sealed_in_memory).ok_or(Error::SegmentSealed(self.number))?;
+        let open = open.as_mut().ok_or(Error::SegmentSealed(self.number))?;
         let len = frame_len(payload.len()).map_or(u64::MAX, |n| n as u64);
         if len > open.segment.capacity.saturating_sub(open.end) {
             return Err(Error::SegmentFull { segment: self.number, written });

@@ -342,7 +342,8 @@ impl<'a> BlockRef<'a> {
     #[inline(always)]
     pub fn padded_key_bytes<const N: usize>(&self, entry: &Entry) -> Option<(&'a [u8; N], usize)> {
         let len = (entry.value_at - entry.key_at) as usize;
-        Some((self.bytes.get(entry.key_at as usize..)?.first_chunk().filter(|_| len <= N)?, len))
+        let chunk = self.bytes.get(entry.key_at as usize..)?.first_chunk()?;
+        (len <= N).then_some((chunk, len))
     }
 
     /// Returns whether the entry at `at` is an older version of the previous key. False at the end.

@@ -188,7 +188,7 @@ impl<'v> StoredValue<'v> {
             Kind::Set => Self::Set { rows, count },
             Kind::SortedSet => Self::SortedSet { rows, count, score_bounds: head.ends },
             Kind::Hash => {
-                let expiries = head.ends.filter(|_| head.has(Head::EXPIRING_FIELDS));
+                let expiries = if head.has(Head::EXPIRING_FIELDS) { head.ends } else { None };
                 let named = |(first_ms, fields)| FieldExpiries { first_ms, fields, has_resume_row: has_gaps };
                 Self::Hash { rows, count, expiries: expiries.map(named) }
             }
@@ -309,12 +309,12 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn weight_is_that_of_the_head_or_else_the_length(type_byte in 0..9u8, flags in 0..64u8, cut in 0..34usize) {
-            let mut value = stored(flags, None);
-            value.truncate(cut);
-            let head = Head::decode(&value).ok().filter(|_| (1..=6).contains(&type_byte));
-            prop_assert_eq!(weight_of(type_byte, &value), head.map_or(value.len() as u64, |head| head.weight()));
+            #[test]
+            fn weight_is_that_of_the_head_or_else_the_length(type_byte in 0..9u8, flags in 0..64u8, cut in 0..34usize) {
+                let mut value = stored(flags, None);
+                value.truncate(cut);
+    let head = if (1..=6).contains(&type_byte) { Head::decode(&value).ok() } else { None };
+                prop_assert_eq!(weight_of(type_byte, &value), head.map_or(value.len() as u64, |head| head.weight()));
+            }
         }
-    }
 }

@@ -52,7 +52,8 @@ impl Words {
     #[inline]
     pub(super) fn get(&self, at: usize) -> Option<u64> {
         match self.rows.first() {
-            Some(lowest) => lowest.get(at / GROUP).filter(|_| at < self.len).map(|group| group.0[at % GROUP]),
+            Some(_) if at >= self.len => None,
+            Some(lowest) => lowest.get(at / GROUP).map(|group| group.0[at % GROUP]),
             None => self.top.get(at).copied(),
         }
     }

@@ -28,7 +28,10 @@ pub(crate) struct Chunks {
 /// Decodes a value that has [`HEAD_META`].
 #[cold]
 pub(crate) fn head_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, cf: CfId, value: &[u8]) -> Option<Chunks> {
-    let value = StoredValue::collection(HEAD_META, value).filter(|_| cf == CfId::DEFAULT)?;
+    if cf != CfId::DEFAULT {
+        return None;
+    }
+    let value = StoredValue::collection(HEAD_META, value)?;
     let StoredValue::ChunkedString { rows, len } = value else { return None };
     Some(Chunks { cf: engine.families().get(FAMILY_ELEMENTS)?, rows, len })
 }

@@ -51,7 +51,10 @@ impl Timer {
 
     /// Whether the task is due. If so, schedules the next run one interval from `now`.
     fn is_due(&mut self, now: u64) -> bool {
-        let Some(interval) = self.interval.filter(|_| now >= self.next) else { return false };
+        let Some(interval) = self.interval else { return false };
+        if now < self.next {
+            return false;
+        }
         self.next = now.saturating_add(interval);
         true
     }

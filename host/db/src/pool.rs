@@ -202,7 +202,9 @@ impl Shared {
         let mut state = self.state.lock();
         let queue = state.queue(role);
         let position = queue.idle.iter().position(|idle| Arc::ptr_eq(idle, mailbox));
-        if let Some(position) = position.filter(|_| queue.threads > 1) {
+        if let Some(position) = position
+            && queue.threads > 1
+        {
             queue.idle.remove(position);
             queue.threads -= 1;
             state.threads.remove(&thread);
@@ -290,7 +292,11 @@ impl Drop for Pool {
         let may_join = state.jobs.is_empty() && !cfg!(windows);
         let threads = std::mem::take(&mut state.threads);
         drop(state);
-        threads.into_values().filter(|_| may_join).for_each(|thread| drop(thread.join()));
+        if may_join {
+            for thread in threads.into_values() {
+                drop(thread.join());
+            }
+        }
     }
 }
 

@@ -101,13 +101,18 @@ impl<T> ProcessLocal<T> {
 
     /// The value, or `ForkError` in a forked child.
     pub fn get(&self) -> PyResult<&T> {
-        self.value.as_ref().filter(|_| !self.is_inherited()).ok_or_else(error::forked)
+        match &self.value {
+            Some(value) if !self.is_inherited() => Ok(value),
+            _ => Err(error::forked()),
+        }
     }
 
     /// The value, or `ForkError` in a forked child.
     pub fn get_mut(&mut self) -> PyResult<&mut T> {
-        let is_inherited = self.is_inherited();
-        self.value.as_mut().filter(|_| !is_inherited).ok_or_else(error::forked)
+        if self.is_inherited() {
+            return Err(error::forked());
+        }
+        self.value.as_mut().ok_or_else(error::forked)
     }
 }
 

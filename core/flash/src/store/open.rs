@@ -87,7 +87,10 @@ impl<D: Device> Tree<D> {
                 "a store and a database have the same directory".into(),
             ));
         }
-        if let Some(leaf) = self.leaves.first_mut().filter(|_| self.is_importing && !has_files) {
+        if self.is_importing
+            && !has_files
+            && let Some(leaf) = self.leaves.first_mut()
+        {
             // The header that recorded the end of the import was not completed.
             leaf.tail = Tail::Closed;
         }
@@ -214,7 +217,9 @@ impl<D: Device> Tree<D> {
                 continue;
             }
             // A rewrite was interrupted after this leaf. The rest of it frees a block.
-            if let Some(hidden) = self.leaves.last_mut().filter(|_| overlap.is_some()) {
+            if overlap.is_some()
+                && let Some(hidden) = self.leaves.last_mut()
+            {
                 hidden.tail = Tail::Closed;
             }
             if header.seq > newest {

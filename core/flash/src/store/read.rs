@@ -113,7 +113,10 @@ impl<D: Device> Tree<D> {
 
     /// After a failed write, the leaves may show half a batch.
     fn check_readable(&self) -> Outcome<()> {
-        self.failure.filter(|_| self.is_half_done).map_or(Ok(()), Err)
+        match self.failure {
+            Some(fault) if self.is_half_done => Err(fault),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Outcome<Option<Vec<u8>>> {

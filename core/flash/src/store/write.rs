@@ -34,7 +34,10 @@ pub(super) struct Plan {
 
 impl Plan {
     fn blocks_needed(&self) -> usize {
-        self.split.filter(|_| self.must_split).map_or(0, |(_, blocks)| blocks)
+        match self.split {
+            Some((_, blocks)) if self.must_split => blocks,
+            _ => 0,
+        }
     }
 }
 

@@ -142,7 +142,10 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
         } else {
             sizes.iter().filter(|size| **size < self.table_bytes / 2).count() > SMALL_TABLES_MAX
         };
-        let inputs = tables.get(neighbours_to_merge(&sizes, limit).filter(|_| is_due)?)?;
+        if !is_due {
+            return None;
+        }
+        let inputs = tables.get(neighbours_to_merge(&sizes, limit)?)?;
         let span =
             inputs.first()?.meta().props.smallest.as_ref()..=inputs.last()?.meta().props.largest.as_ref();
         if is_too_wide(self.version, level, span, self.options) {

@@ -238,7 +238,10 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let set = self.set(level0);
         // Ingested tables can share a seq, and a merged table may not.
         let is_free = set.iter().all(|meta| !self.busy.holds(meta.id) && meta.global_seq.is_none());
-        let (smallest, largest) = key_span(&set).filter(|_| is_free && set.len() >= self.opts.l0_tables)?;
+        if !is_free || set.len() < self.opts.l0_tables {
+            return None;
+        }
+        let (smallest, largest) = key_span(&set)?;
         let target = self.level0_target(smallest, largest);
         let range = smallest..=largest;
         let below = || self.version.levels()[usize::from(target)].overlapping(target, &range);

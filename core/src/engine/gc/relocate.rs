@@ -53,12 +53,12 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
         let view = engine.view();
         let mut table_bytes = 0u64;
         let mut live = BTreeMap::<SegmentId, u64>::new();
-        for source in
-            inputs.iter().filter(|_| !candidates.is_empty()).filter_map(|input| view.tables.find(input.id))
-        {
-            table_bytes += source.table.meta().file_bytes;
-            for part in &source.table.meta().props.live {
-                *live.entry((part.bucket, part.segment)).or_default() += part.bytes;
+        if !candidates.is_empty() {
+            for source in inputs.iter().filter_map(|input| view.tables.find(input.id)) {
+                table_bytes += source.table.meta().file_bytes;
+                for part in &source.table.meta().props.live {
+                    *live.entry((part.bucket, part.segment)).or_default() += part.bytes;
+                }
             }
         }
         let mut room = (table_bytes.saturating_mul(MOVED_PER_TABLE_BYTE))

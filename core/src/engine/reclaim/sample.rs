@@ -151,7 +151,10 @@ impl<V: Vfs> Sampler<'_, V> {
             let props = &table.meta().props;
             if props.seq_max < seq && table.lies_in(start, Some(&range.end)) {
                 bytes = bytes.saturating_add(stored_bytes(table));
-            } else if let Some(weight) = weight.filter(|_| props.seq_min < seq && start < end) {
+            } else if let Some(weight) = weight
+                && props.seq_min < seq
+                && start < end
+            {
                 let covered = bytes_before(table, start, Some(&range.end), seq)?;
                 bytes = bytes.saturating_add(covered.saturating_mul(weight));
             }

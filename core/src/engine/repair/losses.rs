@@ -35,12 +35,12 @@ impl Losses {
             };
         }
         let is_full = self.0.len() >= RANGES_MAX;
-        match self.0.last_mut().filter(|_| is_full) {
-            Some(range) => {
+        match self.0.last_mut() {
+            Some(range) if is_full => {
                 range.first = first.min(core::mem::take(&mut range.first));
                 range.last = last.max(core::mem::take(&mut range.last));
             }
-            None => self.0.push(LostRange { first, last }),
+            _ => self.0.push(LostRange { first, last }),
         }
     }
 

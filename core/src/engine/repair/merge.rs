@@ -31,9 +31,9 @@ fn groups_of(state: &ManifestState) -> Vec<Vec<Arc<TableMeta>>> {
     let mut groups = Vec::<Vec<_>>::new();
     let mut end = None;
     for meta in tables {
-        match groups.last_mut().filter(|_| Some(&meta.props.smallest) <= end) {
-            Some(group) => group.push(meta.clone()),
-            None => groups.push(alloc::vec![meta.clone()]),
+        match groups.last_mut() {
+            Some(group) if Some(&meta.props.smallest) <= end => group.push(meta.clone()),
+            _ => groups.push(alloc::vec![meta.clone()]),
         }
         end = end.max(Some(&meta.props.largest));
     }

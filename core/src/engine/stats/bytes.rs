@@ -130,8 +130,11 @@ pub(super) fn segment_stats<V: Vfs, I: MemIndex>(
     let mut expired: BTreeMap<SegmentId, u64> = BTreeMap::new();
     for table in view.tables.tables() {
         let share = expired_share(table.meta(), now_ms);
-        for l in table.meta().props.live.iter().filter(|_| share > 0.0) {
-            *expired.entry((l.bucket, l.segment)).or_default() += (l.bytes as f64 * share) as u64;
+        if share > 0.0 {
+            for live in &table.meta().props.live {
+                *expired.entry((live.bucket, live.segment)).or_default() +=
+                    (live.bytes as f64 * share) as u64;
+            }
         }
     }
     let pinned = retired.pinned_values();

@@ -56,7 +56,10 @@ impl Server {
     /// Fills `buf` if the read is a call. False if it is an ordinary read of `file`.
     pub fn answer(&mut self, file: &mut Vec<u8>, buf: &mut [u8], offset: u64) -> bool {
         let is_call = offset == wire::CALL_AT && (!self.needs_hello || file == wire::HELLO);
-        let Some((flags, data)) = wire::parse_frame(0, buf).filter(|_| is_call) else { return false };
+        if !is_call {
+            return false;
+        }
+        let Some((flags, data)) = wire::parse_frame(0, buf) else { return false };
         self.needs_hello = false;
         *file = Vec::new();
         if flags & FIRST != 0 {

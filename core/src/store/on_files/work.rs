@@ -174,16 +174,14 @@ impl<V: Vfs> FileStore<V> {
                 _ if bytes >= table_bytes / 8 * 7 => (table_bytes / 16 * 9, table_bytes),
                 _ => (table_bytes, table_bytes),
             };
+            let has_later_tables = range.end < tree.base.len();
             let output = Output {
                 level: BASE_LEVEL,
                 seq: Seq::ZERO,
                 bytes: (bytes + added_bytes).min(cut_bytes.1),
                 keys: 0,
                 cut_bytes,
-                last_key: tables
-                    .last()
-                    .filter(|_| range.end < tree.base.len())
-                    .map(|table| &table.largest[..]),
+                last_key: if has_later_tables { tables.last().map(|table| &table.largest[..]) } else { None },
             };
             merge.push(tables, &[])?;
             let mut edits = write(&self.files, &self.limits, &self.manifest, &mut merge, &output)?;

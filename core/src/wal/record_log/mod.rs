@@ -223,9 +223,9 @@ fn check_ids<V: Vfs>(log: &Log<V>) -> Result<u64> {
     for s in log.segments().iter().filter(|s| s.entries > 0) {
         let goes_on = s.first_log_index != 0 && (last == 0 || s.first_log_index == last.saturating_add(1));
         let new_last = s.first_log_index.checked_add(s.entries - 1);
-        match new_last.filter(|_| goes_on) {
-            Some(new_last) => last = new_last,
-            None => {
+        match new_last {
+            Some(new_last) if goes_on => last = new_last,
+            _ => {
                 let path = join(&log.dir, &segment_file_name(s.number, &log.ext));
                 let what = format!(
                     "expected records from id {} on, found first index {}",

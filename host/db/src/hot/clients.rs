@@ -27,10 +27,12 @@ impl RotatingOptions {
     /// The longest time that the counts can cover at `now`, in a ring that was created at `start`.
     fn span_ns(&self, start: u64, now: u64) -> u64 {
         let RingOptions { window_slots, window_slot_ns, decay_interval_ns, .. } = self.ring;
-        let forgotten_after = match now.checked_rem(window_slot_ns).filter(|_| window_slots > 0) {
-            Some(open) => window_slot_ns.saturating_mul(u64::from(window_slots - 1)).saturating_add(open + 1),
+        let forgotten_after = match now.checked_rem(window_slot_ns) {
+            Some(open) if window_slots > 0 => {
+                window_slot_ns.saturating_mul(u64::from(window_slots - 1)).saturating_add(open + 1)
+            }
             // Each decay at least halves a count.
-            None => decay_interval_ns.saturating_mul(2),
+            _ => decay_interval_ns.saturating_mul(2),
         };
         let limits = [forgotten_after, self.rotation_ns.saturating_mul(2)];
         limits.into_iter().filter(|ns| *ns > 0).fold(now.saturating_sub(start).max(SECOND_NS), u64::min)

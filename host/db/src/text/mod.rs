@@ -81,11 +81,10 @@ pub fn settings(bytes: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
 
 /// Splits a text into lines, without their terminators.
 pub fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let is_empty = text.is_empty();
-    let text = text.strip_suffix(b"\n").unwrap_or(text);
-    text.split(|b| *b == b'\n')
-        .filter(move |_| !is_empty)
-        .map(|line| line.strip_suffix(b"\r").unwrap_or(line))
+    text.split_inclusive(|b| *b == b'\n').map(|line| {
+        let line = line.strip_suffix(b"\n").unwrap_or(line);
+        line.strip_suffix(b"\r").unwrap_or(line)
+    })
 }
 
 #[cfg(test)]

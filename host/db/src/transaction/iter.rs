@@ -176,17 +176,22 @@ impl TransactionIter {
         let row = loop {
             if let (None, Some(stored)) = (&self.ahead, &mut self.stored) {
                 self.ahead = stored.next().transpose()?;
-                self.stored.take_if(|_| self.ahead.is_none());
+                if self.ahead.is_none() {
+                    self.stored = None;
+                }
             }
             let own_comes = match (&self.own, &self.ahead) {
                 (Some((own, _)), Some((key, ..))) if self.options.reverse => key.cmp(own),
                 (Some((own, _)), Some((key, ..))) => own.cmp(key),
                 _ => Ordering::Less,
             };
-            let Some((key, value)) = self.own.take_if(|_| own_comes.is_le()) else {
+            let own = if own_comes.is_le() { self.own.take() } else { None };
+            let Some((key, value)) = own else {
                 break self.ahead.take().inspect(|(key, ..)| self.move_past(key));
             };
-            self.ahead.take_if(|_| own_comes.is_eq());
+            if own_comes.is_eq() {
+                self.ahead = None;
+            }
             self.move_past(&key);
             if value.is_none() {
                 gap[1] = sort_key(self.options.cf, &key);
@@ -231,7 +236,9 @@ impl TransactionIter {
             ..self.options.clone()
         };
         self.ahead = None;
-        self.stored.take_if(|_| is_empty);
+        if is_empty {
+            self.stored = None;
+        }
         self.stored.iter_mut().try_for_each(|stored| stored.skip_to(&rest))?;
         Ok(true)
     }

@@ -66,7 +66,10 @@ impl ScannedRanges {
     /// Joins the neighbours whose facing bounds share the longest prefix, so that unrelated keys stay uncovered.
     fn close_smallest_gaps(&mut self) {
         let shared = |(at, pair): (usize, &[ScannedRange])| {
-            let end = pair[0].end.as_ref().filter(|_| pair[0].cf == pair[1].cf)?;
+            if pair[0].cf != pair[1].cf {
+                return None;
+            }
+            let end = pair[0].end.as_ref()?;
             Some((end.iter().zip(&pair[1].start).take_while(|(a, b)| a == b).count(), at))
         };
         let mut gaps: Vec<_> = self.0.windows(2).enumerate().filter_map(shared).collect();

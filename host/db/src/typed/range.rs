@@ -61,8 +61,10 @@ impl<K: Key, T: DeserializeOwned> Range<K, T> {
 }
 
 fn decode_row<K: Key, T: DeserializeOwned>(table: &str, stored: &[u8], value: &[u8]) -> Result<(K, T)> {
-    let key =
-        stored.strip_prefix(&[ROW]).and_then(|mut rest| K::decode(&mut rest).filter(|_| rest.is_empty()));
+    let key = stored.strip_prefix(&[ROW]).and_then(|mut rest| {
+        let key = K::decode(&mut rest)?;
+        rest.is_empty().then_some(key)
+    });
     let Some(key) = key else {
         let key = value::shown(stored);
         let name = K::type_name();
