@@ -107,7 +107,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         let mut ancestors = core::iter::successors(Some(target), |dir| Some(split(dir)?.0));
         let free = ancestors.find_map(|dir| self.fs().free_space(dir).ok());
-        let (Some(free), Some(bytes @ 1..)) = (free, copied_bytes) else { return Ok(()) };
+        let Some(free) = free else { return Ok(()) };
+        let Some(bytes @ 1..) = copied_bytes else { return Ok(()) };
         match self.admit_copy(free, bytes + plan.reserve_bytes) {
             // The checkpoint itself decides, by the exact sizes.
             Err(error) if error.is_no_space() => Ok(()),

@@ -36,7 +36,8 @@ pub(crate) struct LogTrim {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Called at each idle check.
     pub(super) fn trim_log_if_quiet(&self) -> Result<()> {
-        let (trim, Some(log)) = (&self.log_trim, self.wal.log()) else { return Ok(()) };
+        let trim = &self.log_trim;
+        let Some(log) = self.wal.log() else { return Ok(()) };
         if !(trim.checks.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(QUIET_CHECKS) {
             return Ok(());
         }

@@ -211,7 +211,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             };
             let end = appended.as_ref().map(|last| last.end);
             for member in group.iter_mut() {
-                if let (false, Some(Ok(ticket))) = (member.disable_wal, &mut member.outcome) {
+                if !member.disable_wal
+                    && let Some(Ok(ticket)) = &mut member.outcome
+                {
                     ticket.end = end;
                 }
             }

@@ -147,7 +147,8 @@ impl RotatingRing {
     /// Returns the active generation's size statistics, with the operation counters summed over both generations.
     pub fn stats(&self) -> RingStats {
         let (active, warm) = self.generations();
-        let (mut stats, warm) = (active.stats(), warm.map(HotRing::stats).unwrap_or_default());
+        let mut stats = active.stats();
+        let warm = warm.map(HotRing::stats).unwrap_or_default();
         stats.touches += warm.touches;
         stats.inserts += warm.inserts;
         stats.removes += warm.removes;

@@ -100,7 +100,8 @@ pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Resu
         Some(bytes) => Some(Current::decode_with_format(&bytes).map_err(|m| damaged(dir, NAME, m))?),
         None => None,
     };
-    let (a, b) = (read_one(SLOTS[0])?, read_one(SLOTS[1])?);
+    let a = read_one(SLOTS[0])?;
+    let b = read_one(SLOTS[1])?;
     let slot = if a.is_none() && b.is_none() {
         None
     } else {

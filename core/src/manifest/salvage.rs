@@ -107,7 +107,9 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
         }
     }
     found.cut = found.state.is_none() || found.problems.iter().skip(of_current).any(|it| !it.lost.is_empty());
-    if let (Some(state), Some(clean)) = (&mut found.state, &found.clean) {
+    if let Some(state) = &mut found.state
+        && let Some(clean) = &found.clean
+    {
         state.last_seq = state.last_seq.max(clean.last_seq);
     }
     Ok(found)

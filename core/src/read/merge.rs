@@ -285,7 +285,10 @@ impl<C: Cursor> MergeCursor<C> {
     /// advance the first. If that reaches the second, it must call [`MergeCursor::end_run`].
     #[inline(always)]
     pub(super) fn run(&mut self) -> Option<(&mut C, Nearest<'_, C>)> {
-        let (&[n], Direction::Forward) = (&self.at[..], self.direction) else { return None };
+        let &[n] = &self.at[..] else { return None };
+        if !matches!(self.direction, Direction::Forward) {
+            return None;
+        }
         let Some(top) = self.heap.first() else {
             return Some((&mut self.sources[n as usize], Nearest(None)));
         };

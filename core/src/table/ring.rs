@@ -88,7 +88,8 @@ impl<T> Ring<T> {
         limit: usize,
     ) -> Evicted<T> {
         let slot = slots.0.get(n).filter(|slot| slot.lock().is_none());
-        let (Some(slot), Some(rest)) = (slot, limit.checked_sub(cached.bytes)) else { return Vec::new() };
+        let Some(slot) = slot else { return Vec::new() };
+        let Some(rest) = limit.checked_sub(cached.bytes) else { return Vec::new() };
         let evicted = self.shrink_to(rest);
         if self.queue.len() > 2 * self.count {
             self.queue.retain(|(slots, _)| slots.strong_count() > 0);

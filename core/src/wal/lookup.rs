@@ -110,7 +110,7 @@ impl<V: Vfs> Log<V> {
     pub fn clear_index(&self, segment: u32) -> bool {
         let spans = self.spans();
         let is_sealed = self.extent(segment).is_some_and(|info| info.sealed);
-        if let (true, Some(span)) = (is_sealed, spans.iter().find(|s| s.info.number == segment)) {
+        if is_sealed && let Some(span) = spans.iter().find(|s| s.info.number == segment) {
             self.positions.delete_range(span.first, span.last);
         }
         is_sealed

@@ -170,7 +170,8 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
             }
             let now = now();
             let is_urgent = || engine.is_short_of_space() && looked + IDLE_POLL <= now;
-            if let (Some(interval), Some(at)) = (interval, next)
+            if let Some(interval) = interval
+                && let Some(at) = next
                 && (at <= now || engine.is_collection_due() || is_urgent())
             {
                 looked = now;

@@ -170,7 +170,8 @@ fn freeze_segment(file: &File) -> IoResult<Frozen> {
     let mut read = 0;
     while at < frozen.size {
         if at - start >= read as u64 {
-            (start, read) = (at, file.read_at(&mut buffer, at)?);
+            read = file.read_at(&mut buffer, at)?;
+            start = at;
         }
         let head = buffer[(at - start) as usize..read].first_chunk();
         match head.map(|head| Ahead::read(*head, frozen.size - at)) {

@@ -23,7 +23,9 @@ impl<'a> Ops<'a> {
         let mut order = Vec::new();
         let mut all = batch::Ops::new(encoded);
         reserve(&mut order, batch::Ops::new(encoded).count(), usize::MAX)?;
-        while let (at, Some(op)) = (all.offset() as u32, all.next()) {
+        loop {
+            let at = all.offset() as u32;
+            let Some(op) = all.next() else { break };
             let key = op.map_err(|_| Fault::Damaged(0))?.key.user_key;
             match order.binary_search_by(|other| Self { encoded, order: &[] }.at(*other).0.cmp(key)) {
                 Ok(index) => order[index] = at,

@@ -227,7 +227,8 @@ impl<D: Device> Tree<D> {
         let room = self.room_after(body);
         if let Some(log) = &mut self.log
             && !self.is_log_sealed
-            && let (at, true) = (log.end as usize, bytes + room <= self.flash.room(*log))
+            && bytes + room <= self.flash.room(*log)
+            && let at = log.end as usize
             && self.flash.is_blank(log.head, at, at + bytes + room)?
         {
             let mut writer = self.flash.writer(log.head, at, at + bytes);

@@ -237,7 +237,8 @@ impl<V: Vfs> Survey<'_, V> {
 
     /// The seq up to which the log proves that all writes were in tables.
     fn confirmed_seq(&self) -> Result<Seq> {
-        let (Some(bounds), state) = (self.whole_log()?, &self.plan.work.state) else { return Ok(Seq::ZERO) };
+        let Some(bounds) = self.whole_log()? else { return Ok(Seq::ZERO) };
+        let state = &self.plan.work.state;
         Ok(read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, _, _| Ok(()))?.flushed)
     }
 

@@ -65,7 +65,9 @@ impl<V: Vfs> Survey<'_, V> {
             format!("{records} records of raft groups, and the log pointers of {groups} groups: this store must leave its groups")
         });
         let mut parts = Vec::new();
-        if let (Some(first), false) = (gap, self.plan.steps.is_empty()) {
+        if let Some(first) = gap
+            && !self.plan.steps.is_empty()
+        {
             parts.push(format!("the earlier writes {} to {}", flushed.0 + 1, first.0 - 1));
             self.plan.work.losses.add(LostRange::everything());
         }

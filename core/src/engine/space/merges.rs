@@ -57,7 +57,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Turns the move of an oversized table into a merge, which splits it, if that fits the disk.
     pub(in crate::engine) fn split_oversized(&self, tables: &Tables<V>, choice: Choice) -> Choice {
         if let Choice::Move { tables: moved, from, to } = &choice
-            && let ([id], false) = (&moved[..], to.ingest)
+            && let [id] = &moved[..]
+            && !to.ingest
             && let Some(bytes) = tables.find(*id).map(|source| source.table.meta().file_bytes)
             && self.is_oversized(bytes)
             && bytes < self.space.last_free_bytes() / 2

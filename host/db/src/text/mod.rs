@@ -61,7 +61,9 @@ pub fn after_mark(bytes: &[u8]) -> Result<(&[u8], Option<Order>), Unreadable> {
 /// [`Unreadable`] for UTF-32, invalid UTF-16, or CR-only line endings.
 pub fn settings(bytes: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
     let (text, mut order) = after_mark(bytes)?;
-    if let ([a, b, c, d, ..], None) = (text, order) {
+    if order.is_none()
+        && let [a, b, c, d, ..] = text
+    {
         match [*a, *b, *c, *d].map(|byte| byte == 0) {
             [false, true, true, true] | [true, true, true, false] => return Err(Unreadable::Utf32),
             [false, true, false, true] => order = Some(Order::LowFirst),

@@ -174,7 +174,9 @@ impl TransactionIter {
         let mut deletes = 0;
         let mut gap = [Vec::new(), Vec::new()];
         let row = loop {
-            if let (None, Some(stored)) = (&self.ahead, &mut self.stored) {
+            if self.ahead.is_none()
+                && let Some(stored) = &mut self.stored
+            {
                 self.ahead = stored.next().transpose()?;
                 if self.ahead.is_none() {
                     self.stored = None;
