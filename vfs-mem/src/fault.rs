@@ -179,10 +179,19 @@ struct Verdict {
     after: bool,
 }
 
+/// A failure that is chosen by the number of the call.
+#[derive(Clone, Copy)]
+struct FailCall {
+    number: u64,
+    /// All later calls fail too.
+    sticky: bool,
+    kind: IoErrorKind,
+}
+
 #[derive(Default)]
 struct State {
     rules: Vec<Rule>,
-    fail_call: Option<(u64, bool, IoErrorKind)>,
+    fail_call: Option<FailCall>,
     calls: u64,
     failures: u64,
     bytes_read: u64,
@@ -202,9 +211,10 @@ impl State {
             Op::Write => self.bytes_written += bytes.end - bytes.start,
             _ => {}
         }
-        let global = self.fail_call.filter(|&(n, sticky, _)| number == n || sticky && number > n);
+        let global =
+            self.fail_call.filter(|call| number == call.number || call.sticky && number > call.number);
         let mut verdict =
-            global.map(|(_, _, kind)| Verdict { error: IoError::new(kind), short: None, after: false });
+            global.map(|call| Verdict { error: IoError::new(call.kind), short: None, after: false });
         for rule in &mut self.rules {
             if rule.fires(op, paths, bytes) && verdict.is_none() {
                 verdict = Some(rule.verdict());
@@ -279,7 +289,7 @@ impl<V: Vfs> FaultFs<V> {
 
     /// Fails the call with number `number` (from 0), and all later ones if `sticky`.
     pub fn fail_call(&self, number: u64, sticky: bool, kind: IoErrorKind) {
-        self.faults.0.lock().fail_call = Some((number, sticky, kind));
+        self.faults.0.lock().fail_call = Some(FailCall { number, sticky, kind });
     }
 
     /// Calls `observer` with the kind and the (first) path of each call before it is carried out, with no lock

@@ -58,6 +58,13 @@ pub(crate) fn erase_chip(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<()> 
     Ok(())
 }
 
+/// Sorts by seq first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct StoreBlock {
+    seq: u32,
+    block: u16,
+}
+
 #[derive(Default)]
 pub(crate) struct Survey {
     /// Those above the floor.
@@ -67,8 +74,8 @@ pub(crate) struct Survey {
     flags: Vec<u8>,
     erases: Vec<u32>,
     erases_min: u32,
-    /// The highest seq of a store's block, and that block.
-    newest: (u32, u16),
+    /// The block of a store with the highest seq.
+    newest: StoreBlock,
     /// The largest recorded size, without that in the claims of this size.
     known_blocks: usize,
     claims: usize,
@@ -103,7 +110,7 @@ impl Survey {
             }
         }
         // Beside a store, a journal with a damaged header would go unnoticed. Alone, it is refused.
-        if survey.newest.0 > 0 {
+        if survey.newest.seq > 0 {
             survey.journals.append(&mut repaired);
         }
         for void in survey.journals.iter().filter(|header| header.generation <= survey.journal_floor) {
@@ -136,7 +143,7 @@ impl Survey {
         self.erases[index] = header.erases;
         self.erases_min = self.erases_min.max(header.erases_min);
         self.journal_floor = self.journal_floor.max(header.journal_floor);
-        self.newest = self.newest.max((header.seq, block));
+        self.newest = self.newest.max(StoreBlock { seq: header.seq, block });
         if Mark::read(chip, block, Layout::of(chip.geometry).retired_at())? != Mark::Whole {
             self.flags[index] = USED | STORE;
             self.reserves.estimate(header, chip.geometry);
@@ -156,7 +163,7 @@ impl Survey {
             }
         }
         pool.wear_min = floor;
-        pool.turn = self.newest.1;
+        pool.turn = self.newest.block;
         pool.journal_floor = self.journal_floor;
         pool.update_wear_min();
         pool.reserves = self.reserves;

@@ -21,7 +21,7 @@ use crate::engine::Engine;
 use crate::engine::backlog::PacedJob;
 use crate::engine::gc::Relocator;
 use crate::engine::outputs::NewTables;
-use crate::engine::tree::TreeChange;
+use crate::engine::tree::{AddedTable, TreeChange};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::pace::Priority;
@@ -247,7 +247,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn move_tables(&self, tables: &[TableId], to: LevelSet) -> Result<()> {
         let mut install = self.install.lock();
         let view = self.view();
-        let added = tables.iter().map(|id| Ok((to.level, to.ingest, find(&view.tables, *id)?)));
+        let added = tables
+            .iter()
+            .map(|id| Ok(AddedTable { level: to.level, ingest: to.ingest, table: find(&view.tables, *id)? }));
         let change = TreeChange { removed: tables, added: added.collect::<Result<_>>()? };
         let next = self.record_tree(&mut install, change, Vec::new(), false)?;
         self.view.replace(|old| old.with_tables(next));
@@ -305,7 +307,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
         self.value_segments().push_edits(&install, &segments, &mut edits);
         let removed: Vec<TableId> = inputs.iter().map(|input| input.id).collect();
-        let added = opened.into_iter().map(|table| (to.level, to.ingest, table)).collect();
+        let added = opened
+            .into_iter()
+            .map(|table| AddedTable { level: to.level, ingest: to.ingest, table })
+            .collect();
         let change = TreeChange { removed: &removed, added };
         let next = self.record_tree(&mut install, change, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;

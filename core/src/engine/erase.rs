@@ -51,8 +51,10 @@ pub struct Erasure {
     /// miss its table.
     hold: Option<Hold>,
     first_log_segment: u32,
-    /// The last write that an older file may hold, and until when a backup may take to store it.
-    backup_due: (Seq, u64),
+    /// The last write that an older file may hold.
+    backup_seq: Seq,
+    /// Until when a backup may take to store `backup_seq`.
+    backup_deadline_ns: u64,
     /// Tables from this id on were written without older readers.
     first_table: Option<TableId>,
     /// The value-log segments from before, in order.
@@ -96,7 +98,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             hold: Some(hold),
             first_log_segment,
             first_table: None,
-            backup_due: (Seq::ZERO, 0),
+            backup_seq: Seq::ZERO,
+            backup_deadline_ns: 0,
             segments,
         })
     }
@@ -191,8 +194,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     let file = format!("segment {segment} of value-log bucket {bucket}");
                     return Err(Error::corrupt(file, 0, "a segment that can be collected"));
                 }
-                erasure.backup_due =
-                    (self.published(), self.clock.monotonic_ns().saturating_add(BACKUP_WAIT_NS));
+                erasure.backup_seq = self.published();
+                erasure.backup_deadline_ns = self.clock.monotonic_ns().saturating_add(BACKUP_WAIT_NS);
                 Stage::Files(self.directory.next_table_id())
             }
             Stage::Files(first_table) => {
@@ -226,7 +229,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn delete_for_erasure(&self, erasure: &Erasure, first_table: TableId) -> Result<()> {
-        let (needed, due_ns) = erasure.backup_due;
+        let needed = erasure.backup_seq;
+        let due_ns = erasure.backup_deadline_ns;
         let followed = self.retired.followed();
         if self.clock.monotonic_ns() < due_ns {
             if followed < needed {

@@ -27,7 +27,7 @@ use crate::engine::flush_values::FlushValues;
 use crate::engine::outputs::{Finished, NewTables};
 use crate::engine::state::Horizon;
 use crate::engine::stats::FlushTimes;
-use crate::engine::tree::TreeChange;
+use crate::engine::tree::{AddedTable, TreeChange};
 use crate::engine::{Engine, Install};
 use crate::error::Result;
 use crate::index::MemIndex;
@@ -138,7 +138,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let added = tables
             .iter()
             .zip(opened)
-            .map(|(meta, table)| (level_of(&meta.props.smallest), false, table))
+            .map(|(meta, table)| AddedTable { level: level_of(&meta.props.smallest), ingest: false, table })
             .collect();
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;

@@ -19,7 +19,7 @@ use nokv_formats::{CfId, KeyRef, RangeDelete, Seq, TableId, TableMeta};
 use crate::compact::run::Outputs;
 use crate::cursor::Cursor;
 use crate::engine::outputs::NewTables;
-use crate::engine::tree::TreeChange;
+use crate::engine::tree::{AddedTable, TreeChange};
 use crate::engine::writes::check_seqs;
 use crate::engine::{Engine, Install, TABLE_DIR};
 use crate::error::{Error, IoContext, Result};
@@ -136,7 +136,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         last: Seq,
         ticket: u64,
     ) -> Result<()> {
-        let added = metas.iter().map(|meta| (0, false, self.directory.table(meta.clone()))).collect();
+        let added = metas
+            .iter()
+            .map(|meta| AddedTable { level: 0, ingest: false, table: self.directory.table(meta.clone()) })
+            .collect();
         edits.push(Edit::FlushedSeq { seq: last });
         let next = self.record_tree(install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(metas, e))?;
@@ -247,7 +250,7 @@ impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
         }
         // From here on, the manifest may list them.
         self.files.take();
-        engine.commit_tables(&mut engine.install.lock(), &tables, Vec::new(), (last, ticket))
+        engine.commit_tables(&mut engine.install.lock(), &tables, Vec::new(), last, ticket)
     }
 }
 

@@ -61,7 +61,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         install: &mut Install<V>,
         tables: &[Arc<TableMeta>],
         edits: Vec<Edit>,
-        (last, ticket): (Seq, u64),
+        last: Seq,
+        ticket: u64,
     ) -> Result<()> {
         // No other record may start at the intent's seq, unless the commit fails.
         let appending = self.appending.lock();

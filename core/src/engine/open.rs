@@ -350,7 +350,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             clock: environment.clock.clone(),
             heat: environment.heat,
             signals: environment.signals,
-            wal: Wal::new(batch_log, wal_floor, (replay.tally, replay.end)),
+            wal: Wal::new(batch_log, wal_floor, replay.tally, replay.end),
             vlog,
             family_options: super::family_options::FamilyOptions::new(options.separate_from()),
             cached_values: crate::table::values::CachedValues::new(),

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::ValuePtr;
 
-use crate::engine::state::{RefusedWrite, is_transient};
+use crate::engine::state::{RefusedWrite, StallStart, is_transient};
 use crate::engine::{Engine, Stall};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -152,10 +152,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[doc(hidden)]
     pub fn watch_stall(&self) -> Option<u64> {
         let is_stopped = self.health.check_writable().is_ok() && self.stall_after_flushes() == Stall::Stop;
-        let now = is_stopped.then(|| (self.published(), self.clock.monotonic_ns()));
+        if !is_stopped {
+            *self.health.stalled.lock() = None;
+            return None;
+        }
+        let now = StallStart { published: self.published(), monotonic_ns: self.clock.monotonic_ns() };
         let mut stalled = self.health.stalled.lock();
         // After a write, it is another stall.
-        *stalled = now.map(|now| stalled.filter(|(seq, _)| *seq == now.0).unwrap_or(now));
-        now.zip(*stalled).map(|((_, now_ns), (_, since_ns))| now_ns.saturating_sub(since_ns) / 1_000_000)
+        let start = stalled.filter(|start| start.published == now.published).unwrap_or(now);
+        *stalled = Some(start);
+        Some(now.monotonic_ns.saturating_sub(start.monotonic_ns) / 1_000_000)
     }
 }

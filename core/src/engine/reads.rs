@@ -232,7 +232,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         budget: Option<&ReadBudget>,
     ) -> Result<Value> {
         let ptr = charged_pointer(pointer, budget)?;
-        self.cached_values.get_or_read(self.caches(), (&ptr, key, version), || {
+        self.cached_values.get_or_read(self.caches(), &ptr, key, version, || {
             let mut record = Vec::new();
             let read = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget));
             read.inspect_err(|error| self.note_value_error(&ptr, error)).map(|_| record)

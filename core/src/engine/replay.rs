@@ -149,7 +149,6 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         let Self { options, state, clean, vlog, tables, directory, .. } = self;
         let fs = directory.fs();
         let dir = directory.root();
-        let files = (&*vlog, &*tables);
         let replay = &mut self.replay;
         let report = &mut self.report;
         let wal_dir = join(dir, WAL_DIR);
@@ -183,7 +182,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         let mut verified = BTreeSet::new();
         // Nothing is written before the whole log was visited: an error in between leaves it as it is.
         let first = recover(from, &mut |record| {
-            if clean.is_none() && !is_resolvable(&record, state.flushed_seq, files, &mut verified)? {
+            if clean.is_none() && !is_resolvable(&record, state.flushed_seq, vlog, tables, &mut verified)? {
                 value_lost = true;
                 return Err(Error::corrupt(
                     &wal_dir,
@@ -195,7 +194,8 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         });
         let (batch_log, recovery): (Option<BatchLog<V>>, RecoveryReport) = if value_lost {
             replay.forget();
-            from.end_before = first_unresolvable(fs, &wal_dir, config, from, state.flushed_seq, files)?;
+            from.end_before =
+                first_unresolvable(fs, &wal_dir, config, from, state.flushed_seq, vlog, tables)?;
             recover(from, &mut |record| replay.take(&record))?
         } else {
             first?
@@ -297,12 +297,13 @@ fn first_unresolvable<V: Vfs>(
     config: BatchLogConfig,
     from: RecoverFrom,
     flushed: Seq,
-    (vlog, tables): (&ValueLog<V>, &Tables<V>),
+    vlog: &ValueLog<V>,
+    tables: &Tables<V>,
 ) -> Result<Option<Position>> {
     let mut broken = Vec::<Position>::new();
     let mut verified = BTreeSet::new();
     let mut visit = |record: BatchLogRecord<'_>| {
-        if !is_resolvable(&record, flushed, (vlog, tables), &mut verified)? {
+        if !is_resolvable(&record, flushed, vlog, tables, &mut verified)? {
             broken.push(record.start);
         }
         Ok(())
@@ -317,7 +318,8 @@ fn first_unresolvable<V: Vfs>(
 fn is_resolvable<V: Vfs>(
     record: &BatchLogRecord<'_>,
     flushed: Seq,
-    (vlog, tables): (&ValueLog<V>, &Tables<V>),
+    vlog: &ValueLog<V>,
+    tables: &Tables<V>,
     verified: &mut BTreeSet<(u16, u32, u64)>,
 ) -> Result<bool> {
     let mut seq = record.first_seq;

@@ -74,7 +74,7 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         let mut install = engine.install.lock();
         let mut edits = Vec::new();
         engine.value_segments().push_edits(&install, &segments, &mut edits);
-        engine.commit_tables(&mut install, &tables, edits, (last, ticket))?;
+        engine.commit_tables(&mut install, &tables, edits, last, ticket)?;
         tally.done(bytes);
         engine.counters.shared.flushed_bytes.add(tables.iter().map(|table| table.file_bytes).sum());
         Ok(last)

@@ -25,10 +25,18 @@ use crate::sync::Arc;
 use crate::table::Table;
 use crate::vfs::Vfs;
 
-/// Tables to remove and to add, the latter as (level, in ingest set, table). A moved table is in both.
+/// A table and its position in the tree.
+pub(crate) struct AddedTable<V: Vfs> {
+    pub level: u8,
+    /// Whether it joins the level's ingest set.
+    pub ingest: bool,
+    pub table: Arc<Table<V>>,
+}
+
+/// Tables to remove and to add. A moved table is in both.
 pub(crate) struct TreeChange<'a, V: Vfs> {
     pub removed: &'a [TableId],
-    pub added: Vec<(u8, bool, Arc<Table<V>>)>,
+    pub added: Vec<AddedTable<V>>,
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -53,16 +61,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 source.ok_or_else(|| Error::InvalidArgument(alloc::format!("table {id} is not live")))?;
             all.push(Edit::RemoveTable { id: *id, level: source.level, ingest: source.ingest });
         }
-        for (level, ingest, table) in &change.added {
+        for AddedTable { level, ingest, table } in &change.added {
             all.push(Edit::AddTable { level: *level, ingest: *ingest, meta: Arc::new(table.meta().clone()) });
         }
         all.push(Edit::NextFileId { id: self.directory.next_table_id().0 });
         all.extend(edits);
-        let next = before.apply(change.removed, change.added.iter().cloned());
+        let added = change.added.iter().map(|added| (added.level, added.ingest, added.table.clone()));
+        let next = before.apply(change.removed, added);
         self.check_change(&before, &next, &installing(install.manifest.state(), &all))?;
         // ORDER: new tables are durable before the edit; old ones go only after it is durable.
         self.record(install, &all, must_sync)?;
-        for (level, _, table) in &change.added {
+        for AddedTable { level, table, .. } in &change.added {
             table.set_level(u32::from(*level));
         }
         Ok(Arc::new(next))

@@ -191,7 +191,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 member.outcome = Some(Err(full.clone()));
                 continue;
             }
-            if let Err(error) = self.admit(commit, member.batch, (next, number), before) {
+            if let Err(error) = self.admit(commit, member.batch, next, number, before) {
                 member.outcome = Some(Err(error));
                 continue;
             }
@@ -285,7 +285,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         &self,
         commit: &Commit<I>,
         batch: &WriteBatch,
-        (first, number): (Seq, u64),
+        first: Seq,
+        number: u64,
         before: &[Member<'_, I>],
     ) -> Result<()> {
         if batch.is_empty() {

@@ -24,14 +24,22 @@ enum Source<V: Vfs, I> {
     Table(Arc<Table<V>>, Arc<RangeSet>),
 }
 
+/// A range delete over a key. Sorts by seq first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Cover {
+    seq: Seq,
+    /// An index into `sources`.
+    source: usize,
+}
+
 /// The sources with range deletes in the range of a scan, and the last answer.
 pub(crate) struct Covers<V: Vfs, I> {
     sources: Vec<Source<V, I>>,
     seq: Seq,
     /// The keys for which `newest` holds.
     known: Option<ScanRange>,
-    /// The newest range delete over them, and the index of its source.
-    newest: Option<(Seq, usize)>,
+    /// The newest range delete over them.
+    newest: Option<Cover>,
 }
 
 impl<V: Vfs, I: MemIndex> Covers<V, I> {
@@ -75,13 +83,13 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
         if !self.is_empty() && !self.is_cached(key) {
             self.look_up(key);
         }
-        self.newest.map(|(seq, _)| seq)
+        self.newest.map(|cover| cover.seq)
     }
 
     /// Counts steps over hidden keys for the source of the range delete over `key`, so that it is flushed or compacted
     /// sooner. It is that merge which drops the keys.
     pub(crate) fn add_skipped(&self, key: KeyRef<'_>, steps: u64) {
-        let Some((_, source)) = self.newest else { return };
+        let Some(Cover { source, .. }) = self.newest else { return };
         if !self.is_cached(key) {
             return;
         }
@@ -111,7 +119,7 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
                 {
                     known.upper.get_or_insert_default().set(upper);
                 }
-                newest = newest.max(set.newest_covering(key, self.seq).map(|seq| (seq, n)));
+                newest = newest.max(set.newest_covering(key, self.seq).map(|seq| Cover { seq, source: n }));
             };
             match source {
                 Source::Memtable(memtable) => memtable.with_ranges(ask),

@@ -11,14 +11,16 @@ pub struct Batch {
     /// The operations as the log holds them.
     pub(super) encoded: Vec<u8>,
     count: usize,
-    /// The lengths of the longest key and of the longest value. The store checks them before it decodes anything.
-    pub(super) longest: (usize, usize),
+    /// The length of the longest key. The store checks both lengths before it decodes anything.
+    pub(super) key_bytes_max: usize,
+    /// The length of the longest value.
+    pub(super) value_bytes_max: usize,
 }
 
 impl Batch {
     /// An empty batch.
     pub const fn new() -> Self {
-        Self { encoded: Vec::new(), count: 0, longest: (0, 0) }
+        Self { encoded: Vec::new(), count: 0, key_bytes_max: 0, value_bytes_max: 0 }
     }
 
     /// Sets `key` to `value`.
@@ -42,7 +44,8 @@ impl Batch {
     }
 
     fn push(&mut self, kind: Kind, key: &[u8], value: &[u8]) -> &mut Self {
-        self.longest = (self.longest.0.max(key.len()), self.longest.1.max(value.len()));
+        self.key_bytes_max = self.key_bytes_max.max(key.len());
+        self.value_bytes_max = self.value_bytes_max.max(value.len());
         let key = KeyRef::new(CfId::DEFAULT, key);
         let op = Op { kind, key, version: Version::MAX, meta: 0, expires_at: NEVER, value };
         self.encoded.reserve(op.encoded_len_max());

@@ -76,7 +76,7 @@ impl Limits {
 
     /// Checks `batch`, and gives an upper bound of the memory that its entries take.
     pub fn check_batch(&self, batch: &Batch) -> Result<usize> {
-        self.check_entry(batch.longest.0, batch.longest.1)?;
+        self.check_entry(batch.key_bytes_max, batch.value_bytes_max)?;
         let count = batch.len() as u64;
         let limit = self.batch_bytes() as u64;
         let bytes = batch.encoded.len() as u64 + count * ENTRY_OVERHEAD_BYTES as u64;

@@ -45,7 +45,9 @@ impl CachedValues {
     pub fn get_or_read(
         &self,
         shared: &TableShared,
-        (ptr, key, version): (&ValuePtr, KeyRef<'_>, Version),
+        ptr: &ValuePtr,
+        key: KeyRef<'_>,
+        version: Version,
         read: impl FnOnce() -> Result<Vec<u8>>,
     ) -> Result<Value> {
         let len = ptr.value_len as usize;

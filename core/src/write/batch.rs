@@ -39,6 +39,15 @@ pub(crate) struct ScanConditions {
     pub(crate) before_ms: Option<u64>,
 }
 
+/// A [`Precondition`] as a batch stores it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct KeyCondition {
+    cf: CfId,
+    /// The end of its key in `condition_keys`.
+    key_end: usize,
+    since: Seq,
+}
+
 /// Writes that are committed together.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteBatch {
@@ -47,8 +56,7 @@ pub struct WriteBatch {
     value_bytes_max: usize,
     /// The highest column family id.
     family_max: CfId,
-    /// Per precondition: family, end of its key in `condition_keys`, seq.
-    conditions: Vec<(CfId, usize, Seq)>,
+    conditions: Vec<KeyCondition>,
     condition_keys: Vec<u8>,
     /// Boxed, so that other batches pay one word and one comparison.
     pub(crate) scans: Option<Box<ScanConditions>>,
@@ -205,7 +213,7 @@ impl WriteBatch {
     #[inline]
     pub fn require_unchanged(&mut self, cf: CfId, key: &[u8], since: Seq) {
         self.condition_keys.extend_from_slice(key);
-        self.conditions.push((cf, self.condition_keys.len(), since));
+        self.conditions.push(KeyCondition { cf, key_end: self.condition_keys.len(), since });
     }
 
     /// Commits the batch only if no write has touched any key of `start..end` after `since`, be it a new key; otherwise
@@ -230,7 +238,7 @@ impl WriteBatch {
     /// The preconditions on single keys.
     pub fn preconditions(&self) -> impl Iterator<Item = Precondition<'_>> {
         let mut start = 0;
-        self.conditions.iter().map(move |(cf, end, since)| {
+        self.conditions.iter().map(move |KeyCondition { cf, key_end: end, since }| {
             let key = self.condition_keys.get(start..*end).unwrap_or_default();
             start = *end;
             Precondition { key: KeyRef::new(*cf, key), since: *since }

@@ -16,6 +16,15 @@ const RESTARTS_MAX_FOR_BUCKETS: usize = BUCKET_MANY as usize;
 /// saves too little to justify the extra cache lines.
 const RUN_BYTES: usize = 512;
 
+/// What the block's hash index needs of a key.
+#[derive(Debug)]
+struct HashedKey {
+    /// The low half of the key's hash.
+    hash: u32,
+    /// The index of its restart run.
+    run: u32,
+}
+
 /// Builds a data block directly in `out`, which must be the same buffer from `begin` to `finish`.
 #[derive(Debug, Default)]
 pub struct BlockBuilder {
@@ -27,8 +36,7 @@ pub struct BlockBuilder {
     entries: u32,
     cf: CfId,
     restarts: Vec<u32>,
-    /// Low half of the key's hash and index of its run, for each key of the block.
-    keys: Vec<(u32, u32)>,
+    keys: Vec<HashedKey>,
 }
 
 impl BlockBuilder {
@@ -104,7 +112,7 @@ impl BlockBuilder {
         }
         if restart || !same_key {
             self.keys_since_restart += 1;
-            self.keys.push((hash as u32, self.restarts.len() as u32 - 1));
+            self.keys.push(HashedKey { hash: hash as u32, run: self.restarts.len() as u32 - 1 });
         }
         varint::encode(entry.value.len() as u64, out);
         let seq = (entry.seq.0 - self.seq_base).to_le_bytes();
@@ -134,7 +142,7 @@ impl BlockBuilder {
             buckets = self.keys.len() * 4 / 3 + 1;
             let at = out.len();
             out.resize(at + buckets, BUCKET_NONE);
-            for (hash, run) in &self.keys {
+            for HashedKey { hash, run } in &self.keys {
                 let bucket = &mut out[at + bucket_of(u64::from(*hash), buckets as u32)];
                 *bucket = match *bucket {
                     BUCKET_NONE => *run as u8,

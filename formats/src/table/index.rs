@@ -314,19 +314,13 @@ impl Index {
             // All share `self.common`, so it is not longer.
             let skip = shared.saturating_sub(self.common.len());
             let common = first.get(4..shared).unwrap_or_default();
-            runs.push(self.run((u32::from_be_bytes(family), head.len()), start..end, (common, skip), 0));
+            runs.push(self.run((u32::from_be_bytes(family), head.len()), start..end, common, skip, 0));
             start = end;
         }
         runs
     }
 
-    fn run(
-        &self,
-        family: (u32, usize),
-        range: Range<usize>,
-        (common, skip): (&[u8], usize),
-        depth: u32,
-    ) -> Run {
+    fn run(&self, family: (u32, usize), range: Range<usize>, common: &[u8], skip: usize, depth: u32) -> Run {
         let tail = |i: usize| self.rest(i).get(skip..).unwrap_or_default();
         let words: Vec<u64> = range.clone().map(|i| word(tail(i))).collect();
         let mut nested = Vec::new();
@@ -336,7 +330,7 @@ impl Index {
             if ties.len() >= NESTED_SEPARATORS_MIN
                 && let shared @ 1.. = common_prefix(tail(start), tail(end - 1))
             {
-                nested.push(self.run(family, start..end, (&tail(start)[..shared], skip + shared), depth + 1));
+                nested.push(self.run(family, start..end, &tail(start)[..shared], skip + shared, depth + 1));
             }
             start = end;
         }

@@ -64,10 +64,15 @@ struct Job {
     is_stopped: bool,
 }
 
+/// A job that no thread was free for.
+struct WaitingJob {
+    id: u64,
+    since: Instant,
+}
+
 #[derive(Default)]
 struct Queue {
-    /// Jobs that no thread was free for, and since when they wait.
-    waiting: VecDeque<(u64, Instant)>,
+    waiting: VecDeque<WaitingJob>,
     /// Threads that wait for a job. The last one gets it, so that the others time out.
     idle: Vec<Arc<Mailbox<Option<u64>>>>,
     threads: usize,
@@ -76,7 +81,7 @@ struct Queue {
 
 impl Queue {
     fn grows_at(&self) -> Option<Instant> {
-        let (_, since) = *self.waiting.front()?;
+        let since = self.waiting.front()?.since;
         Some(self.grown_at.map_or(since, |at| at.max(since)) + QUEUE_WAIT_MAX)
     }
 }
@@ -142,7 +147,7 @@ impl Shared {
                     return thread.send(Some(id));
                 }
                 let now = now();
-                queue.waiting.push_back((id, now));
+                queue.waiting.push_back(WaitingJob { id, since: now });
                 self.set_alarm(state, now + QUEUE_WAIT_MAX);
             }
         }
@@ -190,8 +195,8 @@ impl Shared {
             return None;
         }
         let queue = state.queue(role);
-        if let Some((id, _)) = queue.waiting.pop_front() {
-            return Some(id);
+        if let Some(job) = queue.waiting.pop_front() {
+            return Some(job.id);
         }
         queue.idle.push(mailbox.clone());
         let until = (queue.threads > 1).then(|| now() + IDLE_MAX);

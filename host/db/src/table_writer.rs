@@ -29,7 +29,14 @@ use crate::random::Ids;
 /// ```
 pub struct TableWriter<V: Vfs = StdFs> {
     builder: TableBuilder<V::File>,
-    last: Option<(CfId, Vec<u8>, Version)>,
+    last: Option<LastEntry>,
+}
+
+/// The entry that the next one must sort after.
+struct LastEntry {
+    cf: CfId,
+    key: Vec<u8>,
+    version: Version,
 }
 
 impl TableWriter {
@@ -123,20 +130,20 @@ impl<V: Vfs> TableWriter<V> {
         if value.len() > nokv_core::limits::VALUE_BYTES_MAX {
             return Err(Error::ValueTooLarge(value.len()));
         }
-        if let Some((last_cf, last_key, last_version)) = &self.last {
-            let same_key = (*last_cf, last_key.as_slice()) == (cf, key);
-            let behind = (*last_cf, last_key.as_slice()) < (cf, key) || (same_key && version < *last_version);
+        if let Some(last) = &self.last {
+            let same_key = (last.cf, last.key.as_slice()) == (cf, key);
+            let behind = (last.cf, last.key.as_slice()) < (cf, key) || (same_key && version < last.version);
             if !behind {
                 return Err(Error::InvalidArgument(format!(
                     "key \"{}\" does not sort after \"{}\"",
                     key.escape_ascii(),
-                    last_key.escape_ascii()
+                    last.key.escape_ascii()
                 )));
             }
         }
         let entry = EntryRef { version, seq: Seq::ZERO, kind, meta, expires_at, value };
         self.builder.add(KeyRef::new(cf, key), &entry)?;
-        self.last = Some((cf, key.to_vec(), version));
+        self.last = Some(LastEntry { cf, key: key.to_vec(), version });
         Ok(())
     }
 

@@ -75,7 +75,7 @@ impl<D: Device> Tree<D> {
             let is_done = self.attempt(index, &mut |tree| {
                 let plan = tree.plan(index, Ops::default(), wanted)?;
                 let shape = match plan.split {
-                    Some((shape, blocks)) if (1..=tree.spare_blocks()).contains(&blocks) => shape,
+                    Some(split) if (1..=tree.spare_blocks()).contains(&split.added_blocks) => split.shape,
                     _ if plan.bytes.next_multiple_of(layout.data_bytes) - plan.bytes >= wanted => {
                         Shape::WHOLE
                     }

@@ -21,13 +21,20 @@ use crate::pool::Prefer;
 /// The longest body with several appended operations. Every RAM number can read it.
 pub(super) const GROUP_BYTES_MAX: usize = 2 * BODY_BYTES;
 
+/// A way to divide a leaf.
+#[derive(Clone, Copy)]
+pub(super) struct Split {
+    pub shape: Shape,
+    pub added_blocks: usize,
+}
+
 /// How a leaf can be rewritten.
 pub(super) struct Plan {
     pub range: Range,
     /// Its size as one leaf.
     pub bytes: usize,
-    /// A shape with more room, if it needs that, and the blocks that it adds.
-    pub split: Option<(Shape, usize)>,
+    /// Set if it needs more room than one leaf has.
+    pub split: Option<Split>,
     /// It gets more data and is too full for that.
     must_split: bool,
 }
@@ -35,7 +42,7 @@ pub(super) struct Plan {
 impl Plan {
     fn blocks_needed(&self) -> usize {
         match self.split {
-            Some((_, blocks)) if self.must_split => blocks,
+            Some(split) if self.must_split => split.added_blocks,
             _ => 0,
         }
     }
@@ -152,7 +159,8 @@ impl<D: Device> Tree<D> {
         let is_ascending = ops.iter().next_back().is_some_and(|(key, _)| key == whole.last_key);
         let part_bytes = if is_ascending { comfortable } else { bytes / parts };
         let shape = Shape { cuts: parts - 1, bytes: part_bytes, eighths: 4, is_join: false };
-        let split = Some((shape, self.count_blocks(&range, ops, shape)?.saturating_sub(blocks)));
+        let added_blocks = self.count_blocks(&range, ops, shape)?.saturating_sub(blocks);
+        let split = Some(Split { shape, added_blocks });
         // A logged batch got no blocks for its appends, which a replay may have to do as rewrites.
         let eighths = if self.is_replaying { 8 } else { 7 };
         let must_split = bytes > blocks * layout.data_bytes * eighths / 8
@@ -204,11 +212,11 @@ impl<D: Device> Tree<D> {
                 let plan = self.plan(index, group, 0)?;
                 promised = promised.saturating_sub(plan.blocks_needed());
                 let spare = self.spare_blocks().saturating_sub(promised);
-                let split = plan.split.filter(|(_, blocks)| plan.must_split || *blocks <= spare);
+                let split = plan.split.filter(|split| plan.must_split || split.added_blocks <= spare);
                 self.rewrite(
                     &plan.range,
                     group,
-                    split.map_or(Shape::WHOLE, |split| split.0),
+                    split.map_or(Shape::WHOLE, |split| split.shape),
                     Prefer::LeastWorn,
                 )?;
             }

@@ -25,6 +25,13 @@ pub(crate) struct RefusedWrite {
     pub(crate) is_confirmed: bool,
 }
 
+/// The start of a write stall.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StallStart {
+    pub(crate) published: Seq,
+    pub(crate) monotonic_ns: u64,
+}
+
 /// The error and shutdown state of an open database.
 pub(crate) struct Health {
     read_only: bool,
@@ -34,8 +41,8 @@ pub(crate) struct Health {
     failure: Mutex<Option<Error>>,
     transient_error: Mutex<Option<Error>>,
     pub(crate) refused: Mutex<Option<RefusedWrite>>,
-    /// The published seq, and the monotonic time in nanoseconds, at the start of the write stall.
-    pub(crate) stalled: Mutex<Option<(Seq, u64)>>,
+    /// Set while writes are stopped.
+    pub(crate) stalled: Mutex<Option<StallStart>>,
     closed: AtomicBool,
     stopping: AtomicBool,
 }

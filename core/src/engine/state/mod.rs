@@ -17,7 +17,7 @@ mod watermarks;
 
 pub(super) use catalog::Catalog;
 pub(super) use directory::Directory;
-pub(super) use health::{Health, RefusedWrite, is_transient};
+pub(super) use health::{Health, RefusedWrite, StallStart, is_transient};
 pub(super) use in_flight::InFlight;
 pub(super) use retired::{Retired, TablePin};
 pub(super) use scan_buffers::ScanBuffers;

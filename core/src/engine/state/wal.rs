@@ -24,18 +24,26 @@ pub(crate) struct Wal<V: Vfs> {
     wal_floor: AtomicU32,
     typed_from: AtomicU32,
     pub(crate) retention: Retention,
-    /// Record counts and end position from WAL replay. Used in read-only mode.
-    replayed: (Tally, Position),
+    /// Record counts from WAL replay. Used in read-only mode.
+    replayed_tally: Tally,
+    /// Where WAL replay ended. Used in read-only mode.
+    replayed_end: Position,
 }
 
 impl<V: Vfs> Wal<V> {
-    pub(crate) fn new(batch_log: Option<BatchLog<V>>, floor: u32, replayed: (Tally, Position)) -> Self {
+    pub(crate) fn new(
+        batch_log: Option<BatchLog<V>>,
+        floor: u32,
+        replayed_tally: Tally,
+        replayed_end: Position,
+    ) -> Self {
         Self {
             batch_log,
             wal_floor: AtomicU32::new(floor),
             typed_from: AtomicU32::new(0),
             retention: Retention::default(),
-            replayed,
+            replayed_tally,
+            replayed_end,
         }
     }
 
@@ -124,7 +132,8 @@ impl<V: Vfs> Wal<V> {
     }
 
     fn replayed_segments(&self, directory: &Directory<V>) -> Vec<WalSegment> {
-        let (tally, end) = &self.replayed;
+        let tally = &self.replayed_tally;
+        let end = &self.replayed_end;
         // Segments past the end are preallocated, or would be truncated.
         let files = list_segments(directory.fs(), &directory.path(WAL_DIR), SEGMENT_EXT).unwrap_or_default();
         let replayed =
@@ -140,14 +149,16 @@ impl<V: Vfs> Wal<V> {
     }
 
     pub(crate) fn record_counts(&self) -> RecordCounts {
-        self.batch_log.as_ref().map_or_else(|| self.replayed.0.total(), |log| log.tally_of_segments().total())
+        self.batch_log
+            .as_ref()
+            .map_or_else(|| self.replayed_tally.total(), |log| log.tally_of_segments().total())
     }
 
     /// Record counts by segment and group, and the number of the active segment.
     pub(crate) fn tally(&self) -> (Tally, u32) {
         match &self.batch_log {
             Some(batch_log) => (batch_log.tally(), batch_log.end().segment),
-            None => (self.replayed.0.clone(), self.replayed.1.segment),
+            None => (self.replayed_tally.clone(), self.replayed_end.segment),
         }
     }
 

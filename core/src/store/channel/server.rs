@@ -21,8 +21,10 @@ pub struct Server {
     request: Vec<u8>,
     reply: Vec<u8>,
     replied_bytes: usize,
-    /// The number of the last write, and its encoded result.
-    status: ([u8; 4], Vec<u8>),
+    /// The number of the last write.
+    last_write: [u8; 4],
+    /// The encoded result of that write.
+    last_result: Vec<u8>,
 }
 
 impl Server {
@@ -35,20 +37,23 @@ impl Server {
             request: Vec::new(),
             reply: Vec::new(),
             replied_bytes: 0,
-            status: Default::default(),
+            last_write: [0; 4],
+            last_result: Vec::new(),
         }
     }
 
     /// Call it after each write to `file`. It consumes a complete message.
     pub fn receive(&mut self, file: &mut Vec<u8>) {
-        let (Some(store), ([len, crc, number, ..], _)) = (&mut self.store, file.as_chunks::<4>()) else {
+        let Some(store) = &mut self.store else { return };
+        let ([len, crc, number, ..], _) = file.as_chunks::<4>() else {
             return;
         };
         let Some(encoded) = file.get(12..u32::from_le_bytes(*len) as usize) else { return };
         if crc32c(&file[8..12 + encoded.len()]) == u32::from_le_bytes(*crc) {
             let result =
                 if encoded.is_empty() { store.maintain() } else { store.batch(encoded).map(|()| true) };
-            self.status = (*number, wire::encode_reply(result.map(|has_worked| vec![has_worked.into()])));
+            self.last_result = wire::encode_reply(result.map(|has_worked| vec![has_worked.into()]));
+            self.last_write = *number;
             *file = Vec::new();
         }
     }
@@ -100,7 +105,7 @@ impl Server {
                 paging::fill(&mut pairs(store, start, paging::take(&mut arguments)))
             }
             (wire::STATUS, _) => {
-                Ok(if arguments == self.status.0 { self.status.1.clone() } else { Vec::new() })
+                Ok(if arguments == self.last_write { self.last_result.clone() } else { Vec::new() })
             }
             _ => Err(garbled()),
         }

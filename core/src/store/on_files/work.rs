@@ -54,19 +54,37 @@ pub(super) struct Output<'a> {
     bytes: u64,
     /// The size of the filter, in keys; 0 for none.
     keys: u64,
-    /// The sizes at which the first table and later ones are cut.
-    cut_bytes: (u64, u64),
+    /// The size at which the first table is cut.
+    first_cut_bytes: u64,
+    /// The size at which later tables are cut.
+    cut_bytes: u64,
     /// The last key to write; `None` for all.
     last_key: Option<&'a [u8]>,
 }
 
 impl Output<'_> {
     pub const fn base(bytes: u64) -> Self {
-        Self { level: BASE_LEVEL, seq: Seq::ZERO, bytes, keys: 0, cut_bytes: (bytes, bytes), last_key: None }
+        Self {
+            level: BASE_LEVEL,
+            seq: Seq::ZERO,
+            bytes,
+            keys: 0,
+            first_cut_bytes: bytes,
+            cut_bytes: bytes,
+            last_key: None,
+        }
     }
 
     const fn run(seq: Seq, bytes: u64, keys: u64) -> Self {
-        Self { level: RUN_LEVEL, seq, bytes, keys, cut_bytes: (u64::MAX, u64::MAX), last_key: None }
+        Self {
+            level: RUN_LEVEL,
+            seq,
+            bytes,
+            keys,
+            first_cut_bytes: u64::MAX,
+            cut_bytes: u64::MAX,
+            last_key: None,
+        }
     }
 }
 
@@ -167,7 +185,7 @@ impl<V: Vfs> FileStore<V> {
             let range = inputs(&tree.base, tree.base.len() - tree.base_from(key).len(), table_bytes);
             let tables = &tree.base[range.clone()];
             let bytes = bytes_of(tables);
-            let cut_bytes = match added_bytes {
+            let (first_cut_bytes, cut_bytes) = match added_bytes {
                 // Deletes alone must not make more tables: the storage may be full.
                 0 => (u64::MAX, u64::MAX),
                 // Two halves, not a full table and a tiny one.
@@ -178,8 +196,9 @@ impl<V: Vfs> FileStore<V> {
             let output = Output {
                 level: BASE_LEVEL,
                 seq: Seq::ZERO,
-                bytes: (bytes + added_bytes).min(cut_bytes.1),
+                bytes: (bytes + added_bytes).min(cut_bytes),
                 keys: 0,
+                first_cut_bytes,
                 cut_bytes,
                 last_key: if has_later_tables { tables.last().map(|table| &table.largest[..]) } else { None },
             };
@@ -227,7 +246,7 @@ pub(super) fn write<V: Vfs>(
     output: &Output<'_>,
 ) -> Result<Vec<Edit>> {
     let mut edits = Vec::new();
-    let mut cut_bytes = output.cut_bytes.0;
+    let mut cut_bytes = output.first_cut_bytes;
     loop {
         let id = TableId(manifest.tree.next_table + edits.len() as u64);
         let mut builder = None;
@@ -256,7 +275,7 @@ pub(super) fn write<V: Vfs>(
         let Some(builder) = builder else { break };
         let meta = Arc::new(TableMeta { id, ..builder.finish()? });
         edits.push(Edit::AddTable { level: output.level, ingest: false, meta });
-        cut_bytes = output.cut_bytes.1;
+        cut_bytes = output.cut_bytes;
     }
     // ORDER: the names are durable before the manifest lists them.
     files.sync_dir(&files.path(TABLE_DIR))?;
