@@ -8,7 +8,7 @@
 
 use alloc::vec;
 
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, IoOp, Result};
 use crate::vfs::VfsFile;
 
 const PIECE_BYTES: usize = 64 << 10;
@@ -35,7 +35,7 @@ pub(crate) fn rewrite_in_chunks<F: VfsFile>(
         if read == 0 {
             break;
         }
-        file.write_at(&piece[..read], at).at("write", path)?;
+        file.write_at(&piece[..read], at).at(IoOp::Write.name(), path)?;
         at += read as u64;
     }
     Ok(())

@@ -155,7 +155,7 @@ pub trait Vfs: Clone + Send + Sync + 'static {
         _limits: Limits,
         _has_files: bool,
     ) -> crate::Result<Box<dyn RawStore>> {
-        Err(crate::Error::io("open", dir, IoError::new(IoErrorKind::Unsupported)))
+        Err(crate::Error::io(crate::error::IoOp::Open.name(), dir, IoError::new(IoErrorKind::Unsupported)))
     }
 
     /// The features that the file system supports.
@@ -407,7 +407,7 @@ pub fn sync_parent<V: Vfs>(fs: &V, path: &str) -> crate::Result<bool> {
             IoErrorKind::PermissionDenied => {}
             IoErrorKind::NotFound | IoErrorKind::InvalidInput | IoErrorKind::Unsupported
                 if is_working_dir => {}
-            _ => return Err(crate::Error::io("sync", name, error)),
+            _ => return Err(crate::Error::io(crate::error::IoOp::Sync.name(), name, error)),
         }
     }
     Ok(false)

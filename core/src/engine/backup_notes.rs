@@ -16,7 +16,7 @@ use nokv_formats::Seq;
 use nokv_formats::crc::crc32c;
 
 use crate::engine::Engine;
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, IoOp, Result};
 use crate::index::MemIndex;
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 
@@ -58,7 +58,7 @@ pub fn read(fs: &impl Vfs, dir: &str, name: &str) -> Result<Vec<u8>> {
     let path = join(dir, name);
     let file = match fs.open(&path, OpenMode::Read) {
         Err(error) if error.kind == IoErrorKind::NotFound => return Ok(Vec::new()),
-        file => file.at("open", &path)?,
+        file => file.at(IoOp::Open.name(), &path)?,
     };
     let mut bytes = alloc::vec![0; file.size().at("get size of", &path)?.min(FILE_BYTES_MAX) as usize];
     file.read_exact_at(&mut bytes, 0).at("read", &path).map(|()| bytes)
@@ -87,8 +87,11 @@ pub(super) fn recover(fs: &impl Vfs, dir: &str, last: Seq) -> Result<Option<Seq>
         let path = join(dir, NOTES_FILE);
         let mut note = Vec::new();
         append(&mut note, last.0, &[]);
-        let file = fs.open(&path, OpenMode::ReadWrite).at("open", &path)?;
-        file.write_at(&note, end).and_then(|()| file.sync()).at("write", &path).map(|()| Some(Seq(stored)))
+        let file = fs.open(&path, OpenMode::ReadWrite).at(IoOp::Open.name(), &path)?;
+        file.write_at(&note, end)
+            .and_then(|()| file.sync())
+            .at(IoOp::Write.name(), &path)
+            .map(|()| Some(Seq(stored)))
     });
     // A gap in the backup is better than a database that does not open.
     kept.or_else(|error| {

@@ -17,7 +17,7 @@ use nokv_formats::Seq;
 
 use crate::engine::pinned::{PinnedFiles, write_manifest};
 use crate::engine::{Engine, TABLE_DIR, list_or_empty, sync_parents};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::index::MemIndex;
 use crate::vfs::{IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join, split};
 use crate::write_back::WriteBack;
@@ -40,7 +40,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let pinned = self.pin_files()?;
         let tables = join(target, TABLE_DIR);
         self.fs().create_dir_all(&tables).at("create directory", &tables)?;
-        let (fs, _anchor) = &self.fs().anchor(target).at("open", target)?;
+        let (fs, _anchor) = &self.fs().anchor(target).at(IoOp::Open.name(), target)?;
         let mut created = Vec::new();
         // ORDER: every file is durable before CURRENT references it.
         let made = self.copy_files(fs, &pinned, target, &mut created).and_then(|()| {
@@ -90,7 +90,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             left -= file.bytes;
         }
         for dir in dirs.iter().rev().map(|dir| join(target, dir)).chain([target.to_string()]) {
-            fs.sync_dir(&dir).at("sync", &dir)?;
+            fs.sync_dir(&dir).at(IoOp::Sync.name(), &dir)?;
         }
         sync_parents(fs, target)
     }
@@ -143,8 +143,8 @@ pub(crate) fn copy_file<V: Vfs>(
     bytes: u64,
     progress: &mut dyn FnMut(u64),
 ) -> Result<()> {
-    let source = fs.open(from, OpenMode::Read).at("open", from)?;
-    let target = fs.create(to).at("create", to)?;
+    let source = fs.open(from, OpenMode::Read).at(IoOp::Open.name(), from)?;
+    let target = fs.create(to).at(IoOp::Create.name(), to)?;
     let write_back = WriteBack::default();
     let mut buf = alloc::vec![0; COPY_BYTES.min(usize::try_from(bytes).unwrap_or(COPY_BYTES))];
     let mut at = 0;
@@ -152,9 +152,9 @@ pub(crate) fn copy_file<V: Vfs>(
         let want = buf.len().min(usize::try_from(bytes - at).unwrap_or(usize::MAX));
         let part = buf.get_mut(..want).ok_or_else(|| Error::InvalidArgument("copy buffer".to_string()))?;
         source.read_exact_at(part, at).at("read", from)?;
-        write_back.write_at(&target, part, at).at("write", to)?;
+        write_back.write_at(&target, part, at).at(IoOp::Write.name(), to)?;
         progress(want as u64);
         at += want as u64;
     }
-    target.sync().at("sync", to)
+    target.sync().at(IoOp::Sync.name(), to)
 }

@@ -10,7 +10,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::engine::Engine;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::index::MemIndex;
 use crate::sync::Mutex;
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, split};
@@ -54,7 +54,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         match self.fs().unlink(path) {
             Ok(()) => {}
             Err(error) if error.kind == IoErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(Error::io("unlink", path, error)),
+            Err(error) => return Err(Error::io(IoOp::Unlink.name(), path, error)),
         }
         // ORDER: after the unlink, when no checkpoint or read-only process can begin to use the file.
         if let Some(file) = file
@@ -62,7 +62,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && let Some((dir, _)) = split(path)
         {
             // ORDER: no crash may bring the name back once the file is truncated.
-            self.fs().sync_dir(dir).at("sync", dir)?;
+            self.fs().sync_dir(dir).at(IoOp::Sync.name(), dir)?;
             self.deleted_files.push(DeletedFile { file, path: path.to_string(), bytes });
         }
         Ok(())

@@ -22,7 +22,7 @@ use crate::engine::outputs::NewTables;
 use crate::engine::tree::{AddedTable, TreeChange};
 use crate::engine::writes::check_seqs;
 use crate::engine::{Engine, Install, TABLE_DIR};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::index::MemIndex;
 use crate::read::view::View;
 use crate::sync::{Arc, PanicWatch};
@@ -119,7 +119,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Copies { engine: self, files: Cell::default(), imports: Vec::new(), families: Vec::new() };
         paths.iter().try_for_each(|path| copies.add(path, replace))?;
         let dir = self.directory.path(TABLE_DIR);
-        self.fs().sync_dir(&dir).at("sync", &dir)?;
+        self.fs().sync_dir(&dir).at(IoOp::Sync.name(), &dir)?;
         retry(&|| {
             let pause = self.pause_writes()?;
             let (seq, ticket) = pause.flush()?;

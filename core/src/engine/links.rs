@@ -6,7 +6,7 @@
 use alloc::format;
 
 use crate::engine::list_or_empty;
-use crate::error::{Error, Result};
+use crate::error::{Error, IoOp, Result};
 use crate::vfs::{DirEntry, IoErrorKind, OpenMode, Vfs, join};
 
 /// Fails if `CURRENT`, a manifest or a value-log bucket is a symbolic link. Writes nothing.
@@ -35,6 +35,6 @@ fn refuse_link<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Result<()> {
         Err((IoErrorKind::InvalidInput, _)) => Err(Error::InvalidArgument(format!(
             "{path} is a symbolic link: open the database read-only, or copy its files"
         ))),
-        Err((_, error)) => Err(Error::io("open", &path, error)),
+        Err((_, error)) => Err(Error::io(IoOp::Open.name(), &path, error)),
     }
 }

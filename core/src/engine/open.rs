@@ -32,7 +32,7 @@ use crate::engine::state::{
 };
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, stats, watchdog};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
 use crate::level::Version as TableVersion;
@@ -220,7 +220,11 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         let created = !probe(&fs, dir)?;
         if created {
             if !may_create {
-                return Err(Error::io("open", dir, crate::vfs::IoError::new(IoErrorKind::NotFound)));
+                return Err(Error::io(
+                    IoOp::Open.name(),
+                    dir,
+                    crate::vfs::IoError::new(IoErrorKind::NotFound),
+                ));
             }
             // ORDER: the directory's own entry is durable before any write is acknowledged, even if an earlier
             // process created it and crashed.
@@ -425,7 +429,7 @@ pub(crate) fn open_dir<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<(V, An
     if create && matches!(fs.list(dir), Err(error) if error.kind == IoErrorKind::NotFound) {
         fs.create_dir_all(dir).at("create directory", dir)?;
     }
-    fs.anchor(dir).at("open", dir)
+    fs.anchor(dir).at(IoOp::Open.name(), dir)
 }
 
 pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str) -> Result<V::Lock> {
@@ -463,7 +467,7 @@ fn make_table_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
         Ok(_) => Ok(()),
         Err(error) if error.kind == IoErrorKind::NotFound => {
             fs.create_dir_all(&table_dir).at("create directory", &table_dir)?;
-            fs.sync_dir(dir).at("sync", dir)
+            fs.sync_dir(dir).at(IoOp::Sync.name(), dir)
         }
         Err(error) => Err(Error::io("list", &table_dir, error)),
     }
@@ -538,8 +542,8 @@ fn rename_void_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, last: Se
         let path = join(&table_dir, &entry.name);
         match Table::<V>::read_meta(fs, &path) {
             Ok(meta) if meta.props.seq_max > last => {
-                fs.rename(&path, &alloc::format!("{path}{VOID_SUFFIX}")).at("rename", &path)?;
-                fs.sync_dir(&table_dir).at("sync", &table_dir)?;
+                fs.rename(&path, &alloc::format!("{path}{VOID_SUFFIX}")).at(IoOp::Rename.name(), &path)?;
+                fs.sync_dir(&table_dir).at(IoOp::Sync.name(), &table_dir)?;
             }
             Err(error @ Error::Io { source, .. }) if source.kind != IoErrorKind::UnexpectedEof => {
                 return Err(error);
@@ -561,7 +565,7 @@ pub(super) fn sweep_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, bel
             || parse_table_name(&entry.name).is_some_and(|id| id.0 < below && state.table(id).is_none())
         {
             let path = join(&table_dir, &entry.name);
-            fs.unlink(&path).at("unlink", &path)?;
+            fs.unlink(&path).at(IoOp::Unlink.name(), &path)?;
             swept += 1;
         }
     }

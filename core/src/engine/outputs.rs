@@ -10,7 +10,7 @@ use crate::compact::run::Outputs;
 use crate::compact::{Input, LevelSet};
 use crate::engine::backlog::{PacedJob, STEP_BYTES};
 use crate::engine::{Engine, TABLE_DIR};
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, IoOp, Result};
 use crate::index::MemIndex;
 use crate::level::range_of;
 use crate::planted::{self, Bug};
@@ -72,7 +72,7 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
         if !done.is_empty() && !planted::is(Bug::TableNameNotSynced) {
             let dir = self.engine.directory.path(TABLE_DIR);
             // ORDER: sync the directory entries before the manifest references them.
-            self.engine.fs().sync_dir(&dir).at("sync", &dir)?;
+            self.engine.fs().sync_dir(&dir).at(IoOp::Sync.name(), &dir)?;
         }
         self.made.clear();
         Ok(done.into_iter().map(Arc::new).collect())
@@ -98,7 +98,7 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
     fn create(&mut self) -> Result<TableBuilder<V::File>> {
         let id = self.engine.directory.take_table_id();
         let path = self.engine.directory.table_path(id);
-        let file = self.engine.fs().create(&path).at("create", &path)?;
+        let file = self.engine.fs().create(&path).at(IoOp::Create.name(), &path)?;
         self.made.push(id);
         self.unfinished.push(id);
         let uid = u128::from(self.engine.database_id()) << 64 | u128::from(id.0);

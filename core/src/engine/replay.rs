@@ -14,7 +14,7 @@ use crate::engine::gc::reuse::is_in_tables;
 use crate::engine::markers::Marker;
 use crate::engine::open::{Recovery, list_or_empty};
 use crate::engine::{EngineOptions, TABLE_DIR, WAL_DIR};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::index::MemIndex;
 use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
@@ -278,11 +278,11 @@ fn make_log<V: Vfs>(
         }
         let path = join(wal_dir, &entry.name);
         if parse_segment_file_name(&entry.name, SEGMENT_EXT).is_some() && copy_unless_own(fs, &path)? {
-            fs.sync_dir(wal_dir).at("sync", wal_dir)?;
+            fs.sync_dir(wal_dir).at(IoOp::Sync.name(), wal_dir)?;
         }
-        fs.unlink(&path).at("unlink", &path)?;
+        fs.unlink(&path).at(IoOp::Unlink.name(), &path)?;
     }
-    fs.sync_dir(dir).at("sync", dir)?;
+    fs.sync_dir(dir).at(IoOp::Sync.name(), dir)?;
     let batch_log = BatchLog::create(fs, wal_dir, config, 1)?;
     // ORDER: the log is durable before the floor says that it must be there.
     manifest.append(&[Edit::WalFloor { segment: 1 }])?;

@@ -1,6 +1,6 @@
 //! The stable classification of errors, shared by the core, the embedded database and the cluster's client.
 
-use super::Error;
+use super::{Error, IoOp};
 use crate::vfs::IoErrorKind;
 
 /// What a program should do about an error.
@@ -56,9 +56,7 @@ impl Error {
             | Self::Unavailable(_)
             | Self::WouldBlock => ErrorKind::Unavailable,
             // A sync that found no space is a failed sync: it may have lost data.
-            Self::Io { op, source, .. }
-                if source.kind == IoErrorKind::NoSpace && !op.starts_with("sync") && *op != "flush" =>
-            {
+            Self::Io { op, source, .. } if source.kind == IoErrorKind::NoSpace && !IoOp::is_sync(op) => {
                 ErrorKind::NoSpace
             }
             Self::Io { .. } => ErrorKind::Io,

@@ -9,8 +9,11 @@ use nokv_formats::Malformed;
 use crate::vfs::IoError;
 
 mod display;
+#[cfg_attr(not(target_has_atomic = "ptr"), allow(dead_code, reason = "these targets have no engine"))]
+mod io_op;
 mod kind;
 
+pub(crate) use io_op::IoOp;
 pub use kind::ErrorKind;
 
 /// Result of the engine's calls.

@@ -19,7 +19,7 @@ use nokv_formats::walfs::{
     Ahead, FRAME_HEAD_BYTES, FRAME_OVERHEAD_BYTES, Found, FrameHead, SHORT_HEAD, TRAILER, frame_at,
 };
 
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile};
 
 /// How much of a file is read at once, unless the caller says otherwise.
@@ -71,7 +71,7 @@ impl<F: VfsFile> Frames<F> {
 
     /// As [`Frames::open`], reading `window_bytes` at once: a multiple of 8, and at least 64.
     pub fn with_window<V: Vfs<File = F>>(fs: &V, path: &str, window_bytes: usize) -> Result<Self> {
-        let file = fs.open(path, OpenMode::Read).at("open", path)?;
+        let file = fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?;
         let len = file.size().at("get size of", path)?;
         Ok(Self {
             file,

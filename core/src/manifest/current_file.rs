@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use nokv_formats::current::{self, BYTES_MAX, Current, NAME, SLOTS, UNKNOWN_FORMAT};
 
 use super::replay::{is_fresh, parse_name, replay};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::Frames;
 use crate::planted::{self, Bug};
 use crate::rewrite::rewrite_in_chunks;
@@ -152,21 +152,21 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
         let tmp = join(dir, TMP);
         let path = join(dir, NAME);
         unlink_if_exists(fs, &tmp)?;
-        let file = fs.create(&tmp).at("create", &tmp)?;
+        let file = fs.create(&tmp).at(IoOp::Create.name(), &tmp)?;
         // ORDER: sync the contents before the rename.
-        let written = file.write_at(&current.to_bytes_in(format), 0).at("write", &tmp);
+        let written = file.write_at(&current.to_bytes_in(format), 0).at(IoOp::Write.name(), &tmp);
         if let Err(error) = written {
             drop(file);
             if error.is_no_space() {
-                fs.unlink(&tmp).at("unlink", &tmp)?;
+                fs.unlink(&tmp).at(IoOp::Unlink.name(), &tmp)?;
             }
             return Err(error);
         }
         if !planted::is(Bug::CurrentNotSynced) {
-            file.sync().at("sync", &tmp)?;
+            file.sync().at(IoOp::Sync.name(), &tmp)?;
         }
         drop(file);
-        fs.rename(&tmp, &path).at("rename", &path)?;
+        fs.rename(&tmp, &path).at(IoOp::Rename.name(), &path)?;
         sync_dir(fs, dir)?;
         // Leftover slots have a lower generation and are ignored, so failing to delete them must not fail the
         // update.
@@ -184,10 +184,10 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
     match fs.open(&stays, OpenMode::ReadWrite) {
         Ok(file) => {
             rewrite_in_chunks(&file, &stays, 0, BYTES_MAX, SLOT_PIECE_BYTES)?;
-            file.sync().at("sync", &stays)?;
+            file.sync().at(IoOp::Sync.name(), &stays)?;
         }
         Err(error) if error.kind == IoErrorKind::NotFound => {}
-        Err(error) => return Err(Error::io("open", &stays, error)),
+        Err(error) => return Err(Error::io(IoOp::Open.name(), &stays, error)),
     }
     sync_dir(fs, dir)?;
     for index in [older, 1 - older] {
@@ -195,14 +195,16 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
         let path = join(dir, SLOTS[index]);
         let file = match fs.open(&path, OpenMode::ReadWrite) {
             Ok(file) => file,
-            Err(error) if error.kind == IoErrorKind::NotFound => fs.create(&path).at("create", &path)?,
-            Err(error) => return Err(Error::io("open", &path, error)),
+            Err(error) if error.kind == IoErrorKind::NotFound => {
+                fs.create(&path).at(IoOp::Create.name(), &path)?
+            }
+            Err(error) => return Err(Error::io(IoOp::Open.name(), &path, error)),
         };
         let bytes = current.to_bytes_in(format);
         // ORDER: this slot is durable before the other one is touched.
-        file.write_at(&bytes, 0).at("write", &path)?;
+        file.write_at(&bytes, 0).at(IoOp::Write.name(), &path)?;
         file.set_len(bytes.len() as u64).at("set length of", &path)?;
-        file.sync().at("sync", &path)?;
+        file.sync().at(IoOp::Sync.name(), &path)?;
         sync_dir(fs, dir)?;
     }
     let _ = unlink_all(fs, dir, &[NAME]);
@@ -232,17 +234,17 @@ pub(crate) fn unlink_if_exists<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     match fs.unlink(path) {
         Ok(()) => Ok(true),
         Err(error) if error.kind == IoErrorKind::NotFound => Ok(false),
-        Err(error) => Err(Error::io("unlink", path, error)),
+        Err(error) => Err(Error::io(IoOp::Unlink.name(), path, error)),
     }
 }
 
 pub(crate) fn sync_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
-    if fs.capabilities().directory_sync { fs.sync_dir(dir).at("sync directory", dir) } else { Ok(()) }
+    if fs.capabilities().directory_sync { fs.sync_dir(dir).at(IoOp::SyncDir.name(), dir) } else { Ok(()) }
 }
 
 /// The whole file, which is refused as damaged if it is longer than `bytes_max`.
 pub(crate) fn read_whole<V: Vfs>(fs: &V, path: &str, bytes_max: u64) -> Result<Vec<u8>> {
-    let file = fs.open(path, OpenMode::Read).at("open", path)?;
+    let file = fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?;
     let size = file.size().at("get size of", path)?;
     let size = match usize::try_from(size) {
         Ok(len) if size <= bytes_max => len,

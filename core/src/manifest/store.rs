@@ -13,7 +13,7 @@ use nokv_formats::{crc, versions};
 use super::current_file::{self, probe, sync_dir, unlink_if_exists};
 use super::replay::{parse_name, replay};
 use super::state::{BUILT_IN_FAMILIES, ManifestState};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::Frames;
 use crate::planted::{self, Bug};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
@@ -231,7 +231,7 @@ impl<V: Vfs> Manifest<V> {
             return self.write_whole();
         }
         let path = self.path();
-        let file = self.fs.open(&path, OpenMode::ReadWrite).at("open", &path)?;
+        let file = self.fs.open(&path, OpenMode::ReadWrite).at(IoOp::Open.name(), &path)?;
         self.current.clean = None;
         self.write_current()?;
         self.file = Some(file);
@@ -314,7 +314,7 @@ impl<V: Vfs> Manifest<V> {
         let path = self.path();
         let Some(file) = &self.file else { return Err(Error::Closed) };
         let end = self.len + frame.len() as u64;
-        if let Err(error) = file.write_at(&frame, self.len).at("write", &path) {
+        if let Err(error) = file.write_at(&frame, self.len).at(IoOp::Write.name(), &path) {
             if !error.is_no_space() {
                 return self.poison(error);
             }
@@ -328,7 +328,7 @@ impl<V: Vfs> Manifest<V> {
         }
         if sync
             && !planted::is(Bug::EditNotSynced)
-            && let Err(error) = file.sync().at("sync", &path)
+            && let Err(error) = file.sync().at(IoOp::Sync.name(), &path)
         {
             return self.poison(error);
         }
@@ -353,7 +353,7 @@ impl<V: Vfs> Manifest<V> {
         }
         let path = self.path();
         if let Some(file) = &self.file
-            && let Err(error) = file.sync().at("sync", &path)
+            && let Err(error) = file.sync().at(IoOp::Sync.name(), &path)
         {
             return self.poison(error);
         }
@@ -468,9 +468,9 @@ impl<V: Vfs> Manifest<V> {
             .checked_add(1)
             .ok_or_else(|| Error::corrupt(path.clone(), 0, "expected a manifest number below 2^64"))?;
         let frame = self.encode_state();
-        let file = self.fs.create(&path).at("create", &path)?;
+        let file = self.fs.create(&path).at(IoOp::Create.name(), &path)?;
         self.next_number = next_number;
-        if let Err(error) = file.write_at(&frame, 0).at("write", &path) {
+        if let Err(error) = file.write_at(&frame, 0).at(IoOp::Write.name(), &path) {
             drop(file);
             if !error.is_no_space() {
                 return self.poison(error);
@@ -479,7 +479,7 @@ impl<V: Vfs> Manifest<V> {
             return Err(error);
         }
         // ORDER: the new file and its name are durable before CURRENT names it.
-        let synced = file.sync().at("sync", &path);
+        let synced = file.sync().at(IoOp::Sync.name(), &path);
         let skip_dir_sync = planted::is(Bug::ManifestNameNotSynced);
         let named = synced.and_then(|()| if skip_dir_sync { Ok(()) } else { sync_dir(&self.fs, &self.dir) });
         if let Err(error) = named {

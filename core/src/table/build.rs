@@ -16,7 +16,7 @@ use nokv_formats::{
 
 use super::compress::{self, Backoff, Compression};
 use super::family::ByFamily;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
 use crate::vfs::VfsFile;
@@ -323,7 +323,8 @@ impl<F: VfsFile> TableBuilder<F> {
     }
 
     fn write_out(&mut self) -> Result<()> {
-        if let Err(e) = self.write_back.write_at(&self.file, &self.out, self.written).at("write", &self.path)
+        if let Err(e) =
+            self.write_back.write_at(&self.file, &self.out, self.written).at(IoOp::Write.name(), &self.path)
         {
             self.failed = Some(e.clone());
             return Err(e);
@@ -337,7 +338,10 @@ impl<F: VfsFile> TableBuilder<F> {
     /// Syncs the part that is written.
     pub(crate) fn sync_written(&mut self) -> Result<()> {
         self.write_back.reset();
-        self.file.sync().at("sync", &self.path).inspect_err(|error| self.failed = Some(error.clone()))
+        self.file
+            .sync()
+            .at(IoOp::Sync.name(), &self.path)
+            .inspect_err(|error| self.failed = Some(error.clone()))
     }
 
     /// Adds a range delete; in any order, at any time before `finish`.
@@ -431,7 +435,7 @@ impl<F: VfsFile> TableBuilder<F> {
         let footer = Footer { uid: self.uid, blocks_end, filter_end, ranges_end, props_end, index_end };
         footer.encode(&mut self.out);
         self.write_out()?;
-        self.file.sync().at("sync", &self.path)?;
+        self.file.sync().at(IoOp::Sync.name(), &self.path)?;
         let file_bytes = self.written;
         let checksum = self.crc;
         Ok(TableMeta { id: TableId::default(), file_bytes, checksum, global_seq: None, props })

@@ -11,7 +11,7 @@ use nokv_formats::{Seq, TableId, TableMeta, block, crc};
 
 use super::open::{read, read_footer, read_tail};
 use super::{Compression, Table};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile};
 use crate::write_back::WriteBack;
 
@@ -42,7 +42,7 @@ impl Import {
         let meta = source.meta();
         let footer = read_footer(&*file, from)?;
         let index = read_tail(&*file, from)?.section(from, footer.index())?.to_vec();
-        let target = source.fs().create(to).at("create", to)?;
+        let target = source.fs().create(to).at(IoOp::Create.name(), to)?;
         let write_back = WriteBack::default();
         let mut buffer = alloc::vec![0; COPY_BYTES.min(meta.file_bytes) as usize];
         let mut at = 0;
@@ -55,7 +55,7 @@ impl Import {
             read(&*file, from, at, part)?;
             whole = crc::extend(whole, part);
             if at < footer.ranges_end {
-                write_back.write_at(&target, part, at).at("write", to)?;
+                write_back.write_at(&target, part, at).at(IoOp::Write.name(), to)?;
                 checksum = whole;
             }
             at += len as u64;
@@ -63,7 +63,7 @@ impl Import {
         if whole != meta.checksum {
             return Err(Error::corrupt(from, 0, "the table changed while it was copied"));
         }
-        target.sync().at("sync", to)?;
+        target.sync().at(IoOp::Sync.name(), to)?;
         Ok(Self { meta: TableMeta { id, ..meta.clone() }, footer, index, checksum })
     }
 
@@ -80,9 +80,9 @@ impl Import {
         tail.extend_from_slice(&self.index);
         block::seal(&mut tail, index_at, Compression::None, uid, props_end);
         Footer { props_end, index_end: ranges_end + tail.len() as u64, ..self.footer }.encode(&mut tail);
-        let file = fs.open(path, OpenMode::ReadWrite).at("open", path)?;
-        file.write_at(&tail, ranges_end).at("write", path)?;
-        file.sync().at("sync", path)?;
+        let file = fs.open(path, OpenMode::ReadWrite).at(IoOp::Open.name(), path)?;
+        file.write_at(&tail, ranges_end).at(IoOp::Write.name(), path)?;
+        file.sync().at(IoOp::Sync.name(), path)?;
         Ok(TableMeta {
             file_bytes: ranges_end + tail.len() as u64,
             checksum: crc::extend(self.checksum, &tail),

@@ -19,7 +19,7 @@ use super::index::{Open, TableIndex};
 use super::lookups::Lookups;
 use super::ring::Slots;
 use crate::compact::Survey;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::read::budget::{ReadTier, read_closed, read_from_memory};
 use crate::read::faults::{DataFile, ReadFaults};
 use crate::read::range_set::RangeSet;
@@ -211,7 +211,7 @@ impl<V: Vfs> Table<V> {
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Unsupported`] for a later format, [`Error::Io`].
     pub fn read_meta(fs: &V, path: &str) -> Result<TableMeta> {
-        let file = fs.open(path, OpenMode::Read).at("open", path)?;
+        let file = fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?;
         let props = read_tail(&file, path)?.props(path)?;
         let file_bytes = file.size().at("size", path)?;
         let checksum = checksum(&file, path, file_bytes)?;
@@ -366,7 +366,7 @@ impl<V: Vfs> Table<V> {
         let files = &self.shared.files;
         files
             .get_open(self.key, &self.shortcut)
-            .map_or_else(|| files.get(self.key, open).at("open", &self.path), Ok)
+            .map_or_else(|| files.get(self.key, open).at(IoOp::Open.name(), &self.path), Ok)
     }
 
     /// Fills `buf` from the table's file.

@@ -19,7 +19,7 @@ use nokv_formats::{
 };
 
 use super::block::{Block, BlockOrigin};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
 /// A file is read in pieces of this size, so that an unreadable sector costs no more than that.
@@ -83,7 +83,7 @@ pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'
 
 /// Bytes that cannot be read are zeros.
 fn read_best_effort<V: Vfs>(fs: &V, path: &str) -> Result<Vec<u8>> {
-    let file = fs.open(path, OpenMode::Read).at("open", path)?;
+    let file = fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?;
     let size = file.size().at("size", path)?;
     let size = usize::try_from(size).map_err(|_| Error::InvalidArgument(too_large(path)))?;
     let mut bytes = Vec::new();

@@ -10,7 +10,7 @@ use nokv_formats::{KeyRef, ValuePtr, Version};
 use super::bucket::Segment;
 use super::log::ValueLog;
 use super::value::StoredValue;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::sync::{Arc, Ordering};
 use crate::vfs::{Vfs, VfsFile};
 
@@ -145,7 +145,7 @@ impl<V: Vfs> ValueLog<V> {
     }
 
     fn write(&self, bucket: u16, segment: &Segment<V>, offset: u64, bytes: &[u8]) -> Result<()> {
-        let written = segment.file.write_at(bytes, offset).at("write", &segment.path);
+        let written = segment.file.write_at(bytes, offset).at(IoOp::Write.name(), &segment.path);
         segment.written.fetch_add(1, Ordering::Release);
         segment.write_back.count(bytes.len());
         if segment.write_back.is_due() {

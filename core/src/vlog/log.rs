@@ -19,7 +19,7 @@ use super::bucket::{Bucket, Segment};
 use super::files::{bucket_dir, list_segments, segment_path};
 use super::sealed::{Reader, SealedFiles};
 use super::value::StoredValue;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::manifest::ManifestState;
 use crate::planted::{self, Bug};
 use crate::read::budget::{Loader, ReadTier};
@@ -322,9 +322,9 @@ impl<V: Vfs> ValueLog<V> {
             // The manifest records a head, but the bucket directory was removed along with its files.
             Err(error) if error.kind == IoErrorKind::NotFound => {
                 self.fs.create_dir_all(&dir).at("create directory", &dir)?;
-                self.fs.create(&path).at("create", &path)?
+                self.fs.create(&path).at(IoOp::Create.name(), &path)?
             }
-            other => other.at("create", &path)?,
+            other => other.at(IoOp::Create.name(), &path)?,
         };
         // The number is consumed even if the header write fails.
         let next = number
@@ -332,7 +332,7 @@ impl<V: Vfs> ValueLog<V> {
             .ok_or_else(|| Error::corrupt(&path, 0, "expected a segment number below 2^32 - 1"))?;
         state.lock().next_segment = next;
         let header = SegmentHeader { db_id: self.db_id, bucket, segment: number };
-        if let Err(error) = file.write_at(&header.to_bytes(), 0).at("write", &path) {
+        if let Err(error) = file.write_at(&header.to_bytes(), 0).at(IoOp::Write.name(), &path) {
             drop(file);
             // Nothing references the file. If the unlink fails, it remains as an empty segment.
             let _ = self.fs.unlink(&path);
@@ -454,7 +454,9 @@ impl<V: Vfs> ValueLog<V> {
     pub fn remove_segment(&self, bucket: u16, segment: u32) -> Result<()> {
         let path = self.forget_segment(bucket, segment)?;
         match self.fs.unlink(&path) {
-            Err(error) if error.kind != IoErrorKind::NotFound => Err(Error::io("unlink", path, error)),
+            Err(error) if error.kind != IoErrorKind::NotFound => {
+                Err(Error::io(IoOp::Unlink.name(), path, error))
+            }
             _ => Ok(()),
         }
     }

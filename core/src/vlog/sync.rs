@@ -9,7 +9,7 @@ use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 use super::bucket::{Bucket, Segment};
 use super::files::{bucket_dir, root_dir, segment_path};
 use super::log::ValueLog;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::rewrite::rewrite_range;
 use crate::sync::{Arc, AtomicBool, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
@@ -68,7 +68,10 @@ impl<V: Vfs> ValueLog<V> {
         for bucket in &self.buckets {
             let open = bucket.lock().open_segments();
             for segment in open {
-                segment.write_back.start_if_due(|| segment.file.write_back()).at("write", &segment.path)?;
+                segment
+                    .write_back
+                    .start_if_due(|| segment.file.write_back())
+                    .at(IoOp::Write.name(), &segment.path)?;
             }
         }
         core::mem::forget(unfinished);
@@ -104,11 +107,11 @@ impl<V: Vfs> ValueLog<V> {
                         rewrite_range(&file, &path, 0, SEGMENT_HEADER_BYTES)?;
                         rewrite_range(&file, &path, from, u64::MAX)?;
                     }
-                    file.sync().at("sync", &path)?;
+                    file.sync().at(IoOp::Sync.name(), &path)?;
                 }
                 // Collected since.
                 Err(error) if error.kind == IoErrorKind::NotFound => {}
-                Err(error) => return Err(Error::io("open", path, error)),
+                Err(error) => return Err(Error::io(IoOp::Open.name(), path, error)),
             }
             if new_names.last() != Some(&bucket) {
                 new_names.push(bucket);
@@ -129,11 +132,11 @@ impl<V: Vfs> ValueLog<V> {
         if self.fs.capabilities().directory_sync && !new_names.is_empty() {
             for bucket in new_names {
                 let dir = bucket_dir(&self.dir, bucket);
-                self.fs.sync_dir(&dir).at("sync directory", &dir)?;
+                self.fs.sync_dir(&dir).at(IoOp::SyncDir.name(), &dir)?;
             }
             let root = root_dir(&self.dir);
-            self.fs.sync_dir(&root).at("sync directory", &root)?;
-            self.fs.sync_dir(&self.dir).at("sync directory", &self.dir)?;
+            self.fs.sync_dir(&root).at(IoOp::SyncDir.name(), &root)?;
+            self.fs.sync_dir(&self.dir).at(IoOp::SyncDir.name(), &self.dir)?;
         }
         Ok(())
     }
@@ -144,7 +147,7 @@ fn sync_segment<V: Vfs>(segment: &Segment<V>) -> Result<()> {
     let written = segment.written.load(Ordering::Acquire);
     if written != segment.synced.load(Ordering::Acquire) {
         segment.write_back.reset();
-        segment.file.sync().at("sync", &segment.path)?;
+        segment.file.sync().at(IoOp::Sync.name(), &segment.path)?;
         segment.synced.store(written, Ordering::Release);
     }
     Ok(())

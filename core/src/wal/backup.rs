@@ -18,7 +18,7 @@ use super::readers::{Readers, Slot};
 use super::segment::make_dir;
 use super::survey::{SegmentFile, SegmentInfo, read_segment, survey_segment};
 use super::tail::{index_of, write_whole};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
 
 const PROBE_FILE_NAME: &str = "backup-probe.tmp";
@@ -90,7 +90,7 @@ impl<V: Vfs> Log<V> {
 
     fn backup(&self, choose: impl FnOnce(&mut Vec<SegmentInfo>), dir: &str) -> Result<BTreeMap<u32, String>> {
         make_dir(&self.fs, dir)?;
-        let (fs, _anchor) = &self.fs.anchor(dir).at("open", dir)?;
+        let (fs, _anchor) = &self.fs.anchor(dir).at(IoOp::Open.name(), dir)?;
         if self.is_own_directory(fs, dir)? {
             return Err(Error::InvalidArgument(format!("{dir} is the directory of the log itself")));
         }
@@ -109,7 +109,7 @@ impl<V: Vfs> Log<V> {
             }
         }
         drop(pins);
-        fs.sync_dir(dir).at("sync_dir", dir)?;
+        fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)?;
         copied.map(|()| copies)
     }
 
@@ -123,12 +123,14 @@ impl<V: Vfs> Log<V> {
         let own = join(&self.dir, PROBE_FILE_NAME);
         // A crash or a concurrent backup may have created or removed the file.
         match fs.create(&probe) {
-            Err(e) if e.kind != IoErrorKind::AlreadyExists => return Err(Error::io("create", &probe, e)),
+            Err(e) if e.kind != IoErrorKind::AlreadyExists => {
+                return Err(Error::io(IoOp::Create.name(), &probe, e));
+            }
             _ => {}
         }
         let appeared = self.fs.size(&own).is_ok();
         match fs.unlink(&probe) {
-            Err(e) if e.kind != IoErrorKind::NotFound => Err(Error::io("unlink", &probe, e)),
+            Err(e) if e.kind != IoErrorKind::NotFound => Err(Error::io(IoOp::Unlink.name(), &probe, e)),
             _ => Ok(appeared && self.fs.size(&own).is_err()),
         }
     }

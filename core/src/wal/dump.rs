@@ -14,7 +14,7 @@ use nokv_formats::walfs::{Found, Position, Scanner};
 use super::open::rebuild_headers;
 use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, read_segment, survey_segment};
 use super::truncate::{apply_in_memory, pending};
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, IoOp, Result};
 use crate::vfs::{Anchor, Vfs};
 
 /// How a log ends.
@@ -140,7 +140,7 @@ pub struct Dump<V: Vfs> {
 /// # Errors
 /// I/O errors. Corruption is reported as an [`EndState`].
 pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
-    let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
+    let (fs, anchor) = fs.anchor(dir).at(IoOp::Open.name(), dir)?;
     let mut segments = Vec::new();
     for found in list_segments(&fs, dir, ext)? {
         segments.push(survey_segment(&fs, &found, false)?);

@@ -20,14 +20,14 @@ use super::segment::{Segment, copy_before_write, make_dir, zero_file};
 use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, log_index_of, survey_segment};
 use super::tail::{Config, Rotated, Tail, remove_segment};
 use super::truncate::{apply_in_memory, finish, pending};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, join};
 
 impl<V: Vfs> Log<V> {
     pub(super) fn open_read_only(fs: V, dir: &str, options: LogOptions) -> Result<Self> {
-        let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
+        let (fs, anchor) = fs.anchor(dir).at(IoOp::Open.name(), dir)?;
         let mut surveyed = survey(&fs, dir, &options.ext)?;
         check_markers(&surveyed, &options)?;
         if let Some(truncation) = pending(&fs, dir)? {
@@ -56,7 +56,7 @@ impl<V: Vfs> Log<V> {
         if options.create {
             make_dir(&fs, dir)?;
         }
-        let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
+        let (fs, anchor) = fs.anchor(dir).at(IoOp::Open.name(), dir)?;
         let lock_path = join(dir, LOCK_FILE_NAME);
         let lock = fs.lock(&lock_path).map_err(|e| match e.kind {
             IoErrorKind::WouldBlock => Error::Locked {
@@ -71,7 +71,7 @@ impl<V: Vfs> Log<V> {
         if let Some(truncation) = pending(&fs, dir)? {
             copy_unknown(&fs, &surveyed)?;
             // ORDER: the truncation intent is durable before anything is removed.
-            fs.sync_dir(dir).at("sync_dir", dir)?;
+            fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)?;
             finish(&fs, &config, &truncation)?;
             surveyed = survey(&fs, dir, &options.ext)?;
         }
@@ -90,7 +90,7 @@ impl<V: Vfs> Log<V> {
             remove_temporaries(&fs, dir, &options.ext)?;
         }
         // ORDER: sync directory entries left unsynced by the previous process before depending on them.
-        fs.sync_dir(dir).at("sync_dir", dir)?;
+        fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)?;
         if let Some(damage) = damage {
             report.cut_at = Some(Position { segment, offset: damage.offset });
             report.cut_what = Some(damage.what);
@@ -119,7 +119,7 @@ pub(crate) fn remove_temporaries<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result
     for entry in fs.list(dir).at("list", dir)? {
         if !entry.is_dir && entry.name.ends_with(".tmp") && is_own_file_name(&entry.name, ext) {
             let path = join(dir, &entry.name);
-            fs.unlink(&path).at("unlink", &path)?;
+            fs.unlink(&path).at(IoOp::Unlink.name(), &path)?;
             removed += 1;
         }
     }
@@ -192,7 +192,7 @@ pub(crate) fn remove_after<V: Vfs>(
         if last.links > 1 {
             copy_before_write(fs, dir, &last.path)?;
         }
-        let file = fs.open(&last.path, OpenMode::ReadWrite).at("open", &last.path)?;
+        let file = fs.open(&last.path, OpenMode::ReadWrite).at(IoOp::Open.name(), &last.path)?;
         // The magic number stays, or a crash could leave what looks like a foreign file.
         zero_file(&file, &last.path, last.file_bytes.min(MAGIC_BYTES as u64), last.file_bytes)?;
         remove_segment(fs, dir, ext, last.number)?;

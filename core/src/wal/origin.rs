@@ -8,7 +8,7 @@ use alloc::format;
 use nokv_formats::walfs::{HEADER_BYTES, MAGIC, SegmentHeader};
 
 use super::survey::Surveyed;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::{Frames, WINDOW_BYTES};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
@@ -81,11 +81,14 @@ pub(crate) fn copy_unless_own<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     let copy = loop {
         match fs.create(&name) {
             Err(e) if e.kind == IoErrorKind::AlreadyExists => {}
-            created => break created.at("create", &name)?,
+            created => break created.at(IoOp::Create.name(), &name)?,
         }
         if are_equal(&mut frames, &mut Frames::open(fs, &name)?)? {
             // The process that wrote it may have died before its sync.
-            fs.open(&name, OpenMode::ReadWrite).at("open", &name)?.sync().at("sync", &name)?;
+            fs.open(&name, OpenMode::ReadWrite)
+                .at(IoOp::Open.name(), &name)?
+                .sync()
+                .at(IoOp::Sync.name(), &name)?;
             return Ok(true);
         }
         earlier += 1;
@@ -94,10 +97,10 @@ pub(crate) fn copy_unless_own<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     let mut at = 0;
     while at < frames.len() {
         let piece = frames.bytes(at, WINDOW_BYTES)?;
-        copy.write_at(piece, at).at("write", &name)?;
+        copy.write_at(piece, at).at(IoOp::Write.name(), &name)?;
         at += piece.len() as u64;
     }
-    copy.sync().at("sync", &name)?;
+    copy.sync().at(IoOp::Sync.name(), &name)?;
     Ok(true)
 }
 

@@ -14,7 +14,7 @@ use nokv_formats::envelope::{ENVELOPE_BYTES, Envelope};
 use nokv_formats::walfs::{FRAME_HEAD_BYTES, Position};
 
 use super::survey::{SegmentFile, list_segments};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 
 /// The forms of the file that names a database's manifest.
@@ -57,7 +57,7 @@ enum First {
 
 /// Identifies the writer of a segment's first record from its envelope alone, so the rest may be corrupt.
 fn first_record<V: Vfs>(fs: &V, segment: &SegmentFile) -> Result<First> {
-    let file = fs.open(&segment.path, OpenMode::Read).at("open", &segment.path)?;
+    let file = fs.open(&segment.path, OpenMode::Read).at(IoOp::Open.name(), &segment.path)?;
     let start = Position::start_of(segment.number);
     let mut bytes = [0; FRAME_HEAD_BYTES + ENVELOPE_BYTES];
     let read = file.read_at(&mut bytes, start.offset).at("read", &segment.path)?;

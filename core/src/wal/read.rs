@@ -16,7 +16,7 @@ use super::reader::LogReader;
 use super::survey::{SegmentInfo, read_segment};
 use super::tail::index_of;
 use super::window::READ_BYTES_MIN;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::sync::Arc;
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
@@ -89,7 +89,7 @@ impl<V: Vfs> Log<V> {
 
     pub(super) fn open_segment(&self, segment: u32) -> Result<V::File> {
         let path = self.segment_path(segment);
-        self.fs.open(&path, OpenMode::Read).at("open", path)
+        self.fs.open(&path, OpenMode::Read).at(IoOp::Open.name(), path)
     }
 
     /// The record at `position`.

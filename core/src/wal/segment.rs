@@ -18,7 +18,7 @@ use nokv_formats::bytes::used_len;
 use nokv_formats::walfs::{FLAG_SEALED, HEADER_BYTES, SegmentHeader, segment_file_name};
 
 use super::populate;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::planted::{self, Bug};
 use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap, join};
@@ -76,12 +76,12 @@ impl<V: Vfs> Segment<V> {
         let file = match fs.create(&temporary) {
             Err(e) if e.kind == IoErrorKind::AlreadyExists => {
                 // Left by a crash during this function.
-                fs.unlink(&temporary).at("unlink", &temporary)?;
+                fs.unlink(&temporary).at(IoOp::Unlink.name(), &temporary)?;
                 fs.create(&temporary)
             }
             other => other,
         }
-        .at("create", &temporary)?;
+        .at(IoOp::Create.name(), &temporary)?;
         let made = Self::fill_new(fs, &file, shape, &temporary, &path);
         if let Err(e) = made {
             // Best effort: the name is removed by the next attempt otherwise.
@@ -93,7 +93,7 @@ impl<V: Vfs> Segment<V> {
 
     /// Like [`Segment::create`], but reuses the file `spare`. Returns `None` if it has another size or another user.
     pub fn recycle(fs: &V, shape: &Shape<'_>, number: u32, spare: &str) -> Result<Option<Self>> {
-        let file = fs.open(spare, OpenMode::ReadWrite).at("open", spare)?;
+        let file = fs.open(spare, OpenMode::ReadWrite).at(IoOp::Open.name(), spare)?;
         if !file.is_exclusive() || file.size().at("size", spare)? != shape.bytes {
             return Ok(None);
         }
@@ -111,7 +111,7 @@ impl<V: Vfs> Segment<V> {
     /// Makes the name of a new segment durable, and maps it.
     fn of_renamed(fs: &V, shape: &Shape<'_>, number: u32, path: String, file: V::File) -> Result<Self> {
         if !planted::is(Bug::LogNameNotSynced) {
-            fs.sync_dir(shape.dir).at("sync_dir", shape.dir)?;
+            fs.sync_dir(shape.dir).at(IoOp::SyncLogDir.name(), shape.dir)?;
         }
         let map = map_of(fs, &file, shape.bytes);
         Ok(Self::new(number, shape.bytes, path, file, map, shape.header))
@@ -122,29 +122,29 @@ impl<V: Vfs> Segment<V> {
             Err(e) if e.kind == IoErrorKind::Unsupported => file.set_len(shape.bytes),
             other => other,
         }
-        .at("allocate", temporary)?;
+        .at(IoOp::Allocate.name(), temporary)?;
         Self::write_and_rename(fs, file, &shape.header.to_bytes(), temporary, path)
     }
 
     fn write_and_rename(fs: &V, file: &V::File, start: &[u8], temporary: &str, path: &str) -> Result<()> {
-        file.write_at(start, 0).at("write", temporary)?;
-        file.sync().at("sync", temporary)?;
+        file.write_at(start, 0).at(IoOp::Write.name(), temporary)?;
+        file.sync().at(IoOp::Sync.name(), temporary)?;
         match fs.rename_noreplace(temporary, path) {
             Err(e) if e.kind == IoErrorKind::Unsupported => rename_if_absent(fs, temporary, path),
             other => other,
         }
-        .at("rename", path)
+        .at(IoOp::Rename.name(), path)
     }
 
     /// Opens a segment for more records. A file that is shorter than its allocated size should be grown first.
     pub fn open(fs: &V, path: String, number: u32, capacity: u64, header: SegmentHeader) -> Result<Self> {
-        let file = fs.open(&path, OpenMode::ReadWrite).at("open", &path)?;
+        let file = fs.open(&path, OpenMode::ReadWrite).at(IoOp::Open.name(), &path)?;
         // mmap stores need allocated blocks. Without preallocation support, the file stays unmapped.
         let map = if fs.capabilities().maps {
             match file.allocate(0, capacity) {
                 Ok(()) => map_of(fs, &file, capacity),
                 Err(e) if e.kind == IoErrorKind::Unsupported => None,
-                Err(e) => return Err(Error::io("allocate", &path, e)),
+                Err(e) => return Err(Error::io(IoOp::Allocate.name(), &path, e)),
             }
         } else {
             None
@@ -210,8 +210,8 @@ impl<V: Vfs> Segment<V> {
             Some(map) => map
                 .try_store(offset, bytes)
                 .map_err(|e| IoError { kind: IoErrorKind::Other, ..e })
-                .at("write", &self.path),
-            None => self.file.write_at(bytes, offset).at("write", &self.path),
+                .at(IoOp::Write.name(), &self.path),
+            None => self.file.write_at(bytes, offset).at(IoOp::Write.name(), &self.path),
         }
     }
 
@@ -272,8 +272,8 @@ impl<V: Vfs> Segment<V> {
         }
         let to = end.max(self.zeroed.load(Ordering::Relaxed));
         let flush = || match &self.map {
-            Some(map) => map.flush(0, to).at("flush", &self.path),
-            None => self.file.sync().at("sync", &self.path),
+            Some(map) => map.flush(0, to).at(IoOp::Flush.name(), &self.path),
+            None => self.file.sync().at(IoOp::Sync.name(), &self.path),
         };
         flush().or_else(|e| if planted::is(Bug::SyncTriedAgain) { flush() } else { Err(e) })?;
         self.syncs.fetch_add(1, Ordering::Relaxed);
@@ -284,17 +284,17 @@ impl<V: Vfs> Segment<V> {
     /// Makes the header durable.
     pub fn flush_header(&self) -> Result<()> {
         match &self.map {
-            Some(map) => map.flush(0, HEADER_BYTES as u64).at("flush", &self.path),
-            None => self.file.sync().at("sync", &self.path),
+            Some(map) => map.flush(0, HEADER_BYTES as u64).at(IoOp::Flush.name(), &self.path),
+            None => self.file.sync().at(IoOp::Sync.name(), &self.path),
         }
     }
 
     /// Makes all of the file durable.
     pub fn sync_all(&self, end: u64) -> Result<()> {
         if let Some(map) = &self.map {
-            map.flush(0, self.capacity).at("flush", &self.path)?;
+            map.flush(0, self.capacity).at(IoOp::Flush.name(), &self.path)?;
         }
-        self.file.sync().at("sync", &self.path)?;
+        self.file.sync().at(IoOp::Sync.name(), &self.path)?;
         self.flushed.store(end, Ordering::Release);
         Ok(())
     }
@@ -375,11 +375,13 @@ pub(crate) fn make_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
 pub(crate) fn copy_before_write<V: Vfs>(fs: &V, dir: &str, path: &str) -> Result<()> {
     let temporary = format!("{path}.tmp");
     match fs.unlink(&temporary) {
-        Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io("unlink", &temporary, e)),
+        Err(e) if e.kind != IoErrorKind::NotFound => {
+            return Err(Error::io(IoOp::Unlink.name(), &temporary, e));
+        }
         _ => {}
     }
-    let from = fs.open(path, OpenMode::Read).at("open", path)?;
-    let to = fs.create(&temporary).at("create", &temporary)?;
+    let from = fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?;
+    let to = fs.create(&temporary).at(IoOp::Create.name(), &temporary)?;
     let mut piece = vec![0u8; ZERO_PIECE_BYTES];
     let mut at = 0;
     loop {
@@ -387,12 +389,12 @@ pub(crate) fn copy_before_write<V: Vfs>(fs: &V, dir: &str, path: &str) -> Result
         if read == 0 {
             break;
         }
-        to.write_at(&piece[..read], at).at("write", &temporary)?;
+        to.write_at(&piece[..read], at).at(IoOp::Write.name(), &temporary)?;
         at += read as u64;
     }
-    to.sync().at("sync", &temporary)?;
-    fs.rename(&temporary, path).at("rename", path)?;
-    fs.sync_dir(dir).at("sync_dir", dir)
+    to.sync().at(IoOp::Sync.name(), &temporary)?;
+    fs.rename(&temporary, path).at(IoOp::Rename.name(), path)?;
+    fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)
 }
 
 /// Zeros what is not zero in `from..to` of a file and makes that durable.
@@ -408,9 +410,9 @@ pub(crate) fn zero_file<F: VfsFile>(file: &F, path: &str, from: u64, to: u64) ->
         }
         // Pieces of a preallocated tail are zero already: reading is cheaper than writing them.
         if used_len(&piece[..read]) > 0 {
-            file.write_at(&zeros[..read], at).at("write", path)?;
+            file.write_at(&zeros[..read], at).at(IoOp::Write.name(), path)?;
         }
         at += read as u64;
     }
-    file.sync().at("sync", path)
+    file.sync().at(IoOp::Sync.name(), path)
 }

@@ -12,7 +12,7 @@ use super::open::open_surveyed;
 use super::segment_file::{SegmentFile, State, lock_path};
 use super::survey::{SegmentInfo, list_segments, survey_segment};
 use super::tail::{Rotated, remove_segment};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
 
 impl<V: Vfs> SegmentFile<V> {
@@ -82,10 +82,12 @@ impl<V: Vfs> SegmentFile<V> {
     fn reopen(&self, info: &SegmentInfo) -> Result<Rotated<V>> {
         let index = join(&self.config.dir, &index_file_name(self.number, &self.config.ext));
         match self.fs.unlink(&index) {
-            Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io("unlink", index, e)),
+            Err(e) if e.kind != IoErrorKind::NotFound => {
+                return Err(Error::io(IoOp::Unlink.name(), index, e));
+            }
             _ => {}
         }
-        self.fs.sync_dir(&self.config.dir).at("sync_dir", &self.config.dir)?;
+        self.fs.sync_dir(&self.config.dir).at(IoOp::SyncLogDir.name(), &self.config.dir)?;
         let files = list_segments(&self.fs, &self.config.dir, &self.config.ext)?;
         let file = files.into_iter().find(|f| f.number == self.number);
         let file = file.ok_or_else(|| Error::corrupt(&self.path, 0, "the file of a segment is missing"))?;

@@ -28,7 +28,7 @@ use super::survey::{
     SegmentInfo, Surveyed, Verdict, check_log_index, classify, list_segments, read_segment, survey_segment,
 };
 use super::tail::{Config, Rotated, index_of, write_index};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::sync::Mutex;
 use crate::vfs::{Anchor, IoErrorKind, OpenMode, Vfs, join};
 
@@ -95,7 +95,7 @@ impl<V: Vfs> SegmentFile<V> {
         if options.create && !options.read_only {
             make_dir(&fs, dir)?;
         }
-        let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
+        let (fs, anchor) = fs.anchor(dir).at(IoOp::Open.name(), dir)?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, &path)?) };
         let found = list_segments(&fs, dir, &options.ext)?.into_iter().find(|f| f.number == number);
         let surveyed = found.map(|f| survey_segment(&fs, &f, true)).transpose()?;
@@ -258,7 +258,7 @@ impl<V: Vfs> SegmentFile<V> {
         if offset < HEADER_BYTES as u64 || offset >= end || !offset.is_multiple_of(8) {
             return Err(Error::InvalidArgument(format!("no record at {}:{offset}", self.number)));
         }
-        let file = self.fs.open(&self.path, OpenMode::Read).at("open", &self.path)?;
+        let file = self.fs.open(&self.path, OpenMode::Read).at(IoOp::Open.name(), &self.path)?;
         let mut buf = Vec::new();
         read_payload(&file, &self.path, offset, end, &mut buf)?;
         let next = offset.saturating_add(frame_len(buf.len()).unwrap_or(0) as u64);
@@ -455,6 +455,6 @@ fn resume<V: Vfs>(fs: &V, config: &Config, s: Surveyed, options: &LogOptions) ->
         return Ok((s.info(), header, None));
     }
     copy_unknown(fs, core::slice::from_ref(&s))?;
-    fs.sync_dir(&config.dir).at("sync_dir", &config.dir)?;
+    fs.sync_dir(&config.dir).at(IoOp::SyncLogDir.name(), &config.dir)?;
     Ok(of_open(open_surveyed(fs, config, &s)?))
 }

@@ -9,7 +9,7 @@ use super::reader::{AHEAD_BYTES_MAX, Next, Record};
 use super::readers::Slot;
 use super::segment_file::SegmentFile;
 use super::window::Window;
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, IoOp, Result};
 use crate::vfs::{OpenMode, Vfs};
 
 /// A sequential reader of one segment.
@@ -61,7 +61,7 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
                 Some(file) => file,
                 None => {
                     let path = self.segment.path();
-                    self.segment.fs.open(path, OpenMode::Read).at("open", path)?
+                    self.segment.fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?
                 }
             };
             let read = match self.window.find(self.at.offset) {

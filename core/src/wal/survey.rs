@@ -10,7 +10,7 @@ use nokv_formats::walfs::{
 };
 
 use super::origin::{Origin, WALFS_SEGMENT};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::{FrameLocation, Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
@@ -95,7 +95,7 @@ pub(crate) fn list_segments<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<Vec<
 
 /// Reads a whole segment file into `buf`.
 pub(crate) fn read_segment<V: Vfs>(fs: &V, path: &str, buf: &mut Vec<u8>) -> Result<()> {
-    let file = fs.open(path, OpenMode::Read).at("open", path)?;
+    let file = fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?;
     let size = file.size().at("size", path)?;
     let size = usize::try_from(size).map_err(|_| Error::InvalidArgument(too_large(path)))?;
     buf.clear();
@@ -199,7 +199,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
         damage: None,
     };
     if trust_seal {
-        let file = fs.open(&found.path, OpenMode::Read).at("open", &found.path)?;
+        let file = fs.open(&found.path, OpenMode::Read).at(IoOp::Open.name(), &found.path)?;
         let mut head = [0; HEADER_BYTES];
         let read = file.read_at(&mut head, 0).at("read", &found.path)?;
         if let Ok(header) = SegmentHeader::decode(&head[..read])

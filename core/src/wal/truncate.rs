@@ -31,7 +31,7 @@ use super::log::Log;
 use super::open::{fresh, open_surveyed};
 use super::survey::{SegmentInfo, Surveyed, list_segments, read_segment, survey_segment};
 use super::tail::{Config, Rotated, State, Tail, remove_segment, write_temporary};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::planted::{self, Bug};
 use crate::sync::Ordering;
 use crate::vfs::{IoErrorKind, Vfs, join};
@@ -234,8 +234,8 @@ fn decide<V: Vfs>(fs: &V, dir: &str, truncation: &Truncation) -> core::result::R
     }
     let path = join(dir, TRUNCATION_FILE_NAME);
     let temporary = write_temporary(fs, &path, &truncation.to_bytes()).map_err(Undecided::Unchanged)?;
-    let named = fs.rename(&temporary, &path).at("rename", &path);
-    named.and_then(|()| fs.sync_dir(dir).at("sync_dir", dir)).map_err(Undecided::Unknown)
+    let named = fs.rename(&temporary, &path).at(IoOp::Rename.name(), &path);
+    named.and_then(|()| fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)).map_err(Undecided::Unknown)
 }
 
 /// Reads the intent of an interrupted truncation, if any.
@@ -273,7 +273,9 @@ pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -
             })?;
             let index = join(&config.dir, &index_file_name(end.segment, &config.ext));
             match fs.unlink(&index) {
-                Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io("unlink", index, e)),
+                Err(e) if e.kind != IoErrorKind::NotFound => {
+                    return Err(Error::io(IoOp::Unlink.name(), index, e));
+                }
                 _ => {}
             }
             let mut surveyed = survey_segment(fs, &file, false)?;
@@ -283,10 +285,10 @@ pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -
     };
     let path = join(&config.dir, TRUNCATION_FILE_NAME);
     match fs.unlink(&path) {
-        Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io("unlink", path, e)),
+        Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io(IoOp::Unlink.name(), path, e)),
         _ => {}
     }
-    fs.sync_dir(&config.dir).at("sync_dir", &config.dir)?;
+    fs.sync_dir(&config.dir).at(IoOp::SyncLogDir.name(), &config.dir)?;
     Ok(active)
 }
 

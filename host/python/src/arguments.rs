@@ -140,8 +140,8 @@ pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
         // The caller wrote no file, so drop the location.
         Error::InvalidArgument(what) if what.starts_with(SOURCE) => {
             let what = what.split_once(": ").map_or(&*what, |(_, rest)| rest);
-            invalid(match what.split_once(" cannot be set in a file") {
-                Some((name, _)) => format!("{name} is an option of the Rust library only"),
+            invalid(match nokv_db::internal::code_only_setting(what) {
+                Some(name) => format!("{name} is an option of the Rust library only"),
                 None => what.to_owned(),
             })
         }

@@ -18,7 +18,7 @@ use crate::engine::TABLE_DIR;
 use crate::engine::backup_notes::{self, NOTES_FILE, STORED_FILES_FILE};
 use crate::engine::checkpoint::copy_file;
 use crate::engine::open::{open_dir, take_lock};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::manifest::{Manifest, ManifestState, VlogSegmentState};
 use crate::sync::Arc;
 use crate::table::{Compression, TableBuilder, TableOptions, is_available, salvage};
@@ -120,7 +120,7 @@ impl<V: Vfs> Repair<'_, V> {
         }
         Manifest::restore(fs, dir, state, work.format)?;
         for path in aside {
-            fs.unlink(path).at("unlink", path)?;
+            fs.unlink(path).at(IoOp::Unlink.name(), path)?;
         }
         dirs.iter().try_for_each(|dir| self.sync_dir(dir))
     }
@@ -129,7 +129,7 @@ impl<V: Vfs> Repair<'_, V> {
         if !self.fs.capabilities().directory_sync {
             return Ok(());
         }
-        self.fs.sync_dir(dir).at("sync directory", dir)
+        self.fs.sync_dir(dir).at(IoOp::SyncDir.name(), dir)
     }
 
     pub(super) fn create(
@@ -140,7 +140,7 @@ impl<V: Vfs> Repair<'_, V> {
         let id = TableId(self.next_table);
         self.next_table += 1;
         let path = table_path(self.dir, id);
-        let file = self.fs.create(&path).at("create", &path)?;
+        let file = self.fs.create(&path).at(IoOp::Create.name(), &path)?;
         let uid = u128::from(repair_mark(db_id)) << 64 | u128::from(id.0);
         let compression = if is_available(Compression::Lz4) { Compression::Lz4 } else { Compression::None };
         let options = TableOptions { seqs, compression, ..TableOptions::new(record_len) };
@@ -168,7 +168,7 @@ impl<V: Vfs> Repair<'_, V> {
         if builder.is_empty() {
             let path = table_path(self.dir, id);
             drop(builder);
-            self.fs.unlink(&path).at("unlink", &path)?;
+            self.fs.unlink(&path).at(IoOp::Unlink.name(), &path)?;
             return Ok(None);
         }
         Ok(Some(TableMeta { id, ..builder.finish()? }))
@@ -235,7 +235,10 @@ impl<V: Vfs> Repair<'_, V> {
                 continue;
             }
             let path = self.values.path(at);
-            self.fs.open(&path, OpenMode::ReadWrite).and_then(|file| file.sync()).at("sync", &path)?;
+            self.fs
+                .open(&path, OpenMode::ReadWrite)
+                .and_then(|file| file.sync())
+                .at(IoOp::Sync.name(), &path)?;
             dirs.insert(parent(&path));
             state.vlog_segments.insert(at, VlogSegmentState { sealed: false, size: 0 });
         }
@@ -269,17 +272,19 @@ impl<V: Vfs> Repair<'_, V> {
         let path = self.values.path(at);
         let temporary = format!("{path}.tmp");
         match fs.unlink(&temporary) {
-            Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io("unlink", &temporary, e)),
+            Err(e) if e.kind != IoErrorKind::NotFound => {
+                return Err(Error::io(IoOp::Unlink.name(), &temporary, e));
+            }
             _ => {}
         }
         let size = fs.size(&path).at("size", &path)?;
         copy_file(fs, &path, &temporary, size, &mut |_| {})?;
-        let file = fs.open(&temporary, OpenMode::ReadWrite).at("open", &temporary)?;
+        let file = fs.open(&temporary, OpenMode::ReadWrite).at(IoOp::Open.name(), &temporary)?;
         let header = SegmentHeader { db_id, bucket: at.0, segment: at.1 };
-        file.write_at(&header.to_bytes(), 0).at("write", &temporary)?;
-        file.sync().at("sync", &temporary)?;
+        file.write_at(&header.to_bytes(), 0).at(IoOp::Write.name(), &temporary)?;
+        file.sync().at(IoOp::Sync.name(), &temporary)?;
         drop(file);
-        fs.rename(&temporary, &path).at("rename", &path)
+        fs.rename(&temporary, &path).at(IoOp::Rename.name(), &path)
     }
 }
 

@@ -9,7 +9,7 @@ use nokv_formats::redis::losses::{self, FILE_NAME, LostRange};
 use nokv_formats::{KeyBuf, KeyRef};
 
 use crate::engine::Engine;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::index::MemIndex;
 use crate::manifest::current_file::read_whole;
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join, sync_parent};
@@ -58,14 +58,16 @@ impl Losses {
         let path = join(dir, FILE_NAME);
         let temporary = format!("{path}.tmp");
         match fs.unlink(&temporary) {
-            Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io("unlink", &temporary, e)),
+            Err(e) if e.kind != IoErrorKind::NotFound => {
+                return Err(Error::io(IoOp::Unlink.name(), &temporary, e));
+            }
             _ => {}
         }
-        let file = fs.create(&temporary).at("create", &temporary)?;
-        file.write_at(&losses::encode(&self.0), 0).at("write", &temporary)?;
-        file.sync().at("sync", &temporary)?;
+        let file = fs.create(&temporary).at(IoOp::Create.name(), &temporary)?;
+        file.write_at(&losses::encode(&self.0), 0).at(IoOp::Write.name(), &temporary)?;
+        file.sync().at(IoOp::Sync.name(), &temporary)?;
         drop(file);
-        fs.rename(&temporary, &path).at("rename", &path)
+        fs.rename(&temporary, &path).at(IoOp::Rename.name(), &path)
     }
 }
 
@@ -109,7 +111,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         match fs.unlink(&path) {
             Ok(()) => sync_parent(fs, &path).map(drop),
             Err(e) if e.kind == IoErrorKind::NotFound => Ok(()),
-            Err(e) => Err(Error::io("unlink", path, e)),
+            Err(e) => Err(Error::io(IoOp::Unlink.name(), path, e)),
         }
     }
 }

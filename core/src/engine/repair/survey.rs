@@ -21,7 +21,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::open::list_or_empty;
 use crate::engine::replay::unknown_log;
 use crate::engine::{TABLE_DIR, WAL_DIR};
-use crate::error::{Error, Result};
+use crate::error::{Error, IoOp, Result};
 use crate::frames::{Frames, ParsedFrame};
 use crate::level::{Version, check_key_order};
 use crate::manifest::{BUILT_IN_FAMILIES, Family, ManifestState, find_state, probe};
@@ -38,7 +38,7 @@ use nokv_formats::names::parse_table as parse_table_name;
 /// cannot be recovered.
 pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     if matches!(probe(fs, dir), Ok(false)) {
-        return Err(Error::io("open", dir, IoError::new(IoErrorKind::NotFound)));
+        return Err(Error::io(IoOp::Open.name(), dir, IoError::new(IoErrorKind::NotFound)));
     }
     let found = find_state(fs, dir)?;
     let mut plan = RepairPlan {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use nokv_formats::vlog::{SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
 use nokv_formats::{EntryRef, KeyRef, Kind, ValuePtr, Version};
 
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use crate::vlog::{decode_value, segment_path};
 
@@ -90,7 +90,7 @@ impl<'a, V: Vfs> Values<'a, V> {
                 Ok(Some((file, size)))
             }
             Err(e) if e.kind == IoErrorKind::NotFound => Ok(None),
-            Err(e) => Err(Error::io("open", path, e)),
+            Err(e) => Err(Error::io(IoOp::Open.name(), path, e)),
         }
     }
 

@@ -5,7 +5,7 @@ use alloc::format;
 use nokv_formats::Kind;
 
 use crate::engine::Engine;
-use crate::error::{Error, Result};
+use crate::error::{Error, IoOp, Result};
 use crate::index::MemIndex;
 use crate::sync::Ordering;
 use crate::vfs::{IoError, IoErrorKind, Vfs};
@@ -131,10 +131,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let dir = self.dir();
         // Some writes will come before GC looks again.
         match (needed + needed / 8).saturating_sub(self.space.last_free_bytes()) {
-            0 => Error::io("write", dir, no_space),
-            missing => {
-                Error::io("write", format!("{dir} (free {missing} bytes so that GC can run)"), no_space)
-            }
+            0 => Error::io(IoOp::Write.name(), dir, no_space),
+            missing => Error::io(
+                IoOp::Write.name(),
+                format!("{dir} (free {missing} bytes so that GC can run)"),
+                no_space,
+            ),
         }
     }
 

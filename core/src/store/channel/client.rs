@@ -10,7 +10,7 @@ use nokv_formats::current::{self, Current};
 
 use super::wire::{self, DATA_BYTES_MAX, FIRST, LAST, garbled};
 use super::{EXISTING, NEW, PATH};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::store::internal::{Cursor, Pair, RawStore};
 use crate::store::paging;
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
@@ -47,7 +47,7 @@ pub(in crate::store) fn connect(
     };
     // The wrapper may have looked for the file's directory, or for a file of its own beside it.
     if !opened.as_ref().is_err_and(|error| error.kind == IoErrorKind::NotFound) {
-        let file: Box<dyn VfsFile> = Box::new(opened.at("open", &path)?);
+        let file: Box<dyn VfsFile> = Box::new(opened.at(IoOp::Open.name(), &path)?);
         let client = Client { file: AssertUnwindSafe(file), path, writes: 0, failure: None };
         if client.exchange(&[wire::PING, 0])?.is_some() && client.exchange(&[wire::PING, 1])?.is_some() {
             client.call(wire::OPEN, &[ram_bytes as u64, storage_bytes].map(u64::to_le_bytes).concat())?;
@@ -115,9 +115,9 @@ impl Client {
         let mut message = [&(encoded.len() as u32 + 12).to_le_bytes(), &[0; 4], &number, encoded].concat();
         let crc = crc32c(&message[8..]);
         message[4..8].copy_from_slice(&crc.to_le_bytes());
-        let written = self.file.write_at(&message, 0).at("write", &self.path);
+        let written = self.file.write_at(&message, 0).at(IoOp::Write.name(), &self.path);
         if written.is_ok() {
-            self.file.sync().at("sync", &self.path)?;
+            self.file.sync().at(IoOp::Sync.name(), &self.path)?;
         }
         let status = self.call(wire::STATUS, &number)?;
         match written {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::crc::extend;
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, IoOp, Result};
 use crate::vfs::{IoError, IoErrorKind};
 
 /// Compressible, so that a compressing wrapper changes it too.
@@ -75,7 +75,7 @@ pub fn decode_reply(mut reply: Vec<u8>) -> Result<Vec<u8>> {
     let number = u64::from_le_bytes(*number);
     let text = String::from_utf8_lossy(text).into_owned();
     Err(match tag {
-        1 => Error::io("write", "flash", IoError::new(IoErrorKind::NoSpace)),
+        1 => Error::io(IoOp::Write.name(), "flash", IoError::new(IoErrorKind::NoSpace)),
         2 => Error::io("access", text, IoError { kind: IoErrorKind::Other, code: number as i32 }),
         3 => Error::corrupt("flash", number, text),
         4 => Error::Locked { file: text, pid: None },

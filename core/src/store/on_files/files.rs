@@ -5,7 +5,7 @@ use alloc::string::String;
 use nokv_formats::{TableId, names};
 
 use crate::engine::{TABLE_DIR, list_or_empty};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::manifest::current_file::sync_dir;
 use crate::vfs::{Vfs, join};
 
@@ -36,7 +36,7 @@ impl<V: Vfs> Files<V> {
         for entry in list_or_empty(&self.fs, dir)? {
             if !entry.is_dir && is_garbage(&entry.name) {
                 let path = join(dir, &entry.name);
-                self.fs.unlink(&path).at("unlink", &path)?;
+                self.fs.unlink(&path).at(IoOp::Unlink.name(), &path)?;
             }
         }
         Ok(())

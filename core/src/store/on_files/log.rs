@@ -20,7 +20,7 @@ use super::files::{Files, WINDOW_BYTES, needs_engine};
 use super::manifest::Manifest;
 use super::memtable::Memtable;
 use crate::engine::{Marker, WAL_DIR, list_or_empty};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 use crate::wal::batch_log::{SEGMENT_EXT, replay_with_window};
 use crate::wal::tail::write_whole;
@@ -76,7 +76,7 @@ impl<V: Vfs> Log<V> {
             .iter()
             .any(|entry| entry.name == *name && entry.size == log.end.offset && entry.links == 1);
         if !V::HAS_RAW_STORE && ends_there && report.cut.is_none() && log.end.segment == tree.wal_floor {
-            let file = files.fs.open(&log.path, OpenMode::ReadWrite).at("open", &log.path)?;
+            let file = files.fs.open(&log.path, OpenMode::ReadWrite).at(IoOp::Open.name(), &log.path)?;
             let mut header = [0; HEADER_BYTES];
             file.read_exact_at(&mut header, 0).at("read", &log.path)?;
             log.file = (header == HEADER.to_bytes()).then_some(file);
@@ -91,7 +91,7 @@ impl<V: Vfs> Log<V> {
         let mut next = Self::at(files, self.db_id, Position::start_of(segment));
         write_whole(&files.fs, &next.path, &HEADER.to_bytes())?;
         files.sync_dir(&files.path(WAL_DIR))?;
-        next.file = Some(files.fs.open(&next.path, OpenMode::ReadWrite).at("open", &next.path)?);
+        next.file = Some(files.fs.open(&next.path, OpenMode::ReadWrite).at(IoOp::Open.name(), &next.path)?);
         Ok(next)
     }
 
@@ -109,7 +109,7 @@ impl<V: Vfs> Log<V> {
 
     /// Makes what was replayed durable: the last process may have died before its sync.
     pub fn sync(&self) -> Result<()> {
-        self.file.as_ref().map_or(Ok(()), |file| file.sync().at("sync", &self.path))
+        self.file.as_ref().map_or(Ok(()), |file| file.sync().at(IoOp::Sync.name(), &self.path))
     }
 
     /// Appends `batch`, whose seqs follow `last_seq`, and syncs it.
@@ -160,8 +160,8 @@ pub(super) fn record(db_id: u64, at: Position, record_no: u64, last_seq: Seq, ba
 
 /// Appends a frame to a log or manifest that ends at `end`. After an error the file must take no more frames.
 pub(super) fn append_synced(file: &dyn VfsFile, path: &str, end: u64, frame: &[u8]) -> Result<()> {
-    file.write_at(frame, end).at("write", path)?;
-    file.sync().at("sync", path).map_err(|error| {
+    file.write_at(frame, end).at(IoOp::Write.name(), path)?;
+    file.sync().at(IoOp::Sync.name(), path).map_err(|error| {
         // A cache may go on showing bytes that it failed to write, and the next open would append behind them.
         let is_removed = file.set_len(end).is_ok();
         // A full storage promises that nothing was written, so the removal must be durable.

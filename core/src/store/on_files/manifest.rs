@@ -19,7 +19,7 @@ use super::limits::UNIT_BYTES;
 use super::log::append_synced;
 use super::table::TableFile;
 use crate::engine::{TABLE_DIR, WAL_DIR, list_or_empty, sync_parents};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::Frames;
 use crate::limits::LEVELS;
 use crate::manifest::replay::{check_group_identity, parse_name, undecodable, walk};
@@ -208,7 +208,7 @@ impl<V: Vfs> Manifest<V> {
         self.bytes = end.whole_bytes;
         self.next_group = end.next_group;
         if !end.torn && !is_shared {
-            self.file = Some(files.fs.open(&path, OpenMode::ReadWrite).at("open", &path)?);
+            self.file = Some(files.fs.open(&path, OpenMode::ReadWrite).at(IoOp::Open.name(), &path)?);
         }
         Ok(())
     }
@@ -252,7 +252,7 @@ impl<V: Vfs> Manifest<V> {
             Some(file) => file.sync(),
             None => files.fs.open(&path, OpenMode::ReadWrite).and_then(|file| file.sync()),
         }
-        .at("sync", &path)?;
+        .at(IoOp::Sync.name(), &path)?;
         if self.current.clean.is_some() || !files.fs.capabilities().atomic_rename {
             self.write_current(files, self.current.manifest)?;
         }
@@ -282,7 +282,7 @@ impl<V: Vfs> Manifest<V> {
         let number = self.current.manifest + 1;
         let path = files.path(&manifest_name(number));
         current_file::unlink_if_exists(&files.fs, &path)?;
-        let file = files.fs.create(&path).at("create", &path)?;
+        let file = files.fs.create(&path).at(IoOp::Create.name(), &path)?;
         append_synced(&file, &path, 0, &frame)?;
         // ORDER: the new file and its name are durable before CURRENT names it.
         files.sync_dir(&files.dir)?;
@@ -326,7 +326,10 @@ impl<V: Vfs> Manifest<V> {
                 // CURRENT is certainly unchanged only if the temporary file ran out of space. Otherwise it may name the new
                 // manifest, which the next sweep would remove.
                 let is_before_rename = files.fs.capabilities().atomic_rename
-                    && matches!(error, Error::Io { op: "unlink" | "create" | "write" | "sync", .. });
+                    && matches!(
+                        IoOp::of(&error),
+                        Some(IoOp::Unlink | IoOp::Create | IoOp::Write | IoOp::Sync)
+                    );
                 let is_unknown = error.is_no_space() && !is_before_rename;
                 if is_unknown { Error::OutcomeUnknown(error.to_string()) } else { error }
             },

@@ -40,7 +40,7 @@ use self::memtable::Memtable;
 use self::table::Cache;
 use super::Batch;
 use crate::engine::{open_dir, take_lock};
-use crate::error::{Error, Result};
+use crate::error::{Error, IoOp, Result};
 use crate::vfs::{Anchor, IoError, IoErrorKind, Vfs};
 
 /// The methods are those of [`Store`](super::Store).
@@ -107,7 +107,7 @@ impl<V: Vfs> FileStore<V> {
         let adds_data = batch.ops().any(|op| op.kind.has_value());
         let has_space = self.change(&mut |store| store.prepare_write(bytes, adds_data))?;
         if adds_data && !has_space {
-            return Err(Error::io("write", &self.files.dir, IoError::new(IoErrorKind::NoSpace)));
+            return Err(Error::io(IoOp::Write.name(), &self.files.dir, IoError::new(IoErrorKind::NoSpace)));
         }
         if bytes > self.limits.value_bytes() {
             // The log record is a copy of the batch.

@@ -11,7 +11,7 @@ use nokv_formats::table::{Footer, IndexWalk};
 use nokv_formats::{CfId, KeyRef, Kind, Malformed, Reader, TableId, TableProps};
 
 use super::files::{Files, needs_engine};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::table::{Block, BlockOrigin, read, read_footer, section_body};
 use crate::vfs::{OpenMode, Vfs, VfsFile};
 
@@ -33,7 +33,7 @@ impl<F: VfsFile> TableFile<F> {
 
     fn open_with<V: Vfs<File = F>>(files: &Files<V>, id: TableId, footer: Option<Footer>) -> Result<Self> {
         let path = files.table_path(id);
-        let file = files.fs.open(&path, OpenMode::Read).at("open", &path)?;
+        let file = files.fs.open(&path, OpenMode::Read).at(IoOp::Open.name(), &path)?;
         let footer = footer.map_or_else(|| read_footer(&file, &path), Ok)?;
         if footer.uid as u64 != id.0 {
             return Err(Error::corrupt(path, footer.index_end, "the table id does not match the manifest"));

@@ -25,7 +25,7 @@ use super::manifest::{BASE_LEVEL, Manifest, RUN_LEVEL, Table, bytes_of};
 use super::memtable::Memtable;
 use super::merge::Merge;
 use crate::engine::{TABLE_DIR, WAL_DIR};
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, IoOp, Result};
 use crate::table::{TableBuilder, TableOptions};
 use crate::vfs::Vfs;
 
@@ -291,7 +291,7 @@ fn create<V: Vfs>(
     key_bytes: usize,
 ) -> Result<TableBuilder<V::File>> {
     let path = files.table_path(id);
-    let file = files.fs.create(&path).at("create", &path)?;
+    let file = files.fs.create(&path).at(IoOp::Create.name(), &path)?;
     let options = TableOptions {
         block_bytes: limits.block_bytes(output.bytes, key_bytes),
         restart_interval: 16,

@@ -9,7 +9,7 @@ use nokv_formats::envelope::{ENVELOPE_BYTES, Envelope};
 use nokv_formats::walfs::{FRAME_HEAD_BYTES, HEADER_BYTES, Position, segment_file_name};
 
 use super::{BatchLog, SEGMENT_EXT};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::{Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
@@ -28,7 +28,7 @@ impl<V: Vfs> BatchLog<V> {
             return Ok(false);
         }
         let path = self.segment_path(at.segment);
-        let file = self.tail.fs.open(&path, OpenMode::Read).at("open", &path)?;
+        let file = self.tail.fs.open(&path, OpenMode::Read).at(IoOp::Open.name(), &path)?;
         let mut bytes = [0; FRAME_HEAD_BYTES + ENVELOPE_BYTES];
         let read = file.read_at(&mut bytes, at.offset).at("read", &path)?;
         let payload = bytes.get(FRAME_HEAD_BYTES..read).unwrap_or_default();

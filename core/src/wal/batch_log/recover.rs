@@ -34,7 +34,7 @@ use nokv_formats::envelope::Envelope;
 use nokv_formats::walfs::{FLAG_ACTIVE, HEADER_BYTES, Position, SegmentHeader, segment_file_name};
 
 use super::{BatchLog, BatchLogConfig, BatchLogRecord, SEGMENT_EXT, SeqIndex, Tally};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::frames::{Frames, ParsedFrame, WINDOW_BYTES};
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
@@ -554,7 +554,7 @@ impl<V: Vfs> BatchLog<V> {
         stale.iter().try_for_each(|file| copy_unless_own(fs, &file.path).map(drop))?;
         let tail_config = config.tail_config(dir);
         // ORDER: sync directory entries left unsynced by the previous process before depending on them.
-        fs.sync_dir(dir).at("sync_dir", dir)?;
+        fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)?;
         // Remove the segments after the truncation point, or the empty ones after the first empty one.
         let is_cut = walk.report.cut.is_some();
         let keep = if is_cut {

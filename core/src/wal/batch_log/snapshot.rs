@@ -10,7 +10,7 @@ use nokv_formats::envelope::Envelope;
 use nokv_formats::walfs::{Found, HEADER_BYTES, Position, Scanner, segment_file_name};
 
 use super::{BatchLogRecord, SEGMENT_EXT};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 use crate::wal::survey::SegmentInfo;
 
@@ -43,7 +43,7 @@ impl<V: Vfs> LogSnapshot<V> {
         let mut segments = Vec::with_capacity(infos.len());
         for info in infos {
             let path = join(dir, &segment_file_name(info.number, SEGMENT_EXT));
-            let file = fs.open(&path, OpenMode::Read).at("open", &path)?;
+            let file = fs.open(&path, OpenMode::Read).at(IoOp::Open.name(), &path)?;
             segments.push(Open { number: info.number, end: info.end, path, file });
         }
         Ok(Self { db_id, segments })

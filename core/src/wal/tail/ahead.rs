@@ -5,7 +5,7 @@
 //! disk has little space.
 
 use super::{State, Tail};
-use crate::error::{Error, Result};
+use crate::error::{Error, IoOp, Result};
 use crate::limits::WAL_SEGMENT_BYTES_MIN;
 use crate::sync::Ordering;
 use crate::vfs::{IoErrorKind, Vfs};
@@ -31,8 +31,10 @@ impl<V: Vfs> Tail<V> {
         loop {
             match self.make_segment(number, bytes, first_log_index) {
                 // The free space is unknown, or another file has just taken it.
-                Err(e @ Error::Io { op: "allocate", .. })
-                    if e.is_no_space() && bytes > self.config.first_segment_bytes =>
+                Err(e)
+                    if IoOp::of(&e) == Some(IoOp::Allocate)
+                        && e.is_no_space()
+                        && bytes > self.config.first_segment_bytes =>
                 {
                     self.set_size_limit(bytes / 16);
                     bytes = self.bytes_after(previous).min(bytes / 16 * 8);
@@ -74,7 +76,7 @@ impl<V: Vfs> Tail<V> {
         let mut next = self.next.lock();
         while let Some(segment) = next.pop_back() {
             if let Err(error) = self.fs.unlink(&segment.path) {
-                let error = Error::io("unlink", &segment.path, error);
+                let error = Error::io(IoOp::Unlink.name(), &segment.path, error);
                 next.push_back(segment);
                 return Err(error);
             }
@@ -192,7 +194,8 @@ fn next_number(number: u32) -> Result<u32> {
 
 /// Poisons the writer after a failed write, rename or sync. Running out of space or file handles is recoverable.
 fn poison_unless_clean<V: Vfs>(state: &mut State<V>, e: &Error) {
-    if let Error::Io { op: "sync" | "sync_dir" | "write" | "rename", source, .. } = e
+    if let Error::Io { source, .. } = e
+        && matches!(IoOp::of(e), Some(IoOp::Sync | IoOp::SyncLogDir | IoOp::Write | IoOp::Rename))
         && source.kind != IoErrorKind::NoSpace
     {
         state.dead.get_or_insert_with(|| e.clone());

@@ -28,7 +28,7 @@ use super::batch_log::{SeqIndex, Tally};
 use super::segment::{Segment, Shape};
 use super::survey::{SegmentInfo, read_segment};
 use crate::clock::Clock;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::sync::{Arc, AtomicU32, AtomicU64, Mutex, Ordering, PanicFlag, WatchedGuard, WatchedMutex};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
 
@@ -366,7 +366,7 @@ impl<V: Vfs> Tail<V> {
 /// Whether a write failed on a full disk. A header is then unchanged, since only writes past the end of a file can
 /// be partial.
 fn is_refused(e: &Error) -> bool {
-    matches!(e, Error::Io { op: "write", source, .. } if source.kind == IoErrorKind::NoSpace)
+    IoOp::of(e) == Some(IoOp::Write) && e.is_no_space()
 }
 
 /// Removes a segment and its index, durably.
@@ -376,10 +376,10 @@ pub(crate) fn remove_segment<V: Vfs>(fs: &V, dir: &str, ext: &str, number: u32) 
         match fs.unlink(&path) {
             Ok(()) => {}
             Err(e) if e.kind == IoErrorKind::NotFound => {}
-            Err(e) => return Err(Error::io("unlink", path, e)),
+            Err(e) => return Err(Error::io(IoOp::Unlink.name(), path, e)),
         }
     }
-    fs.sync_dir(dir).at("sync_dir", dir)
+    fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)
 }
 
 /// Index entries of a segment, from its records.
@@ -405,7 +405,7 @@ pub(crate) fn write_index<V: Vfs>(fs: &V, config: &Config, number: u32) -> Resul
 /// Replaces `path` with `bytes`: temporary file, sync, rename. Does not sync the directory.
 pub(crate) fn write_whole<V: Vfs>(fs: &V, path: &str, bytes: &[u8]) -> Result<()> {
     let temporary = write_temporary(fs, path, bytes)?;
-    fs.rename(&temporary, path).at("rename", path)
+    fs.rename(&temporary, path).at(IoOp::Rename.name(), path)
 }
 
 /// Writes and syncs a temporary file to be renamed to `path`, and returns its path. A file left by an error is
@@ -414,14 +414,16 @@ pub(crate) fn write_temporary<V: Vfs>(fs: &V, path: &str, bytes: &[u8]) -> Resul
     let temporary = alloc::format!("{path}.tmp");
     let file = match fs.create(&temporary) {
         Err(e) if e.kind == IoErrorKind::AlreadyExists => {
-            fs.unlink(&temporary).at("unlink", &temporary)?;
+            fs.unlink(&temporary).at(IoOp::Unlink.name(), &temporary)?;
             fs.create(&temporary)
         }
         other => other,
     }
-    .at("create", &temporary)?;
-    let written =
-        file.write_at(bytes, 0).at("write", &temporary).and_then(|()| file.sync().at("sync", &temporary));
+    .at(IoOp::Create.name(), &temporary)?;
+    let written = file
+        .write_at(bytes, 0)
+        .at(IoOp::Write.name(), &temporary)
+        .and_then(|()| file.sync().at(IoOp::Sync.name(), &temporary));
     if let Err(e) = written {
         // Best effort: the next attempt removes it otherwise.
         let _ = fs.unlink(&temporary);

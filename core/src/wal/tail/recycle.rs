@@ -16,7 +16,7 @@ use alloc::format;
 use nokv_formats::walfs::{parse_segment_file_name, segment_file_name};
 
 use super::Tail;
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, IoContext, IoOp, Result};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 use crate::wal::segment::Segment;
 use crate::wal::survey::SegmentInfo;
@@ -45,13 +45,13 @@ impl<V: Vfs> Tail<V> {
         let spare = format!("{path}.tmp");
         match self.fs.rename(&path, &spare) {
             Err(e) if matches!(e.kind, IoErrorKind::NoSpace | IoErrorKind::Unsupported) => return Ok(false),
-            renamed => renamed.at("rename", &path)?,
+            renamed => renamed.at(IoOp::Rename.name(), &path)?,
         }
         // ORDER: the old name is durably gone before the file is overwritten.
         if let Err(e) = self.fs.sync_dir(dir) {
             // Best effort: the next open removes it otherwise.
             let _ = self.fs.unlink(&spare);
-            return Err(Error::io("sync_dir", dir, e));
+            return Err(Error::io(IoOp::SyncLogDir.name(), dir, e));
         }
         self.spares.lock().push(spare);
         Ok(true)
@@ -66,7 +66,7 @@ impl<V: Vfs> Tail<V> {
                 Ok(Some(segment)) => return Ok(segment),
                 Ok(None) => unlink_if_present(&self.fs, &spare)?,
                 // Somebody cleaned up temporary files.
-                Err(Error::Io { op: "open", source, .. }) if source.kind == IoErrorKind::NotFound => {}
+                Err(e) if is_missing_file(&e) => {}
                 Err(e) => {
                     // Best effort: the next open removes it otherwise.
                     let _ = self.fs.unlink(&spare);
@@ -103,9 +103,15 @@ pub(crate) fn remove_spares<V: Vfs>(fs: &V, dir: &str, ext: &str, floor: u32) ->
     Ok(())
 }
 
+/// Whether an open failed because the file does not exist.
+fn is_missing_file(error: &Error) -> bool {
+    IoOp::of(error) == Some(IoOp::Open)
+        && matches!(error, Error::Io { source, .. } if source.kind == IoErrorKind::NotFound)
+}
+
 fn unlink_if_present<V: Vfs>(fs: &V, path: &str) -> Result<()> {
     match fs.unlink(path) {
-        Err(e) if e.kind != IoErrorKind::NotFound => Err(Error::io("unlink", path, e)),
+        Err(e) if e.kind != IoErrorKind::NotFound => Err(Error::io(IoOp::Unlink.name(), path, e)),
         _ => Ok(()),
     }
 }

@@ -24,7 +24,7 @@ mod hot;
 mod page;
 pub(crate) mod size;
 #[cfg(not(nokv_lite))]
-mod toml;
+pub(crate) mod toml;
 mod value;
 
 use value::Setting;

@@ -23,6 +23,8 @@ use super::{OPTION_FIELDS, OptionField, Options};
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Settings that can only be made in code, not in a file.
 const NOT_TEXT: [&str; 6] = ["clock", "listener", "fs", "file_system", "background_threads", "seed"];
+/// Follows the name of such a setting in its error message.
+const CODE_ONLY: &str = " cannot be set in a file";
 
 /// The TOML text and its name, for locating errors by line.
 struct Source<'a> {
@@ -68,7 +70,7 @@ fn distance(a: &str, b: &str) -> usize {
 fn unknown(key: &str) -> String {
     let same = |name: &str| folded(name) == folded(key);
     if NOT_TEXT.iter().any(|name| same(name)) {
-        return format!("{key} cannot be set in a file: set it in code, in Options");
+        return format!("{key}{CODE_ONLY}: set it in code, in Options");
     }
     if let Some(field) = OPTION_FIELDS.iter().find(|f| same(f.original) || same(f.name)) {
         let unit = match (field.original, field.is_cache()) {
@@ -82,6 +84,11 @@ fn unknown(key: &str) -> String {
         Some((_, name)) => format!("{key} is not an option; did you mean {name}?"),
         None => format!("{key} is not an option"),
     }
+}
+
+/// The setting that `message`, without its location, rejects because only code can set it.
+pub fn code_only_setting(message: &str) -> Option<&str> {
+    message.split_once(CODE_ONLY).map(|(name, _)| name)
 }
 
 impl Options {
