@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranks_are_answered_with_upper_bounds() {
+    fn percentiles_are_the_upper_bounds_of_their_buckets() {
         let mut histogram = Histogram::<3>::default();
         [3, 16, 17, u64::MAX].into_iter().for_each(|value| histogram.record(value));
         assert_eq!(histogram.cumulative().collect::<Vec<_>>(), [(3, 1), (17, 3), (u64::MAX, 4)]);

@@ -30,7 +30,7 @@ fn model(preemptions: usize, run: impl Fn() + Sync + Send + 'static) {
 }
 
 #[test]
-fn blocks_of_two_threads_are_apart_also_where_a_chunk_ends() {
+fn concurrent_allocations_are_disjoint_even_at_a_chunk_boundary() {
     model(3, || {
         let arena = Arc::new(Arena::new(0));
         // Three fit into the first chunk.
@@ -65,7 +65,7 @@ fn a_cell_is_filled_once_and_what_is_in_it_is_seen_whole() {
 }
 
 #[test]
-fn what_is_published_is_in_whatever_the_order_of_done() {
+fn published_batches_are_inserted_whatever_their_completion_order() {
     model(3, || {
         let publisher = Arc::new(Publisher::new(Seq::ZERO));
         // Relaxed: only what the publisher orders is ordered.

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_filter() {
+    fn a_filter_matches_the_golden_bytes() {
         let mut one = filter(Some(7));
         one.layers.pop();
         one.items = 3;
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_reads_back_and_numbers_that_differ_do_not() {
+    fn a_filter_round_trips_and_inconsistent_fields_are_rejected() {
         for seed in [None, Some(9)] {
             assert_eq!(Filter::decode(&filter(seed).to_bytes()), Ok(filter(seed)));
         }
@@ -196,7 +196,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_give_an_answer(bytes: Vec<u8>, at in 0..134usize, byte: u8) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>, at in 0..134usize, byte: u8) {
             let _ = Filter::decode(&bytes);
             let mut damaged = filter(Some(1)).to_bytes();
             damaged[at] = byte;

@@ -189,7 +189,7 @@ mod tests {
 
     /// The very bytes: they stand on disks.
     #[test]
-    fn golden() {
+    fn encoding_matches_the_golden_bytes() {
         let mut out = Vec::new();
         Version::Value { value: b"v", expires_at: 258 }.encode(&mut out);
         assert_eq!(out, [2, 2, 1, 0, 0, 0, 0, 0, 0, b'v']);

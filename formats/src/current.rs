@@ -243,7 +243,7 @@ mod tests {
         }
 
         #[test]
-        fn every_flipped_bit_and_every_cut_is_noticed(current in currents(), at: prop::sample::Index) {
+        fn every_flipped_bit_and_every_truncation_is_detected(current in currents(), at: prop::sample::Index) {
             let mut bytes = current.to_bytes();
             prop_assert!(Current::decode(&bytes[..at.index(bytes.len())]).is_err());
             let bit = at.index(bytes.len() * 8);
@@ -252,7 +252,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes(mut bytes: Vec<u8>, clean: bool) {
+        fn decoding_arbitrary_bytes_never_panics(mut bytes: Vec<u8>, clean: bool) {
             let _ = Current::decode(&bytes);
             let mut body = MAGIC.to_vec();
             body.extend_from_slice(&[1, 0, u8::from(clean), 0, 0, 0, 0, 0]);

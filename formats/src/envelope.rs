@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn golden() {
+    fn encoding_matches_the_golden_bytes() {
         let mut bytes = sample().to_bytes().to_vec();
         encode_section(SECTION_BATCH, 9, b"ops", &mut bytes);
         let fields = [
@@ -323,7 +323,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             if let Ok((envelope, chunk)) = Envelope::decode(&bytes) {
                 let mut again = envelope.to_bytes().to_vec();
                 again.extend_from_slice(chunk);

@@ -200,7 +200,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes(bytes: Vec<u8>, tail in 0u32..4) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>, tail in 0u32..4) {
             let mut bytes = bytes;
             bytes.resize(64 * tail as usize, 0);
             bytes.push(3);

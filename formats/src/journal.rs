@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn other_formats_and_operations_are_named_as_such() {
+    fn unknown_formats_and_operations_get_their_own_errors() {
         let what = |bytes: &[u8]| decode(bytes).err().map(|m| m.what);
         assert_eq!(what(&[2, 1]), Some("journal format 1"));
         assert_eq!(what(&[1, 0]), Some("a known operation of the journal"));

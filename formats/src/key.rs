@@ -162,13 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_is_stored_and_must_not_move() {
+    fn the_persistent_key_hash_is_stable() {
         assert_eq!(key_hash(KeyRef::new(CfId(0), b"")), 0x2d06_8005_38d3_94c2);
         assert_ne!(key_hash(KeyRef::new(CfId(0), b"a")), key_hash(KeyRef::new(CfId(1), b"a")));
     }
 
     #[test]
-    fn prints_tell_short_keys_families_and_seeds_apart() {
+    fn fingerprints_distinguish_short_keys_families_and_seeds() {
         let second = |key: &[u8]| key_print(KeyRef::new(CfId(0), key), 0).1;
         let keys = ["", "a", "b", "ab", "\0ab", "abcdefgh", "abcdefgha", "bbcdefgha", "abcdefghabcdefgh"];
         let seconds: std::collections::BTreeSet<u64> =

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn table_names() {
+    fn table_file_names_are_formatted_and_parsed() {
         assert_eq!(table(TableId(7)), "000007.sst");
         assert_eq!(table(TableId(u64::MAX)), "18446744073709551615.sst");
         for id in [0, 7, 999_999, 1_000_000, u64::MAX] {

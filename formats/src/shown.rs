@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_stays_and_other_bytes_are_named() {
+    fn text_is_shown_unchanged_and_other_bytes_are_escaped() {
         for (bytes, shown) in [
             (&b""[..], ""),
             (b"a\xff<b>\xc3\xa9\n", "a\\xff<b>\u{e9}\n"),

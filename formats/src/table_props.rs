@@ -210,7 +210,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let _ = TableProps::decode(&mut Reader::new(&bytes));
         }
     }

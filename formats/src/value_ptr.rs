@@ -133,7 +133,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             if let Ok(ptr) = ValuePtr::decode(&bytes) {
                 prop_assert_eq!(&ptr.to_bytes()[..], &bytes[..]);
             }

@@ -69,7 +69,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_decode_or_not(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             if let Some((value, used)) = decode(&bytes) {
                 let mut again = Vec::new();
                 encode(value, &mut again);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn edges() {
+    fn padded_truncated_and_overlong_varints_are_rejected() {
         assert_eq!(decode(&[0x80, 0x00]), None);
         assert_eq!(decode(&[0x80]), None);
         assert_eq!(decode(&[]), None);

@@ -315,7 +315,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn every_flipped_bit_is_noticed(key: Vec<u8>, value: Vec<u8>, bit: prop::sample::Index) {
+        fn every_flipped_bit_is_detected(key: Vec<u8>, value: Vec<u8>, bit: prop::sample::Index) {
             let mut out = Vec::new();
             Record { key: KeyRef::new(CfId(0), &key), version: Version::MAX, value: &value }
                 .encode(LOCATION, &mut out);
@@ -325,7 +325,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn any_bytes(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let _ = SegmentHeader::decode(&bytes);
             let _ = Record::decode(&bytes, LOCATION);
         }

@@ -69,7 +69,7 @@ fn two_writers_of_one_key_make_one_node_and_a_reader_sees_whole_entries() {
 }
 
 #[test]
-fn writers_side_by_side_lose_no_key_and_a_walk_is_in_order() {
+fn concurrent_writers_lose_no_key_and_a_walk_is_in_order() {
     model(3, || {
         let index = Arc::new(Art::new(&(), 0));
         put(&index, b"m", 1);
@@ -88,7 +88,7 @@ fn writers_side_by_side_lose_no_key_and_a_walk_is_in_order() {
 }
 
 #[test]
-fn a_node_that_grows_takes_along_what_is_put_below_it_meanwhile() {
+fn a_growing_node_keeps_concurrent_inserts_below_it() {
     model(2, || {
         let index = Arc::new(Art::new(&(), 0));
         [b"aa", b"ba", b"ca", b"da"].into_iter().for_each(|key| put(&index, key, 1));
@@ -130,7 +130,7 @@ fn comes_by(index: &Arc<Art>, key: &[u8], seq: u64) -> bool {
 }
 
 #[test]
-fn a_key_that_comes_back_is_seen_by_every_walk_that_begins_later() {
+fn a_reinserted_key_is_seen_by_every_walk_that_begins_later() {
     model(3, || {
         let index = Arc::new(Art::new(&(), 0));
         for key in [b"a", b"b"] {
@@ -152,7 +152,7 @@ fn a_key_that_comes_back_is_seen_by_every_walk_that_begins_later() {
 }
 
 #[test]
-fn a_key_that_comes_back_below_two_marks_is_seen() {
+fn a_key_reinserted_below_two_deleted_marks_is_seen() {
     model(3, || {
         let index = Arc::new(Art::new(&(), 0));
         for key in [&b"a"[..], b"ba", b"bba", b"bbb"] {

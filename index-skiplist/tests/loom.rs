@@ -69,7 +69,7 @@ fn two_writers_of_one_key_make_one_node_and_a_reader_sees_whole_entries() {
 }
 
 #[test]
-fn writers_side_by_side_lose_no_key_and_a_walk_is_in_order() {
+fn concurrent_writers_lose_no_key_and_a_walk_is_in_order() {
     model(3, || {
         let index = Arc::new(Skiplist::new(&(), 0));
         put(&index, b"m", 1);

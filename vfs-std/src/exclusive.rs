@@ -26,7 +26,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(miri, ignore = "Miri has no leases")]
-    fn a_reader_or_a_link_is_noticed() {
+    fn a_file_with_a_reader_or_a_hard_link_is_not_exclusive() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("file");
         let file = File::create(&path).expect("a file");

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_that_was_let_go_is_free_although_a_new_process_has_a_copy_of_the_file() {
+    fn a_lock_that_was_released_is_free_although_a_new_process_has_a_copy_of_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("LOCK");
         let path = &sys::NameBuf::from(path.to_str().unwrap());
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_whose_thread_does_not_run_for_a_while_keeps_nobody_out() {
+    fn a_probe_whose_thread_does_not_run_for_a_while_blocks_no_locker() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("LOCK");
         let probed = File::create(&path).unwrap();

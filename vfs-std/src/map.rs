@@ -289,7 +289,7 @@ mod tests {
     unsafe impl Sync for Shared {}
 
     #[test]
-    fn copies_of_threads_that_are_apart_meet_nobody() {
+    fn concurrent_copies_to_disjoint_ranges_do_not_interfere() {
         let mut bytes = vec![0u8; 64];
         let memory = Shared(Memory { start: bytes.as_mut_ptr(), len: 64 });
         std::thread::scope(|scope| {
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_outside_is_touched() {
+    fn accesses_stay_within_the_bounds_of_the_map() {
         let mut bytes = [7u8; 8];
         let memory = Memory { start: bytes.as_mut_ptr(), len: 8 };
         for (offset, len) in [(8, 1), (0, 9), (7, 2), (u64::MAX, 1), (u64::MAX, 0), (usize::MAX as u64, 2)] {

@@ -34,7 +34,7 @@ fn zeros_stand_in_for_reserved_blocks() {
 }
 
 #[test]
-fn a_lock_names_its_holder_until_it_is_let_go() {
+fn a_lock_names_its_holder_until_it_is_released() {
     let (_guard, dir) = dir();
     let path = join(&dir, "LOCK");
     fs::write(&path, "999999999999 left by one that died, and longer than a process id").unwrap();
@@ -55,7 +55,7 @@ fn a_lock_names_its_holder_until_it_is_let_go() {
 }
 
 #[test]
-fn a_look_at_a_lock_names_its_holder_and_writes_nothing() {
+fn a_lock_probe_names_its_holder_and_writes_nothing() {
     let (_guard, dir) = dir();
     let path = join(&dir, "LOCK");
     StdFs::new().probe_lock(&path).unwrap();
@@ -72,7 +72,7 @@ fn a_look_at_a_lock_names_its_holder_and_writes_nothing() {
 }
 
 #[test]
-fn a_lock_note_tells_what_its_holder_does_and_leaves_its_id_readable() {
+fn a_lock_note_reports_what_its_holder_does_and_leaves_its_id_readable() {
     let (_guard, dir) = dir();
     let path = join(&dir, "LOCK");
     let (fs, id) = (StdFs::new(), i32::try_from(std::process::id()).unwrap());
@@ -95,7 +95,7 @@ fn a_lock_note_tells_what_its_holder_does_and_leaves_its_id_readable() {
 }
 
 #[test]
-fn looks_at_a_lock_keep_nobody_out() {
+fn lock_probes_block_no_locker() {
     let (_guard, dir) = dir();
     let path = join(&dir, "LOCK");
     drop(StdFs::new().lock(&path).unwrap());

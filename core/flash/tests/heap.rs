@@ -37,7 +37,7 @@ fn run(chip: &Chip, ram_bytes: usize, keys: u64, (key_bytes, value_bytes): (usiz
 }
 
 #[test]
-fn the_heap_stays_within_the_ram_number() {
+fn the_heap_stays_within_the_ram_budget() {
     run(&Chip::blank(256 * KIB), 16 * KIB, 3000, (8, 0)).unwrap();
     run(&Chip::blank(1800 * KIB), 16 * KIB, 800, (128, 1024)).unwrap();
     run(&Chip::blank(4096 * KIB), 24 * KIB, 1200, (192, 1536)).unwrap();

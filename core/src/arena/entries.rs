@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn any_order_of_links_gives_newest_first() {
+    fn entries_linked_in_any_order_iterate_newest_first() {
         let stamps = [(5, 1), (5, 9), (u64::MAX, 2), (1, 7), (u64::MAX, 8), (3, 3), (5, 4)];
         for turn in 0..stamps.len() {
             let arena = Arena::new(0);

@@ -73,7 +73,7 @@ mod tests {
     use crate::level::testtree::{key, tree};
 
     #[test]
-    fn heat_is_the_share_of_hot_keys_that_a_place_holds() {
+    fn heat_is_the_share_of_hot_keys_that_a_level_holds() {
         let version = tree("L0: 1:a..d@9 2:a..c@8\n L5: 3:a..b#100 4:m..z#100\n L6: 5:a..z#1000");
         let hot: Vec<_> = ["b", "c", "n", "p"].map(key).into();
         let heat = LevelHeat::of(&version, &hot);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bonus_is_a_share_of_the_score_and_at_most_a_quarter() {
+    fn the_heat_bonus_is_a_share_of_the_score_and_at_most_a_quarter() {
         let version = tree("L5: 3:a..b#100 4:m..z#100\n L6: 5:a..z#10000");
         let raw =
             scores(&version, &BusySet::new(), &PickOptions { base_bytes: 1000, ..PickOptions::default() });

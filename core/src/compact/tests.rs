@@ -99,7 +99,7 @@ fn script(text: &str) {
 }
 
 #[test]
-fn scripts() {
+fn the_picker_makes_the_choices_that_the_scripts_expect() {
     script(include_str!("tests.txt"));
 }
 
@@ -123,7 +123,7 @@ fn pick_with(text: &str, opts: &PickOptions) -> String {
 }
 
 #[test]
-fn so_many_tables_of_level_0_move_into_an_ingest_set_in_one_step() {
+fn the_batch_size_limits_the_level_0_tables_moved_to_an_ingest_set() {
     let text = "L0: 5:a..z@50 4:a..z@40 3:a..z@30 2:a..z@20 1:a..z@10\n L6: 8:a..n";
     for (batch, expected) in [(0, "1"), (1, "1"), (2, "1 2"), (4, "1 2 3 4"), (9, "1 2 3 4 5")] {
         let opts = PickOptions { ingest_batch: batch, ..small() };
@@ -160,7 +160,7 @@ fn an_ingest_set_that_cannot_drain_is_merged_from_the_given_score_on() {
 }
 
 #[test]
-fn so_many_shards_of_an_ingest_set_are_compacted_at_once() {
+fn concurrent_compactions_of_an_ingest_set_respect_the_limit() {
     // Three shards that have no key in common; each drains by itself.
     let version = tree(
         "L6 ingest: 6:u..v@60 5:u..v@50 4:m..n@40 3:m..n@30 2:a..b@20 1:a..b@10\n L6: 7:a..b@1 8:m..n@2 9:u..v@3",
@@ -181,7 +181,7 @@ fn so_many_shards_of_an_ingest_set_are_compacted_at_once() {
 }
 
 #[test]
-fn values_that_a_level_names_raise_its_score_by_weight_density_and_share() {
+fn values_that_a_level_references_raise_its_score_by_weight_density_and_share() {
     assert_eq!(value_score(100, 0, 1000, 500), 500, "a tenth of all values at full density: the weight");
     assert_eq!(value_score(100, 100, 1000, 500), 250, "half the density, half of it");
     assert_eq!(value_score(1000, 0, 1000, 500), 1000, "two tenths count at most");

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_holds() {
+    fn merged_neighbours_stay_within_the_size_limit() {
         assert_eq!(neighbours_to_merge(&[5], 100), None);
         assert_eq!(neighbours_to_merge(&[60, 50], 100), None);
         assert_eq!(neighbours_to_merge(&[90, 10, 20, 30, 50], 100), Some(1..4));

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offer_serves_one_write_of_equal_bytes_with_the_same_codec() {
+    fn a_precompressed_value_serves_one_write_of_equal_bytes_with_the_same_codec() {
         CompressedValue { codec: Compression::Lz4, value: b"aaaa".into(), compressed: b"a".into() }.offer();
         assert_eq!([take(Compression::Lz4, b"aaab"), take(Compression::Zstd, b"aaaa")], [None, None]);
         assert_eq!([(); 2].map(|()| take(Compression::Lz4, b"aaaa")), [Some(b"a".into()), None]);

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn locks_and_queues_are_mostly_gone_and_a_mixed_load_is_not() {
+    fn lock_and_queue_workloads_count_as_mostly_deleted_and_mixed_ones_do_not() {
         let triggers = |ops, gone| FlushTriggers { ops, deletes: gone, gone, skipped: 0 };
         // Written and deleted; written, deleted, and a head written with each.
         assert!(triggers(2 * CHURN_MIN, CHURN_MIN).is_mostly_deleted());
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_in_vain_must_have_cost_what_a_flush_does() {
+    fn skipped_keys_trigger_a_flush_only_when_they_outweigh_its_cost() {
         let triggers = |ops, skipped| FlushTriggers { ops, skipped, ..FlushTriggers::default() };
         assert!(triggers(2 * SKIPPED_MIN, SKIPPED_MIN).slows_scans());
         assert!(!triggers(2 * SKIPPED_MIN + 1, SKIPPED_MIN).slows_scans());
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_used_where_deletes_are_many() {
+    fn an_idle_flush_is_wanted_only_with_many_deletes() {
         let triggers = |ops, deletes| FlushTriggers { ops, deletes, ..FlushTriggers::default() };
         assert!(triggers(IDLE_DELETES_MIN, IDLE_DELETES_MIN).wants_idle_flush(0));
         assert!(!triggers(IDLE_DELETES_MIN, IDLE_DELETES_MIN - 1).wants_idle_flush(0));

@@ -53,7 +53,7 @@ fn open(bytes: &[u8]) -> Frames<<TestFs as Vfs>::File> {
 
 /// Every verdict is that on the whole file, at every place and whatever was asked for before.
 #[test]
-fn pieces_say_what_the_whole_says() {
+fn windowed_parsing_matches_parsing_of_the_whole_file() {
     let (mut records, mut damages, mut long) = (0, 0, 0);
     for seed in 0..if cfg!(miri) { 3 } else { 600 } {
         let bytes = image(seed);
@@ -103,7 +103,7 @@ fn pieces_say_what_the_whole_says() {
 
 /// A small budget ends the search at the same place.
 #[test]
-fn a_budget_ends_the_search_where_it_did() {
+fn windowed_and_whole_file_searches_exhaust_a_budget_at_the_same_point() {
     let mut bytes = Vec::new();
     for payload in [&[1u8; 40][..], &[2; 700], &[3; 10]] {
         encode_frame(payload, &mut bytes);
@@ -122,7 +122,7 @@ fn a_budget_ends_the_search_where_it_did() {
 
 /// Looking through bytes that are no records reads each of them about once.
 #[test]
-fn rubbish_is_read_once() {
+fn searching_garbage_reads_it_only_once() {
     let mut bytes = vec![0x55; 64 << 10];
     encode_frame(b"whole", &mut bytes);
     let mut frames = open(&bytes);

@@ -74,7 +74,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn one_of_many_fills_it_all_see_that_one_and_the_others_are_freed() {
+    fn racing_initializers_all_see_one_value_and_the_others_are_freed() {
         for _ in 0..if cfg!(miri) { 3 } else { 200 } {
             let cell = OnceBox::new();
             assert!(cell.get().is_none());

@@ -73,7 +73,7 @@ impl Zipf {
 }
 
 #[test]
-fn counts_are_exact_without_a_cap_and_families_are_apart() {
+fn counts_are_exact_without_a_cap_and_families_are_isolated() {
     let ring = HotRing::new(RingOptions { bits: 1, ..plain(0) }, 0);
     for i in 0..200 {
         for touched in 1..=i as u64 % 5 + 1 {
@@ -89,7 +89,7 @@ fn counts_are_exact_without_a_cap_and_families_are_apart() {
 }
 
 #[test]
-fn the_top_is_by_count_then_by_key() {
+fn top_keys_are_ordered_by_count_then_by_key() {
     let ring = HotRing::new(plain(0), 0);
     for (name, touches) in [("d", 2), ("b", 2), ("a", 1), ("c", 2), ("e", 3)] {
         for _ in 0..touches {
@@ -106,7 +106,7 @@ fn the_top_is_by_count_then_by_key() {
 }
 
 #[test]
-fn a_limit_lets_so_many_pass_and_the_window_lets_the_key_recover() {
+fn touches_beyond_the_limit_are_rejected_until_the_window_moves_on() {
     let ring = HotRing::new(windowed(4, 10), 0);
     let touch = |now| ring.touch_and_clamp(key("a"), 3, now);
     assert_eq!([touch(5), touch(12), touch(13)], [(1, false), (2, false), (3, false)]);
@@ -119,7 +119,7 @@ fn a_limit_lets_so_many_pass_and_the_window_lets_the_key_recover() {
 }
 
 #[test]
-fn a_touch_that_came_to_nothing_can_be_taken_back() {
+fn a_touch_can_be_undone() {
     for options in [plain(0), windowed(2, 10)] {
         let ring = HotRing::new(options, 0);
         assert_eq!([0, 0].map(|now| ring.touch_and_clamp(key("a"), 2, now).1), [false, false]);
@@ -330,7 +330,7 @@ mod threads {
     }
 
     #[test]
-    fn no_touch_is_lost_and_no_key_stands_twice() {
+    fn concurrent_touches_lose_no_count_and_duplicate_no_key() {
         for options in [RingOptions { bits: 3, ..plain(0) }, RingOptions { bits: 3, ..windowed(4, 1000) }] {
             let ring = HotRing::new(options, 0);
             let (rounds, keys) = (scaled(20_000), scaled(2_000));
@@ -368,7 +368,7 @@ mod threads {
     }
 
     #[test]
-    fn all_calls_at_once_keep_the_bounds() {
+    fn concurrent_mixed_calls_keep_the_ring_within_its_bounds() {
         let window = windowed(4, 50);
         let options = RingOptions { node_cap: 40, decay_interval_ns: 300, ..window };
         let ring = RotatingRing::new(options, 1000, 0);
@@ -509,7 +509,7 @@ proptest! {
     })]
 
     #[test]
-    fn without_a_cap_a_ring_is_the_model(
+    fn without_a_cap_a_ring_matches_the_model(
         slots in prop_oneof![Just(0u32), 1..6u32],
         bits in 1..6u8,
         steps in prop::collection::vec(step(), 0..200),

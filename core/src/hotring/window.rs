@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn ticks_turn_over() {
+    fn window_sums_survive_tick_wraparound() {
         let words = words(4);
         let window = Window { words: &words, slots: 4 };
         window.add(u32::MAX);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_slot_stays_full() {
+    fn a_slot_count_saturates() {
         let words = words(2);
         words[1].store(word(7, COUNT_MAX), Ordering::Relaxed);
         let window = Window { words: &words, slots: 2 };
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_thread_counts_for_the_slot_as_it_is_now() {
+    fn a_touch_with_a_stale_tick_counts_in_the_newer_slot() {
         let words = words(2);
         let window = Window { words: &words, slots: 2 };
         window.add(9);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_was_never_there() {
+    fn an_undone_touch_is_not_counted() {
         let words = words(4);
         let window = Window { words: &words, slots: 3 };
         window.add(5);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn without_words_there_is_no_window() {
+    fn a_window_without_storage_is_disabled() {
         let window = Window { words: &[], slots: 0 };
         window.undo_touch(5);
         assert_eq!((window.add(5), window.sum(5), window.clear()), (0, 0, 0));

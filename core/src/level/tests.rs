@@ -18,7 +18,7 @@ fn at(version: &Tree, text: &str) -> alloc::string::String {
 }
 
 #[test]
-fn a_key_is_looked_for_newest_source_first() {
+fn a_lookup_visits_the_newest_source_first() {
     let version = tree(TREE);
     assert_eq!(at(&version, "c"), "9 8 6 3 1");
     assert_eq!(at(&version, "e"), "9 7 6 4 1");
@@ -52,7 +52,7 @@ fn a_move_is_a_removal_and_an_addition() {
 }
 
 #[test]
-fn every_rule_is_broken_by_something() {
+fn each_tree_invariant_detects_a_violation() {
     let old = tree(TREE);
     let cases = [
         ("sorted and disjoint", tree("L1: 1:a..c 2:c..d"), Install::default()),

@@ -89,7 +89,7 @@ fn work(fs: &TestFs, close: bool) -> (usize, crate::error::Result<()>) {
 }
 
 #[test]
-fn every_rule_refuses_what_breaks_it_and_changes_nothing() {
+fn an_edit_that_violates_an_invariant_is_rejected_and_changes_nothing() {
     let states = states();
     let base = states.last().unwrap();
     let live = |bucket, segment| {
@@ -144,7 +144,7 @@ fn every_rule_refuses_what_breaks_it_and_changes_nothing() {
 }
 
 #[test]
-fn what_was_appended_is_there_after_reopening_clean_or_not() {
+fn appended_edits_survive_a_clean_or_unclean_reopen() {
     for (rename, close) in [(true, true), (true, false), (false, true), (false, false)] {
         let fs = TestFs::new(rename);
         assert_eq!(work(&fs, close).1, Ok(()));
@@ -205,7 +205,7 @@ fn a_crash_at_every_call_leaves_what_was_acknowledged() {
 }
 
 #[test]
-fn a_full_disk_is_clean_and_passes() {
+fn a_full_disk_fails_writes_cleanly_until_space_returns() {
     for rename in [true, false] {
         for fail in 0.. {
             let fs = TestFs::new(rename);
@@ -247,7 +247,7 @@ fn a_full_disk_is_clean_and_passes() {
 }
 
 #[test]
-fn a_failed_write_or_sync_kills_the_manifest() {
+fn a_failed_write_or_sync_poisons_the_manifest() {
     for skip in [0, 1] {
         let fs = TestFs::new(true);
         let mut manifest = Manifest::create(fs.clone(), DIR, DB).unwrap();
@@ -274,7 +274,7 @@ fn appended() -> (TestFs, alloc::string::String, Vec<usize>) {
 }
 
 #[test]
-fn a_torn_end_is_cut_and_rot_is_refused() {
+fn torn_tail_is_truncated_and_corruption_is_rejected() {
     let (fs, path, starts) = appended();
     let whole = fs.bytes(&path);
     let last = *starts.last().unwrap();
@@ -319,7 +319,7 @@ fn a_torn_end_is_cut_and_rot_is_refused() {
 
 /// Found by hostile bytes: behind a torn end nobody looked which database the groups before it were of.
 #[test]
-fn a_manifest_of_another_database_is_refused_also_with_a_torn_end() {
+fn a_manifest_of_another_database_is_refused_also_with_a_torn_tail() {
     let (fs, path, _) = appended();
     let other = Group { db_id: DB, number: 0, durable: 0, edits: Vec::from([Edit::Database { id: DB + 1 }]) };
     let mut bytes = Vec::new();
@@ -470,7 +470,7 @@ fn a_rewrite_keeps_the_file_short() {
 }
 
 #[test]
-fn raft_pointers_and_regions_only_go_on() {
+fn raft_pointers_and_regions_never_move_backwards() {
     let mut state = ManifestState::default();
     state.apply(&[Edit::Database { id: 1 }]).unwrap();
     let refused = |state: &ManifestState, edit: Edit, rule: &str| {

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn holds_what_was_added_and_little_else() {
+    fn the_filter_has_no_false_negatives_and_few_false_positives() {
         // Entries of 64 bytes: as short as they come.
         let filter = KeyFilter::new(10_000 * 64);
         assert_eq!(filter.memory_bytes(), FIRST_BYTES);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn is_never_without_a_word() {
+    fn the_smallest_filter_has_at_least_one_word() {
         let filter = KeyFilter::new(0);
         assert!(!filter.may_hold(hash(1)));
         filter.add(hash(1));

@@ -546,7 +546,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn walks_like_the_union(sets in prop::collection::vec(any::<BTreeSet<u8>>(), 0..5), steps in steps()) {
+        fn a_merge_cursor_matches_the_union_of_its_sources(sets in prop::collection::vec(any::<BTreeSet<u8>>(), 0..5), steps in steps()) {
             let union: Vec<u8> = sets.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
             let mut merge = MergeCursor::new(sets.iter().map(|set| Keys {
                 keys: set.iter().map(|k| KeyRef::new(CfId(0), &[*k]).to_buf()).collect(), at: None,

@@ -260,7 +260,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn equals_the_naive_list(
+        fn a_range_set_matches_a_naive_list(
             deletes in prop::collection::vec((0u32..2, 0u8..12, 0u8..12), 0..20),
         ) {
             let mut set = RangeSet::new();

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_key_does_not_cost_its_history() {
+    fn reading_a_deleted_key_skips_its_older_entries() {
         let mut history = alloc::vec![entry(u64::MAX, 101, Kind::Put), entry(u64::MAX, 99, Kind::Delete)];
         history.extend((0..99).rev().map(|seq| entry(u64::MAX, seq, Kind::Put)));
         assert_eq!(look(true, u64::MAX, &history), (2, None));

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_blocks_of_a_stretch_that_does_not_shrink_are_tried_and_few_behind_it_are_missed() {
+    fn compression_backs_off_on_incompressible_blocks_and_resumes_after_them() {
         let mut backoff = Backoff::default();
         let mut in_vain = 0;
         for _ in 0..801 {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_take_turns_are_not_missed_for_good() {
+    fn backoff_finds_periodic_compressible_blocks() {
         for (period, shrinks) in [(2, 0), (2, 1), (7, 3), (8, 1), (8, 5)] {
             let mut backoff = Backoff { plain: INCOMPRESSIBLE_MAX };
             let shrunk = (0..100 * period).filter(|n| backoff.try_next(|| n % period == shrinks)).count();

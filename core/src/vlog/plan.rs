@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn load_halves_collection_and_stops_it() {
+    fn rising_load_halves_gc_parallelism_and_then_stops_gc() {
         let options = GcOptions { parallelism: 4, ..GcOptions::default() };
         let run = |parallelism, reduced| GcPlan::Run { parallelism, reduced };
         let table = [
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn above_the_goal_the_deadest_go_even_below_the_ratio() {
+    fn above_the_garbage_goal_the_deadest_segments_are_picked_even_below_the_ratio() {
         // 1: 60 % dead, 2: 40 %, 3: 30 %, 4: 10 %. Whole: 35 %; without 1: 24 %; without 2 as well: 16 %.
         let stats =
             [segment(0, 1, 100, 40), segment(0, 2, 100, 60), segment(0, 3, 100, 70), segment(0, 4, 100, 90)];
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_below_the_goal_and_a_wholly_live_segment_stays() {
+    fn picking_brings_garbage_below_the_goal_and_skips_fully_live_segments() {
         for live in 0..=100u64 {
             let stats: Vec<_> = (0..50).map(|n| segment(0, n, 100, (live + u64::from(n)).min(100))).collect();
             let picked = pick_automatic(&stats, 0.5, 100);

@@ -109,7 +109,7 @@ fn a_synced_value_survives_a_crash_at_any_later_call_and_names_are_durable() {
 }
 
 #[test]
-fn what_the_process_before_did_not_sync_is_synced_first() {
+fn values_left_unsynced_by_the_previous_process_are_synced_first() {
     let fs = TestFs::new(true);
     let ptr = put(&open(&fs), 9).unwrap();
     // Killed: the bytes are in the kernel. The next process syncs, then the power goes.
@@ -119,7 +119,7 @@ fn what_the_process_before_did_not_sync_is_synced_first() {
 }
 
 #[test]
-fn a_full_disk_passes_and_its_hole_is_never_used_again() {
+fn appends_resume_after_a_full_disk_and_never_reuse_the_hole() {
     let fs = TestFs::new(true);
     let log = open(&fs);
     let first = put(&log, 8).unwrap();
@@ -148,7 +148,7 @@ fn a_full_disk_passes_and_its_hole_is_never_used_again() {
 }
 
 #[test]
-fn after_a_failed_sync_or_write_nothing_more_is_taken() {
+fn after_a_failed_sync_or_write_appends_are_rejected() {
     for fail_the_write in [true, false] {
         let fs = TestFs::new(true);
         let log = open(&fs);
@@ -202,7 +202,7 @@ fn damage_and_wrong_pointers_are_corrupt() {
 }
 
 #[test]
-fn a_named_segment_must_be_there_with_its_length() {
+fn a_listed_segment_that_is_missing_or_short_is_an_error() {
     let fs = TestFs::new(true);
     let log = open(&fs);
     let ptr = put(&log, 13).unwrap();
@@ -256,7 +256,7 @@ fn fewer_buckets_later_keep_the_old_values() {
 }
 
 #[test]
-fn dead_bytes_are_what_no_table_names() {
+fn dead_bytes_are_what_no_table_references() {
     let table = |live: &[(u16, u32, u64)]| {
         let mut meta = TableMeta::default();
         meta.props.live = live
@@ -278,7 +278,7 @@ fn dead_bytes_are_what_no_table_names() {
 }
 
 #[test]
-fn a_segment_is_left_after_so_many_values() {
+fn a_segment_rotates_at_its_entry_limit() {
     let fs = TestFs::new(true);
     let opts =
         ValueLogOptions { segment_bytes: 1 << 20, max_entries: 3, buckets: 1, hot_buckets: 0, open_files: 2 };
@@ -297,7 +297,7 @@ fn a_segment_is_left_after_so_many_values() {
 }
 
 #[test]
-fn a_sample_covers_a_share_from_the_head_or_from_a_place_that_changes() {
+fn a_sample_covers_a_share_from_the_head_or_from_a_varying_offset() {
     let fs = TestFs::new(true);
     let opts = ValueLogOptions { segment_bytes: 4000, buckets: 1, hot_buckets: 0, ..OPTS };
     let open = || ValueLog::open(fs.clone(), "db", opts, false, &state(), false).unwrap();

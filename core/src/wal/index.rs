@@ -271,7 +271,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn answers_like_an_ordered_map(ops in ops()) {
+        fn the_index_matches_an_ordered_map(ops in ops()) {
             let index = ShardedIndex::new();
             let mut model = BTreeMap::new();
             for op in ops {
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_everything_takes_no_time_for_the_numbers_between() {
+    fn deleting_a_huge_range_does_not_visit_absent_indexes() {
         let index = ShardedIndex::new();
         index.set_batch(&[(1, at(64)), (1 << 40, at(72)), (u64::MAX, at(80))]);
         assert_eq!(index.delete_range(0, u64::MAX), 3);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn range_stops_when_told_and_the_callback_may_change_the_index() {
+    fn range_stops_on_request_and_the_callback_may_change_the_index() {
         let index = ShardedIndex::new();
         index.set_batch(&(1..=500).map(|i| (i, at(i * 8))).collect::<Vec<_>>());
         let mut seen = 0;

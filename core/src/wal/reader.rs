@@ -341,7 +341,7 @@ mod tests {
     use crate::wal::LogOptions;
 
     #[test]
-    fn a_record_appended_between_the_look_and_the_close_comes_before_the_end() {
+    fn a_record_appended_between_a_poll_and_the_close_is_read_before_the_end() {
         let options = LogOptions { segment_bytes: 1024, ..LogOptions::default() };
         let log = Log::open(TestFs::new(true), "log", options).unwrap();
         log.append(b"one", 1).unwrap();

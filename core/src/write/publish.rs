@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn many_rounds_by_many_threads_end_published() {
+    fn concurrent_writers_publish_every_ticket_across_ring_wraparounds() {
         let p = Publisher::new(Seq::ZERO);
         let tickets = AtomicU64::new(0);
         std::thread::scope(|s| {

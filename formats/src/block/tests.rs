@@ -87,7 +87,7 @@ fn walk(block: BlockRef<'_>, end: usize) -> Vec<(CfId, Vec<u8>, EntryRef<'_>)> {
 
 proptest! {
     #[test]
-    fn everything_comes_back(model in entries(), interval in 1u32..9, continues: bool) {
+    fn a_built_block_returns_all_its_entries(model in entries(), interval in 1u32..9, continues: bool) {
         let all = flat(&model);
         let bytes = build(&all, interval, continues);
         let layout = Layout::parse(&bytes).unwrap();
@@ -139,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes(bytes: Vec<u8>) {
+    fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
         let _ = unseal(&bytes, 1, 0);
         let _ = split_raw_len(&bytes);
         if let Ok(layout) = Layout::parse(&bytes) {
@@ -149,7 +149,7 @@ proptest! {
     }
 
     #[test]
-    fn the_trailer_binds_place_and_table(payload: Vec<u8>, uid: u128, offset: u64) {
+    fn the_trailer_checksum_covers_the_offset_and_the_table(payload: Vec<u8>, uid: u128, offset: u64) {
         let mut out = b"xx".to_vec();
         out.extend_from_slice(&payload);
         seal(&mut out, 2, Codec::Lz4, uid, offset);
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn common_prefix_is_that(a: Vec<u8>, tail: Vec<u8>, b: Vec<u8>) {
+    fn common_prefix_returns_the_shared_length(a: Vec<u8>, tail: Vec<u8>, b: Vec<u8>) {
         let plain = |a: &[u8], b: &[u8]| a.iter().zip(b).take_while(|(x, y)| x == y).count();
         prop_assert_eq!(common_prefix(&a, &b), plain(&a, &b));
         let longer = [&a[..], &tail].concat();

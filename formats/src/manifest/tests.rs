@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_noticed(
+    fn every_flipped_bit_and_every_truncation_is_detected(
         edits in prop::collection::vec(edits(), 0..4), at: prop::sample::Index,
     ) {
         let mut out = Vec::new();
@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn any_data_decodes_or_not(data: Vec<u8>, tag in 0u8..20) {
+    fn decoding_arbitrary_group_data_never_panics(data: Vec<u8>, tag in 0u8..20) {
         let _ = Group::decode(&data);
         let _ = Group::decode_data(&data);
         let mut edit = alloc::vec![tag, data.len().min(100) as u8];

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_chunked_string() {
+    fn a_chunked_string_matches_the_golden_bytes() {
         let golden: &[&[u8]] = &[
             &[3, 16, 0, 0],            // form, flags, zero
             &[0, 0, 0, 0],             // longest

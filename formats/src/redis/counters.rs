@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_row() {
+    fn a_row_matches_the_golden_bytes() {
         let mut stored = Vec::new();
         Row { writes: 300, totals: Totals { keys: 2, bytes: 70, ..Totals::of_expiry(9) } }
             .encode(&mut stored);

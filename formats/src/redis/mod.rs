@@ -468,7 +468,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_give_an_answer(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let _ = Head::decode(&bytes);
             let _ = Counts::decode(&bytes);
             let _ = decode_spaces(&bytes);
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_place_in_a_history() {
+    fn a_replication_position_matches_the_golden_bytes() {
         let followed = Followed { offset: 258, db: 3, history: [b'a'; 40] };
         let bytes = followed.to_bytes();
         let golden: &[&[u8]] = &[&[2, 1, 0, 0, 0, 0, 0, 0], &[3], &[b'a'; 40]];
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_head() {
+    fn a_head_matches_the_golden_bytes() {
         let mut bytes = Vec::new();
         Head { collection: 7, count: 2, longest: 5, flags: 1, ends: Some((3, 4)), bytes: Some(6) }
             .encode(&mut bytes);
@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_list_with_stale_rows() {
+    fn a_list_with_stale_rows_matches_the_golden_bytes() {
         let golden: &[&[u8]] = &[
             &[3, 8, 0, 0],             // form, flags, zero
             &[5, 0, 0, 0],             // longest

@@ -199,7 +199,7 @@ mod tests {
     const HASH: &[u8] = b"\x02\x00\x03\x02\x0a\x01b\x03xyz\x01a\x011";
 
     #[test]
-    fn the_bytes_of_a_hash() {
+    fn a_hash_matches_the_golden_bytes() {
         let mut hash = Packed::default();
         hash.push(b"b", b"");
         hash.push(b"c", b"gone");
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_list() {
+    fn a_list_matches_the_golden_bytes() {
         let mut list = Packed::default();
         list.push(&9u64.to_be_bytes(), b"y");
         list.insert(&7u64.to_be_bytes(), b"x", |_| true);
@@ -243,7 +243,7 @@ mod tests {
 
     /// Earlier releases refuse an entry that is not 16 bytes long.
     #[test]
-    fn the_entry_of_spaces_names_the_form() {
+    fn the_spaces_entry_records_whether_packed_values_are_allowed() {
         let spaces: [u8; SPACES] = core::array::from_fn(|i| i as u8);
         for allows in [false, true] {
             let entry = encode_spaces(&spaces, allows);

@@ -511,7 +511,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes(bytes: Vec<u8>, end: u64, probe in key()) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>, end: u64, probe in key()) {
             if let Ok(index) = Index::decode(&bytes, end) {
                 prop_assert!(index.find(as_ref(&probe)) <= index.blocks());
             }

@@ -189,13 +189,13 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             prop_assert!(Footer::decode(&bytes, bytes.len() as u64).is_err());
         }
     }
 
     #[test]
-    fn a_later_version_is_named() {
+    fn a_later_format_version_is_reported_as_such() {
         let footer =
             Footer { uid: 1, blocks_end: 0, filter_end: 0, ranges_end: 0, props_end: 0, index_end: 0 };
         let mut out = Vec::new();

@@ -90,7 +90,7 @@ fn golden_header_of_the_original() {
 }
 
 #[test]
-fn names() {
+fn segment_file_names_are_formatted_and_parsed() {
     assert_eq!(segment_file_name(7, ".wal"), "000000007.wal");
     assert_eq!(index_file_name(7, ".wal"), "000000007.wal.idx");
     assert_eq!(parse_segment_file_name("000000007.wal", ".wal"), Some(7));
@@ -103,7 +103,7 @@ fn names() {
 }
 
 #[test]
-fn a_wild_length_is_damage_and_allocates_nothing() {
+fn an_oversized_length_is_corruption_and_allocates_nothing() {
     let (mut bytes, starts) = segment_of(&[vec![1; 10], vec![2; 10]], 1024);
     bytes[starts[1] + 4..starts[1] + 8].copy_from_slice(&0xFFFF_FFF0u32.to_le_bytes());
     let mut scanner = Scanner::new(&bytes);
@@ -112,7 +112,7 @@ fn a_wild_length_is_damage_and_allocates_nothing() {
 }
 
 #[test]
-fn looking_behind_damage_is_bounded_on_hostile_bytes() {
+fn searching_past_corruption_is_bounded_on_hostile_bytes() {
     // Every 8 bytes a head whose record would end at the same trailer.
     let mut bytes = vec![0u8; 64 << 10];
     let end = bytes.len();
@@ -147,7 +147,7 @@ proptest! {
     }
 
     #[test]
-    fn records_come_back(payloads: Vec<Vec<u8>>, spare in 0usize..100) {
+    fn records_round_trip(payloads: Vec<Vec<u8>>, spare in 0usize..100) {
         let (bytes, starts) = segment_of(&payloads, 0);
         let mut bytes = bytes;
         bytes.resize(bytes.len() + spare, 0);
@@ -188,7 +188,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes(bytes: Vec<u8>) {
+    fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
         let _ = SegmentHeader::decode(&bytes);
         let _ = Position::decode(&bytes);
         let _ = decode_index(&bytes, &SegmentHeader::new(0, 0, 0));
@@ -224,7 +224,7 @@ proptest! {
 }
 
 #[test]
-fn truncations_survive_the_round_trip_and_damage_is_told() {
+fn truncations_survive_the_round_trip_and_damage_is_reported() {
     let cut = Truncation::Cut { end: Position { segment: 3, offset: 128 }, entries: 2 };
     for truncation in [cut, Truncation::Reset] {
         let bytes = truncation.to_bytes();

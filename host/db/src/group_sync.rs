@@ -210,7 +210,7 @@ mod tests {
     use std::sync::mpsc;
 
     #[test]
-    fn who_comes_during_a_sync_shares_the_next() {
+    fn writers_arriving_during_a_sync_share_the_next_one() {
         let log = Log::default();
         let group = GroupSync::default();
         let (began, begun) = mpsc::channel();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_in_a_sync_holds_up_nobody() {
+    fn a_panic_in_a_sync_blocks_no_other_writer() {
         let log = Log::default();
         let group = GroupSync::default();
         let panics = std::panic::AssertUnwindSafe(|| log.write(&group, || panic!("in a sync")));

@@ -74,7 +74,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn takers_queue_one_behind_the_other_and_idle_time_is_not_saved_up() {
+    fn reservations_queue_up_and_idle_time_earns_no_credit() {
         let limit = RateLimit::new(1 << 20);
         assert_eq!(limit.cost(1 << 19), 500 * MS);
         let now = Instant::now();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_frees_those_who_wait() {
+    fn stopping_the_limiter_wakes_its_waiters() {
         // At 1 byte per second, the 8 GiB request below would block for centuries unless `stop` wakes it.
         let limit = RateLimit::new(1);
         std::thread::scope(|scope| {

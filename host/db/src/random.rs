@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_the_same_numbers_again_and_others_give_others() {
+    fn equal_seeds_give_equal_sequences_and_different_seeds_do_not() {
         let three = |seed| {
             let mut ids = Ids::new(seed);
             [ids.next(), ids.next(), ids.next()]

@@ -186,7 +186,7 @@ mod tests {
     /// Regression test: on a full disk, a background step such as a flush failed ten times a second and flooded the
     /// error log.
     #[test]
-    fn a_step_that_fails_again_and_again_is_news_once() {
+    fn a_repeated_background_failure_is_reported_once() {
         let signals = HostSignals::new(0, false);
         assert!(signals.should_log_failure("flush", 5) && !signals.should_log_failure("flush", 100_000_005));
         assert!(signals.should_log_failure("compaction", 6));

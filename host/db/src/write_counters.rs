@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn means_of_nothing_are_zero() {
+    fn means_without_samples_are_zero() {
         let none = WriteCounters::default().snapshot(&LeaderCounts::default());
         assert_eq!(none, WriteSnapshot::default());
         assert_eq!((none.wait_ms_mean(), none.record_entries_mean()), (0.0, 0.0));

@@ -32,7 +32,7 @@ def test_the_manual_lists_every_exception():
     assert set(re.findall(r"`(?:nokv\.)?(\w*Error)`", MANUAL)) >= exceptions
 
 
-def test_types(tmp_path):
+def test_type_stubs_accept_the_examples_and_reject_misuse(tmp_path):
     assert len(EXAMPLES) > 3
     for number, example in enumerate(EXAMPLES):
         (tmp_path / f"example_{number}.py").write_text(example)

@@ -92,7 +92,7 @@ def test_a_scan_spans_many_chunks_and_ignores_later_writes(db):
     assert list(forward) == list(abandoned) == []
 
 
-def test_popitem_and_delete_range(db):
+def test_popitem_and_delete_range_remove_their_keys(db):
     db.update({bytes([key]): b"v" for key in b"abcd"})
     db.delete_range(b"b", b"d")
     db.delete(b"absent")

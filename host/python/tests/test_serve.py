@@ -180,7 +180,7 @@ def test_settings_apply_and_must_agree(path, monkeypatch):
     assert is_free(path)
 
 
-def test_a_tcp_port_and_a_configuration_file(path, tmp_path):
+def test_serve_accepts_a_tcp_port_and_a_configuration_file(path, tmp_path):
     (tmp_path / "redis.conf").write_text("requirepass secret\n")
     # Bound but not listening: that reserves the port, and lets the server bind it too.
     with socket.socket() as reserved:

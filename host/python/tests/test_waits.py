@@ -34,7 +34,7 @@ def run_waits(request, run):
     return lambda program: run(textwrap.dedent(PRELUDES[request.param]) + INTERRUPT + textwrap.dedent(program))
 
 
-def test_serve_behind_another_caller(run_waits):
+def test_serve_behind_another_caller_can_be_interrupted(run_waits):
     program = """
         import threading
         with nokv.serve(path) as server:
@@ -53,7 +53,7 @@ def test_serve_behind_another_caller(run_waits):
     assert "timeout=0.1" in run_waits(program)
 
 
-def test_closing_a_server_that_hangs(run_waits):
+def test_closing_a_server_that_hangs_can_be_interrupted(run_waits):
     run_waits("""
         server = nokv.serve(path)
         os.kill(server.pid, signal.SIGSTOP)
@@ -63,7 +63,7 @@ def test_closing_a_server_that_hangs(run_waits):
     """)
 
 
-def test_stalled_writes_and_a_checkpoint(run_waits):
+def test_stalled_writes_and_a_checkpoint_can_be_interrupted(run_waits):
     run_waits("""
         db = nokv.Db(path, mem_table_bytes="1MiB", background_bytes_per_second="64KiB")
         def fill(writes):

@@ -64,7 +64,7 @@ fn synced_bytes_survive_every_image() {
 }
 
 #[test]
-fn the_corner_images_are_what_they_say() {
+fn the_none_and_all_images_keep_no_and_all_unsynced_changes() {
     let fs = MemFs::new();
     let file = durable(&fs, "a", &[1; 2_048]);
     file.write_at(&[2; 4_096], 0).unwrap();
@@ -100,7 +100,7 @@ fn the_corner_images_are_what_they_say() {
 }
 
 #[test]
-fn each_sector_takes_a_point_of_its_own_history() {
+fn each_sector_independently_keeps_one_of_its_versions() {
     let fs = MemFs::new();
     let file = durable(&fs, "a", &[0; 1_024]);
     for value in 1..=3u8 {
@@ -117,7 +117,7 @@ fn each_sector_takes_a_point_of_its_own_history() {
 }
 
 #[test]
-fn length_and_data_go_their_own_ways() {
+fn length_and_data_persist_independently() {
     let fs = MemFs::new();
     let file = durable(&fs, "a", b"");
     file.write_at(&[1; 512], 0).unwrap();
@@ -133,7 +133,7 @@ fn length_and_data_go_their_own_ways() {
 }
 
 #[test]
-fn an_unsynced_cut_may_come_back() {
+fn an_unsynced_truncation_may_be_undone_by_a_crash() {
     let fs = MemFs::new();
     let file = durable(&fs, "a", &[1; 1_024]);
     file.set_len(100).unwrap();
@@ -321,7 +321,7 @@ fn map_stores_are_durable_after_their_flush() {
 }
 
 #[test]
-fn an_image_is_independent_and_at_rest() {
+fn a_crash_image_shares_no_data_or_lock_with_its_source() {
     let fs = MemFs::new();
     let file = durable(&fs, "a", b"one");
     let _lock = fs.lock("LOCK").unwrap();
@@ -424,7 +424,7 @@ fn the_hook_sees_each_changing_call_and_may_take_images() {
 /// Random work on a few files: the image with everything is what the process sees, also after flushes of parts,
 /// and the image with nothing is what was there at the last full sync.
 #[test]
-fn random_work_keeps_the_books() {
+fn random_operations_keep_the_disk_state_consistent() {
     let mut rng = crate::rng::Rng::new(42);
     for _ in 0..150 {
         let fs = MemFs::new();

@@ -85,7 +85,7 @@ fn call_n_fails_once_or_from_then_on() {
 }
 
 #[test]
-fn short_writes_and_late_failures() {
+fn rules_inject_short_writes_and_failures_after_the_call() {
     let fs = FaultFs::new(MemFs::new());
     let file = fs.create("a").unwrap();
     fs.add_rule(Rule::new(Op::Write, IoErrorKind::Other).short(3));
@@ -103,7 +103,7 @@ fn short_writes_and_late_failures() {
 }
 
 #[test]
-fn an_observer_hears_of_each_call_before_it_is_carried_out() {
+fn an_observer_is_notified_of_each_call_before_it_is_carried_out() {
     let fs = FaultFs::new(MemFs::new());
     let heard = alloc::sync::Arc::new(nokv_core::sync::Mutex::new(alloc::vec::Vec::new()));
     let (told, seen) = (heard.clone(), fs.clone());

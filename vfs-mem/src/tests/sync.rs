@@ -26,7 +26,7 @@ fn bytes(fs: &MemFs) -> (u8, u8, u8) {
 }
 
 #[test]
-fn clean_and_kept() {
+fn a_failed_sync_can_leave_data_readable_but_never_durable() {
     let (fs, file) = failing(SyncFailure::CleanAndKept);
     assert_eq!(bytes(&fs), (2, 1, 2));
     file.sync().unwrap();
@@ -41,7 +41,7 @@ fn clean_and_kept() {
 }
 
 #[test]
-fn clean_and_kept_loses_the_length_too() {
+fn a_failed_sync_that_keeps_the_cache_also_loses_the_length() {
     let fs = MemFs::new();
     let file = fs.create("a").unwrap();
     fs.sync_dir("").unwrap();
@@ -59,7 +59,7 @@ fn clean_and_kept_loses_the_length_too() {
 }
 
 #[test]
-fn reverted() {
+fn a_failed_sync_can_revert_the_data() {
     let (fs, file) = failing(SyncFailure::Reverted);
     assert_eq!(bytes(&fs), (1, 1, 1));
     file.sync().unwrap();
@@ -67,7 +67,7 @@ fn reverted() {
 }
 
 #[test]
-fn error_but_persisted() {
+fn a_failed_sync_can_persist_the_data() {
     let (fs, _file) = failing(SyncFailure::ErrorButPersisted);
     assert_eq!(bytes(&fs), (2, 2, 2));
 }

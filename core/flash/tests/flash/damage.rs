@@ -47,7 +47,7 @@ fn the_golden_image_is_read_and_written() {
 }
 
 #[test]
-fn a_flipped_bit_costs_nothing_and_is_reported() {
+fn a_flipped_bit_is_corrected_and_reported() {
     let (model, mut reported) = (sample().1, 0);
     for block in live_blocks() {
         let is_tried = |offset: &usize| is_full_run() || *offset < 80 || offset.is_multiple_of(29);
@@ -81,7 +81,7 @@ fn maintain_replaces_a_block_with_a_flipped_bit() {
 }
 
 #[test]
-fn a_destroyed_word_is_local_and_never_gives_a_wrong_value() {
+fn a_corrupt_word_fails_only_nearby_reads_and_never_gives_a_wrong_value() {
     let (model, blocks, mut rng, mut failed) = (sample().1, live_blocks(), Rng(2), 0);
     for _ in 0..if is_full_run() { 3000 } else { 150 } {
         let chip: Chip = Chip::with_image(GOLDEN.to_vec());

@@ -121,22 +121,22 @@ fn survive_power_cuts<const WRITE: usize, const READ: usize, const ERASE: usize>
 }
 
 #[test]
-fn repeated_power_cuts_with_units_of_1_byte() {
+fn files_survive_repeated_power_cuts_with_write_units_of_1_byte() {
     survive_power_cuts::<1, 1, 4096>();
 }
 
 #[test]
-fn repeated_power_cuts_with_units_of_8_bytes_and_small_erase_blocks() {
+fn files_survive_repeated_power_cuts_with_write_units_of_8_bytes_and_small_erase_blocks() {
     survive_power_cuts::<8, 8, 2048>();
 }
 
 #[test]
-fn repeated_power_cuts_with_units_of_32_bytes() {
+fn files_survive_repeated_power_cuts_with_write_units_of_32_bytes() {
     survive_power_cuts::<32, 4, 4096>();
 }
 
 #[test]
-fn repeated_power_cuts_with_units_of_256_bytes() {
+fn files_survive_repeated_power_cuts_with_write_units_of_256_bytes() {
     survive_power_cuts::<256, 1, 4096>();
 }
 

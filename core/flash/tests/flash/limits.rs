@@ -141,7 +141,7 @@ fn fill<const W: usize, const E: usize>(
 }
 
 #[test]
-fn every_geometry_holds_its_share_and_a_full_store_takes_what_adds_no_data() {
+fn every_geometry_reaches_its_capacity_and_a_full_store_accepts_writes_that_add_no_data() {
     let ascending = |number: usize| (number as u64).to_be_bytes().to_vec();
     let long = |number: usize| key(number).repeat(20);
     let mut results = vec![
@@ -219,7 +219,7 @@ fn churn<const W: usize, const E: usize>(capacity: usize, seed: u64, resets_ofte
 }
 
 #[test]
-fn a_full_store_with_mixed_sizes_takes_what_adds_no_data() {
+fn a_full_store_with_mixed_sizes_accepts_writes_that_add_no_data() {
     for seed in 0..if is_full_run() { 12 } else { sampled(1, 3) } {
         churn::<1, 4096>(32 * KIB, seed, false);
         if sampled(false, true) {

@@ -170,7 +170,7 @@ fn a_file_that_holds_a_journal_is_not_mistaken_for_one() {
 }
 
 #[test]
-fn two_power_cuts_while_a_blank_chip_is_formatted() {
+fn formatting_a_blank_chip_survives_two_power_cuts() {
     cut_format_twice(Rewrite::Panics);
     cut_format_twice(Rewrite::IsAllowed);
 }

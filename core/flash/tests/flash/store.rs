@@ -76,7 +76,7 @@ fn cut_everywhere<const W: usize, const R: usize, const E: usize>(
 }
 
 #[test]
-fn power_cuts_while_a_few_counters_are_updated() {
+fn a_store_survives_power_cuts_while_a_few_counters_are_updated() {
     let count = &mut |number: usize, _: &Model, rng: &mut Rng| {
         vec![(key(rng.below(20)), Some((number as u64).to_le_bytes().to_vec()))]
     };
@@ -84,7 +84,7 @@ fn power_cuts_while_a_few_counters_are_updated() {
 }
 
 #[test]
-fn power_cuts_during_random_batches_and_merges() {
+fn a_store_survives_power_cuts_during_random_batches_and_merges() {
     let operation = |rng: &mut Rng| {
         let len = rng.below(1000);
         (key(rng.below(150)), (rng.below(5) > 0).then(|| rng.bytes(len)))
@@ -95,7 +95,7 @@ fn power_cuts_during_random_batches_and_merges() {
 }
 
 #[test]
-fn power_cuts_while_the_chip_fills_and_is_emptied() {
+fn a_store_survives_power_cuts_while_the_chip_fills_and_is_emptied() {
     let queue = &mut |number: usize, model: &Model, rng: &mut Rng| match model.keys().next() {
         Some(oldest) if number % 150 >= 100 => vec![(oldest.clone(), None)],
         _ => vec![((number as u64).to_be_bytes().to_vec(), Some(rng.bytes(400)))],
@@ -164,7 +164,7 @@ fn survive_repeated_cuts<const W: usize, const R: usize, const E: usize>(
 }
 
 #[test]
-fn repeated_power_cuts_on_small_chips() {
+fn a_store_survives_repeated_power_cuts_on_small_chips() {
     survive_repeated_cuts::<1, 1, 4096>(32 * KIB, 16 * KIB, false);
     survive_repeated_cuts::<8, 8, 2048>(64 * KIB, 16 * KIB, false);
     survive_repeated_cuts::<256, 1, 4096>(128 * KIB, 16 * KIB, false);
@@ -236,17 +236,17 @@ fn repeated_power_cuts_with_the_other_write_sizes_lose_nothing() {
 }
 
 #[test]
-fn repeated_power_cuts_beside_files() {
+fn a_store_survives_repeated_power_cuts_beside_files() {
     survive_repeated_cuts::<4, 4, 4096>(96 * KIB, 16 * KIB, true);
 }
 
 #[test]
-fn repeated_power_cuts_with_values_larger_than_a_block() {
+fn a_store_survives_repeated_power_cuts_with_values_larger_than_a_block() {
     survive_repeated_cuts::<16, 1, 4096>(640 * KIB, 80 * KIB, false);
 }
 
 #[test]
-fn a_watchdog_that_allows_one_leaf_lets_every_write_through() {
+fn writes_complete_despite_frequent_watchdog_resets() {
     let (chip, mut rng) = (blank::<4, 1, 4096>(128 * KIB), Rng(5));
     let (mut store, mut resets_max) = (open(&chip).unwrap(), 0);
     for number in 0..6000 {

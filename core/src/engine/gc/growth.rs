@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_look_is_due_once_for_each_eighth() {
+    fn a_gc_check_is_due_once_per_eighth_of_growth() {
         let growth = Growth::default();
         assert!(!growth.add(u64::MAX / 2), "nobody collects");
         growth.reset(0, 160);

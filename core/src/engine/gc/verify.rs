@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_contradicts_only_what_cannot_be() {
+    fn sample_check_rejects_only_impossible_live_byte_counts() {
         // bytes, live by account, sampled, live in the sample
         for agreeing in
             [(100, 30, 10, 0), (100, 30, 10, 10), (100, 0, 10, 0), (100, 100, 100, 100), (100, 90, 10, 0)]

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_follow_each_other_and_hold_what_belongs_there() {
+    fn buckets_are_contiguous_and_contain_their_values() {
         assert_eq!(bucket_of(0), 0);
         for bucket in 0..BUCKETS {
             let end = Buckets::upper_bound(bucket);
@@ -151,12 +151,12 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_histogram_says_0() {
+    fn an_empty_histogram_reports_zero() {
         assert_eq!(Histogram::new().values().quantile_ns(500), 0);
     }
 
     #[test]
-    fn a_time_beyond_the_last_bucket_is_told_as_it_was() {
+    fn a_latency_beyond_the_last_bucket_is_reported_exactly() {
         let sharded = Sharded::new(4);
         sharded.record(u64::MAX / 2);
         assert_eq!(sharded.values().quantile_ns(999), Buckets::upper_bound(BUCKETS - 1));

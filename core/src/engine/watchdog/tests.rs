@@ -21,7 +21,7 @@ const ON: WatchdogOptions = WatchdogOptions {
 };
 
 #[test]
-fn what_is_removed() {
+fn segment_removal_respects_the_floor_the_minimum_and_the_batch_size() {
     let six = log(&[(1, 0), (1, 1), (1, 0), (1, 0), (1, 0), (1, 0)]);
     let cases: Vec<(&str, u32, u32, WatchdogOptions, Option<u32>, usize)> = vec![
         ("nothing below the floor", 1, 6, ON, None, 0),
@@ -43,7 +43,7 @@ fn what_is_removed() {
 }
 
 #[test]
-fn what_is_warned_of() {
+fn warnings_follow_their_thresholds() {
     let cases: Vec<(&str, Vec<(u64, u64)>, WatchdogOptions, bool, &[&str])> = vec![
         ("an empty log", vec![], ON, false, &[]),
         ("a segment without records", vec![(0, 0)], ON, false, &[]),
@@ -69,7 +69,7 @@ fn what_is_warned_of() {
 }
 
 #[test]
-fn the_ratio_is_of_all_kinds() {
+fn typed_record_ratio_is_the_share_of_raft_records_among_all_kinds() {
     let counts = RecordCounts { entries: 2, raft_entries: 1, raft_states: 2, raft_snapshots: 3, other: 8 };
     let decision = decide(&Inputs { segments: &[(1, counts)], active: 1, floor: 1 }, &ON);
     assert_eq!(decision.typed_record_ratio, 6.0 / 16.0);
@@ -77,7 +77,7 @@ fn the_ratio_is_of_all_kinds() {
 }
 
 #[test]
-fn how_far_groups_lag() {
+fn the_lag_of_raft_groups_is_reported() {
     let status = raft_status([7, 3, 5], 8, 4);
     let expected = RaftStatus {
         group_count: 3,

@@ -39,7 +39,7 @@ fn bytes_stay_below_the_capacity() {
 }
 
 #[test]
-fn a_scan_does_not_push_out_what_is_used() {
+fn a_scan_does_not_evict_hot_blocks() {
     let cache = BlockCache::new(100 * one());
     let (used, scanned) = (cache.slots(1, 50), cache.slots(2, 10_000));
     read(&cache, &used, 0..50);
@@ -48,7 +48,7 @@ fn a_scan_does_not_push_out_what_is_used() {
 }
 
 #[test]
-fn a_full_cache_takes_what_is_missed_twice_in_a_short_time_and_keeps_what_is_hit() {
+fn a_full_cache_admits_blocks_on_a_second_recent_miss_and_keeps_hot_ones() {
     let cache = BlockCache::new(4 * one());
     let slots = cache.slots(1, 100);
     read(&cache, &slots, [0, 1, 2, 3, 0, 50]);
@@ -60,7 +60,7 @@ fn a_full_cache_takes_what_is_missed_twice_in_a_short_time_and_keeps_what_is_hit
 }
 
 #[test]
-fn another_set_of_blocks_takes_a_full_cache_over() {
+fn a_new_working_set_replaces_the_old_one_in_a_full_cache() {
     let cache = BlockCache::new(200 * one());
     let (old, new) = (cache.slots(1, 200), cache.slots(2, 150));
     (0..5).for_each(|_| read(&cache, &old, 0..200));
@@ -102,7 +102,7 @@ fn blocks_of_a_table_that_is_gone_free_their_memory_and_their_room() {
 }
 
 #[test]
-fn the_second_miss_among_neighbours_brings_them_all_while_there_is_room() {
+fn a_second_nearby_miss_triggers_readahead_while_the_cache_has_space() {
     let cache = BlockCache::new(32 * one());
     let slots = cache.slots(1, 70);
     assert_eq!(cache.readahead_range(&slots, 20), 20..21);
@@ -121,7 +121,7 @@ fn the_second_miss_among_neighbours_brings_them_all_while_there_is_room() {
 }
 
 #[test]
-fn counts_by_class() {
+fn cache_statistics_are_counted_by_block_class() {
     let cache = BlockCache::new(1 << 20);
     let slots = cache.slots(1, 2);
     assert!(cache.get(&slots, 0, true).is_none());

@@ -64,7 +64,7 @@ fn verify(disk: &Disk, meta: &TableMeta) -> Result<(), Error> {
 }
 
 #[test]
-fn every_flipped_bit() {
+fn no_flipped_bit_yields_wrong_data() {
     for compression in [Compression::None, Compression::Lz4].into_iter().filter(|c| is_available(*c)) {
         let (disk, model) = (Disk::default(), model());
         let meta = build(&disk, "t", &model, &ranges(), options(160, compression));
@@ -85,7 +85,7 @@ fn every_flipped_bit() {
 }
 
 #[test]
-fn every_truncation_and_some_growth() {
+fn a_truncated_or_extended_table_is_detected() {
     let (disk, model) = (Disk::default(), model());
     let meta = build(&disk, "t", &model, &ranges(), options(160, Compression::None));
     let whole = disk.bytes("t");
@@ -99,7 +99,7 @@ fn every_truncation_and_some_growth() {
 }
 
 #[test]
-fn swapped_blocks_and_blocks_of_another_table() {
+fn swapped_and_foreign_blocks_are_detected() {
     let (disk, mut model) = (Disk::default(), Model::new());
     for i in 0..40u64 {
         add(&mut model, 0, alloc::format!("key{i:02}").as_bytes(), u64::MAX, 5, put(&[i as u8; 30]));

@@ -66,7 +66,7 @@ fn dump(bytes: &[u8], table: &Table<Disk>) -> String {
 }
 
 #[test]
-fn bytes_of_a_tiny_table() {
+fn a_tiny_table_matches_the_golden_bytes() {
     let (disk, mut model) = (Disk::default(), Model::new());
     add(&mut model, 0, b"apple", u64::MAX, 12, put(b"red"));
     add(&mut model, 0, b"apple", 7, 11, Body { meta: 9, expires_at: 1_700_000_000_000, ..put(b"green") });

@@ -138,7 +138,7 @@ proptest! {
 }
 
 #[test]
-fn a_visit_that_breaks_sees_no_more() {
+fn a_visitor_that_breaks_gets_no_further_entries() {
     let (disk, mut model) = (Disk::default(), Model::new());
     for seq in 1..100 {
         add(&mut model, 0, b"key", u64::MAX, seq, put(&[7; 50]));
@@ -193,7 +193,7 @@ fn properties_say_what_is_in_the_table() {
 }
 
 #[test]
-fn a_table_of_range_deletes_only() {
+fn a_table_with_only_range_deletes_is_readable() {
     let disk = Disk::default();
     let range = RangeDelete { cf: CfId(0), start: b"a".to_vec(), end: b"c".to_vec(), seq: Seq(4) };
     let meta =

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_count_from_where_their_records_are_needed_and_segments_as_before() {
+    fn forgetting_old_records_of_groups_keeps_the_segment_counts() {
         let mut tally = Tally::default();
         tally.add(at(1, 64), SECTION_RAFT_ENTRIES, 7);
         tally.add(at(1, 64), SECTION_RAFT_ENTRIES, 8);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_group_counts_from_its_place_on() {
+    fn a_removed_group_counts_only_records_from_its_removal_on() {
         let mut tally = Tally::default();
         tally.add(at(1, 64), SECTION_RAFT_ENTRIES, 7);
         tally.add(at(1, 64), SECTION_RAFT_ENTRIES, 8);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_hard_state_goes_with_its_segment_its_group_or_a_release() {
+    fn the_newest_hard_state_is_forgotten_with_its_segment_its_group_or_a_release() {
         let mut tally = Tally::default();
         (1..5).for_each(|group| tally.add(at(1, 64), SECTION_RAFT_STATE, group));
         tally.add(at(2, 64), SECTION_RAFT_ENTRIES, 1);

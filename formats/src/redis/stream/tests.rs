@@ -76,7 +76,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_give_an_answer(bytes: Vec<u8>) {
+    fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
         let _ = State::of_value(&bytes);
         let _ = Group::decode(&bytes);
         let _ = Consumer::decode(&bytes);
@@ -87,7 +87,7 @@ proptest! {
 }
 
 #[test]
-fn the_bytes_of_a_stream() {
+fn a_stream_matches_the_golden_bytes() {
     let id = |ms, seq| Id { ms, seq };
     let mut entry = Vec::new();
     push_field(&mut entry, b"ab");

@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_engine_s_messages_get_the_names_of_these_options() {
+    fn engine_errors_use_the_public_option_names() {
         let text = "memtable_bytes must be at least 64 KiB, not level0_slowdown_tables; table_bytes";
         let ours = "mem_table_bytes must be at least 64 KiB, not num_level_zero_tables; table_bytes";
         assert_eq!(our_names(text), ours);

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_is_taken_over_the_remembered_time() {
+    fn growth_is_measured_over_the_sample_window() {
         let mut loads = Loads::default();
         assert_eq!(loads.rates(at(0, 4)), Rates::default());
         assert_eq!(loads.rates(at(0, 9)), Rates::default());
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn many_observers_do_not_shorten_the_time() {
+    fn frequent_observations_do_not_shorten_the_window() {
         let mut loads = Loads::default();
         loads.rates(at(0, 0));
         for n in 0..100 {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_in_sight_without_growth_or_behind_the_mark() {
+    fn there_is_no_forecast_without_growth_or_at_the_limit() {
         assert_eq!(seconds_until(4, 12, 2.0), Some(4.0));
         assert_eq!(seconds_until(4, 12, 0.0), None);
         assert_eq!(seconds_until(4, 12, -1.0), None);

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_skipped_and_says_the_encoding() {
+    fn a_byte_order_mark_is_skipped_and_selects_the_encoding() {
         for (bytes, read) in [
             (&b"a\nb"[..], Ok((&b"a\nb"[..], None))),
             (b"\xef\xbb\xbfa", Ok((b"a", None))),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_have_no_zeros_and_lines_that_end() {
+    fn settings_decode_utf16_and_reject_utf32_and_lone_carriage_returns() {
         for (bytes, wrong) in [
             (&b"p\0\0\0o\0\0\0"[..], Unreadable::Utf32),
             (b"\0\0\0p", Unreadable::Utf32),

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_character_is_named_behind_the_text_before_it() {
+    fn a_truncated_character_is_reported_after_the_text_before_it() {
         let order = Order::HighFirst;
         for rest in [&b"\0"[..], b"\xd8\x3d", b"\xd8\x3d\xde", b"\xd8\x3d\0a", b"\xde\0\0a\0b"] {
             let bytes = [&encoded("ab", order)[..], rest].concat();

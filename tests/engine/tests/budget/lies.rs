@@ -98,7 +98,7 @@ const LIES: [&[u8]; 5] = [
 ];
 
 #[test]
-fn a_number_anywhere_in_a_file_decides_no_allocation() {
+fn a_corrupt_number_in_a_file_causes_no_large_allocation() {
     let _alone = alone();
     let stride = sampled(23, 1);
     for log_too in [false, true] {
@@ -123,7 +123,7 @@ fn a_number_anywhere_in_a_file_decides_no_allocation() {
 }
 
 #[test]
-fn a_number_below_a_right_checksum_decides_no_allocation() {
+fn a_corrupt_number_with_a_valid_checksum_causes_no_large_allocation() {
     let _alone = alone();
     let files = build(true);
     let (whole, _) = files.peak();
@@ -190,7 +190,7 @@ fn a_number_below_a_right_checksum_decides_no_allocation() {
 }
 
 #[test]
-fn the_length_of_a_file_decides_no_allocation() {
+fn an_oversized_file_causes_no_large_allocation() {
     let _alone = alone();
     for log_too in [false, true] {
         let files = build(log_too);

@@ -64,7 +64,7 @@ fn reclaiming_ranges_of_one_table_keeps_the_pace_and_rewrites_it_once() {
 }
 
 #[test]
-fn short_disk_ends_every_runway() {
+fn low_disk_space_lifts_all_pacing() {
     let fs = FaultFs::new(MemFs::new());
     let db = overwritten(&fs);
     let runways = || {

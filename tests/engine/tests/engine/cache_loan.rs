@@ -5,7 +5,7 @@ use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 #[test]
-fn a_loan_ends_the_reads_for_missing_keys_and_its_recall_frees_the_memory() {
+fn a_cache_loan_ends_disk_reads_for_missing_keys_and_its_recall_frees_the_memory() {
     const CACHE_BYTES: usize = 256 << 10;
     let fs = MemFs::new();
     let options = Options {

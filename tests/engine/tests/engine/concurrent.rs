@@ -41,7 +41,7 @@ fn write(engine: &TestEngine, key: &[u8], value: &[u8]) -> nokv_core::engine::Ti
 }
 
 #[test]
-fn a_sync_claims_nothing_whose_value_was_written_beside_it() {
+fn a_sync_does_not_mark_a_concurrent_write_durable_before_its_value() {
     let fs = MemFs::new();
     let engine = open(&fs);
     let first = write(&engine, b"first", &[1; 2000]);
@@ -166,7 +166,7 @@ fn closing_beside_writers_and_background_calls_ends_them_and_leaves_a_clean_data
 }
 
 #[test]
-fn a_full_disk_is_told_to_writers_and_flushes_and_passes() {
+fn a_full_disk_is_reported_to_writers_and_flushes_until_space_returns() {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), small()).unwrap();
     db.set(b"before", b"1").unwrap();

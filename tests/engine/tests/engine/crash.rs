@@ -58,7 +58,7 @@ workloads! {
 }
 
 #[test]
-fn a_death_before_any_call_of_a_history_of_the_log_loses_nothing() {
+fn a_kill_before_any_call_of_a_wal_workload_loses_nothing() {
     let scale = Scale::of_suite(4);
     let points = points::run_all(scale);
     assert!(points > scale.share(1_000), "{points}");

@@ -30,7 +30,7 @@ fn power_cut(fs: &MemFs) -> MemFs {
 }
 
 #[test]
-fn a_synced_write_was_lost_when_the_maker_of_the_directory_had_died() {
+fn a_synced_write_survives_although_the_creator_of_the_directory_crashed() {
     let fs = MemFs::new();
     fs.create_dir_all(DIR).unwrap();
     let engine = open(&fs, DIR);
@@ -40,7 +40,7 @@ fn a_synced_write_was_lost_when_the_maker_of_the_directory_had_died() {
 }
 
 #[test]
-fn a_pointer_was_replayed_when_the_whole_value_log_was_lost() {
+fn a_pointer_is_not_replayed_if_the_whole_value_log_is_lost() {
     let fs = MemFs::new();
     let engine = open(&fs, DIR);
     for (key, len) in [("a", 10), ("b", 5000), ("c", 10)] {
@@ -61,7 +61,7 @@ fn a_pointer_was_replayed_when_the_whole_value_log_was_lost() {
 }
 
 #[test]
-fn a_checkpoint_was_lost_with_its_directory() {
+fn the_directory_of_a_checkpoint_survives_a_power_cut() {
     let fs = MemFs::new();
     let engine = open(&fs, DIR);
     write(&engine, &[put("a", 1), put("b", 5000)], true).unwrap();
@@ -72,7 +72,7 @@ fn a_checkpoint_was_lost_with_its_directory() {
 }
 
 #[test]
-fn a_collected_segment_came_back_when_an_open_that_cut_did_not_sweep_it() {
+fn a_collected_segment_stays_removed_after_an_open_that_truncated_the_wal() {
     let fs = MemFs::new();
     let engine = open(&fs, DIR);
     for _ in 0..3 {
@@ -114,7 +114,7 @@ fn a_collected_segment_came_back_when_an_open_that_cut_did_not_sweep_it() {
 }
 
 #[test]
-fn a_segment_that_a_recovery_was_copying_stayed_for_ever() {
+fn a_segment_copy_left_by_an_interrupted_recovery_is_deleted() {
     let fs = MemFs::new();
     open(&fs, DIR).close().unwrap();
     for name in ["000000001.wal.tmp", "000000007.wal.tmp", "000000001.wal.idx.tmp", "notes.tmp"] {
@@ -126,7 +126,7 @@ fn a_segment_that_a_recovery_was_copying_stayed_for_ever() {
 }
 
 #[test]
-fn a_log_segment_that_a_kill_left_unfinished_stayed_until_its_number_came() {
+fn an_unfinished_log_segment_left_by_a_kill_is_deleted() {
     let fs = MemFs::new();
     let engine = open(&fs, DIR);
     write(&engine, &[put("a", 1)], true).unwrap();

@@ -16,7 +16,7 @@ fn options() -> Options {
 }
 
 #[test]
-fn wrong_calls() -> Result<()> {
+fn each_invalid_call_has_its_error_kind() -> Result<()> {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), options())?;
     assert_eq!(kind(open_db(fs.clone(), options())), ErrorKind::Locked);
@@ -31,7 +31,7 @@ fn wrong_calls() -> Result<()> {
 }
 
 #[test]
-fn a_conflict() -> Result<()> {
+fn a_conflicting_commit_has_the_conflict_kind() -> Result<()> {
     let db = open_db(MemFs::new(), options())?;
     let mut tx = db.begin()?;
     tx.get(CfId::DEFAULT, b"a")?;

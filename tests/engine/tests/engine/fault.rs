@@ -6,19 +6,19 @@ use nokv_harness::faults::{calls, space, syncs};
 use nokv_testkit::sampled;
 
 #[test]
-fn any_call_fails() {
+fn the_database_survives_a_failure_of_any_file_system_call() {
     let scale = Scale::of_suite(sampled(35, 5));
     assert!(calls::run_all(scale) > scale.share(500));
 }
 
 #[test]
-fn a_full_disk_is_clean_and_passes() {
+fn a_full_disk_fails_writes_cleanly_until_space_returns() {
     let scale = Scale::of_suite(5);
     assert!(space::run_all(scale) > scale.share(100));
 }
 
 #[test]
-fn a_failed_sync_is_for_good() {
+fn a_failed_sync_is_a_permanent_error() {
     let scale = Scale::of_suite(5);
     assert!(syncs::run_all(scale) > scale.share(100));
 }

@@ -27,7 +27,7 @@ fn put(engine: &Db, n: usize, len: usize) {
 /// Where overwriting takes space, a full disk refuses headers of the log. That closed the database to writes, though
 /// every byte of the log was durable.
 #[test]
-fn a_log_header_that_finds_no_space_closes_nothing() {
+fn a_full_disk_during_a_wal_header_write_keeps_the_database_writable() {
     // Headers of the active segment alone, or also of one that is full and to be sealed.
     for (writes, len) in [(3, 100), (140, 2000)] {
         for refused in 0..3 {

@@ -31,7 +31,7 @@ fn table(fs: &MemFs, path: &str, keys: std::ops::Range<u32>, value: &[u8]) {
 }
 
 #[test]
-fn ingested_tables_are_newer_than_what_was_there_and_older_than_what_comes() {
+fn ingested_tables_shadow_earlier_writes_but_not_later_ones() {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), small("db")).unwrap();
     for k in 0..100 {
@@ -155,7 +155,7 @@ fn followers_see_every_logged_write_in_order() {
 }
 
 #[test]
-fn families_come_and_go_and_numbers_are_not_used_again() {
+fn families_are_created_and_dropped_without_reusing_ids() {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), small("db")).unwrap();
     let cats = db.create_cf("cats").unwrap();
@@ -263,7 +263,7 @@ impl EventListener for Count {
 }
 
 #[test]
-fn listeners_hear_of_flushes_and_the_api_is_object_safe() {
+fn listeners_are_notified_of_flushes_and_the_api_is_object_safe() {
     let count = Arc::new(Count::default());
     let mut options = small("db");
     options.listener = Some(count.clone());

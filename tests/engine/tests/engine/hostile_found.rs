@@ -62,7 +62,7 @@ fn a_database_whose_seqs_are_used_up_takes_no_writes_and_is_read() {
 
 /// Numbers at their end, with right checksums: adding one to them was a panic, or began again at 0.
 #[test]
-fn numbers_that_are_used_up_are_errors() {
+fn exhausted_id_counters_are_errors() {
     let all = [
         lie(vec![], |current| current.generation = u64::MAX),
         lie(vec![], |current| current.manifest = u64::MAX),

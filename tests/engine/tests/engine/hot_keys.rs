@@ -43,7 +43,7 @@ fn limited(clock: &Arc<ManualClock>, limit: u32) -> TestDb {
 }
 
 #[test]
-fn so_many_writes_of_a_key_pass_and_the_next_is_refused_until_the_window_moved_on() {
+fn writes_beyond_the_hot_key_limit_are_rejected_until_the_window_moves_on() {
     let clock = clock();
     let db = limited(&clock, 3);
     for n in 0..3u8 {
@@ -86,7 +86,7 @@ fn a_batch_with_a_key_at_its_limit_is_refused_whole_and_counts_for_nothing() {
 }
 
 #[test]
-fn writers_at_once_never_pass_the_limit_together() {
+fn concurrent_writers_never_exceed_the_hot_key_limit() {
     let clock = clock();
     let db = limited(&clock, 25);
     let passed = AtomicU64::new(0);

@@ -30,7 +30,7 @@ fn put(engine: &TestEngine, key: u32) {
 
 /// The host of this test looks for work only when it is told, and never flushes.
 #[test]
-fn a_host_that_takes_log_steps_when_it_is_told_spares_writers_all_segments() {
+fn timely_log_preparation_spares_writers_all_segment_creation() {
     let (fs, told) = (MemFs::new(), Arc::new(Told::default()));
     let mut options = tiny(MemTableEngine::Skiplist);
     (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);

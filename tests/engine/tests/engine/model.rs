@@ -38,7 +38,7 @@ fn files(name: &'static str, index: fn(&Options) -> MemTableEngine, seed: u64, o
 
 #[cfg(feature = "skiplist")]
 #[test]
-fn skiplist_in_memory() {
+fn skiplist_in_memory_matches_the_model() {
     mem(
         "skiplist in memory",
         |_| MemTableEngine::Skiplist,
@@ -49,12 +49,12 @@ fn skiplist_in_memory() {
 
 #[cfg(feature = "art")]
 #[test]
-fn radix_tree_in_memory() {
+fn radix_tree_in_memory_matches_the_model() {
     mem("radix tree in memory", |_| MemTableEngine::Art, 2, Scale::of_suite(sampled(120, 8)).share(200_000));
 }
 
 #[test]
-fn either_index_in_memory() {
+fn either_index_in_memory_matches_the_model() {
     // From 100,000 operations on, a run also checks that flushes, kills, conflicts and the like have all happened.
     mem(
         "either index in memory",
@@ -66,7 +66,7 @@ fn either_index_in_memory() {
 
 #[cfg(feature = "skiplist")]
 #[test]
-fn skiplist_on_files() {
+fn skiplist_on_files_matches_the_model() {
     files(
         "skiplist on files",
         |_| MemTableEngine::Skiplist,
@@ -77,12 +77,12 @@ fn skiplist_on_files() {
 
 #[cfg(feature = "art")]
 #[test]
-fn radix_tree_on_files() {
+fn radix_tree_on_files_matches_the_model() {
     files("radix tree on files", |_| MemTableEngine::Art, 5, Scale::of_suite(sampled(120, 8)).share(120_000));
 }
 
 #[test]
-fn one_history_under_many_option_sets() {
+fn one_history_gives_the_same_results_under_many_option_sets() {
     nokv_harness::model::metamorphic::run_all(sampled(Scale::Sample(8), Scale::Slice));
 }
 

@@ -208,7 +208,7 @@ fn not_utf8() -> std::path::PathBuf {
 }
 
 #[test]
-fn the_table_names_every_option_and_says_why_none_is_bad() {
+fn every_option_has_a_bad_value_case_or_a_reason_for_none() {
     let have: BTreeSet<&str> = TABLE.iter().map(|(name, _)| *name).collect();
     let known: BTreeSet<&str> = OPTION_FIELDS.iter().map(|field| field.name).collect();
     assert_eq!(have, known);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 #[test]
-fn the_page_is_made_from_the_table() {
+fn the_options_page_matches_the_option_table() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
     let page = nokv_db::options_page();
     if std::env::var_os("NOKV_BLESS").is_some() {
@@ -17,7 +17,7 @@ fn the_page_is_made_from_the_table() {
 }
 
 #[test]
-fn every_option_stands_in_the_page_once() {
+fn every_option_appears_in_the_page_once() {
     let page = nokv_db::options_page();
     for field in nokv_db::OPTION_FIELDS {
         let rows = page
@@ -28,7 +28,7 @@ fn every_option_stands_in_the_page_once() {
 }
 
 #[test]
-fn options_are_called_what_the_table_says() {
+fn option_names_match_the_option_table() {
     let (_, section) = include_str!("../../../compat/parity/README.md").split_once("\n## Options\n").unwrap();
     let section = section.split("\n## ").next().unwrap();
     for field in nokv_db::OPTION_FIELDS.iter().filter(|field| !field.original.is_empty()) {

@@ -98,7 +98,7 @@ fn a_ratio_may_be_a_whole_number() {
 }
 
 #[test]
-fn mistakes_name_key_file_and_line() {
+fn errors_name_key_file_and_line() {
     // Each after two good lines: the mistake is on line 3.
     let cases = [
         ("no_such_option = 1", "t.toml:3: no_such_option is not an option"),
@@ -169,7 +169,7 @@ fn mistakes_name_key_file_and_line() {
 }
 
 #[test]
-fn a_key_that_is_there_twice_is_named() {
+fn a_duplicate_key_is_named_in_the_error() {
     let message = refusal("sync_writes = true\nblock_bytes = 4096\nsync_writes = false\n");
     assert!(message.starts_with("t.toml:3: ") && message.contains("sync_writes"), "{message}");
 }
@@ -190,7 +190,7 @@ fn snake(name: &str) -> String {
 }
 
 #[test]
-fn the_original_s_names_lead_to_the_new_ones() {
+fn errors_for_legacy_option_names_suggest_the_new_ones() {
     let ours: BTreeSet<&str> = OPTION_FIELDS.iter().map(|field| field.name).collect();
     let mut renamed = 0;
     for field in OPTION_FIELDS.iter().filter(|field| !field.original.is_empty()) {

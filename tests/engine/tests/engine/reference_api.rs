@@ -67,7 +67,7 @@ fn set_replaces_and_del_removes() {
 }
 
 #[test]
-fn families_are_apart() {
+fn families_are_isolated() {
     let db = open();
     let cf = db.create_cf("users").expect("create");
     db.set_cf(cf, b"k", b"user").expect("set_cf");
@@ -112,7 +112,7 @@ fn set_with_ttl_ends_at_its_millisecond() {
 }
 
 #[test]
-fn an_entry_is_detached_and_says_everything() {
+fn an_entry_owns_its_data_and_exposes_all_fields() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let options = Options { clock: Some(clock), ..small_db::options("db") };
     let db = open_db(MemFs::new(), options).expect("open");
@@ -125,7 +125,7 @@ fn an_entry_is_detached_and_says_everything() {
 }
 
 #[test]
-fn an_iterator_rewinds_seeks_steps_and_tells_its_end() {
+fn an_iterator_rewinds_seeks_steps_and_reports_its_end() {
     let db = open();
     for key in [&b"a"[..], b"b", b"c"] {
         db.set(key, key).expect("set");
@@ -153,7 +153,7 @@ fn an_iterator_rewinds_seeks_steps_and_tells_its_end() {
 }
 
 #[test]
-fn a_reverse_iterator_and_a_prefix() {
+fn iterators_support_reverse_order_and_prefixes() {
     let db = open();
     for key in [&b"a1"[..], b"a2", b"b1", b"b2", b"c1"] {
         db.set(key, b"").expect("set");

@@ -161,7 +161,7 @@ fn current_missing_empty_or_damaged_loses_nothing() {
 }
 
 #[test]
-fn a_manifest_that_lost_its_end_takes_in_what_it_does_not_name() {
+fn repair_adopts_the_tables_that_a_truncated_manifest_omits() {
     for clean in [true, false] {
         let (fs, _) = build(clean);
         let path = named(&fs, "MANIFEST").pop().unwrap();
@@ -200,7 +200,7 @@ fn a_missing_table_is_left_out() {
 }
 
 #[test]
-fn a_damaged_table_gives_all_whole_blocks() {
+fn repair_salvages_all_intact_blocks_of_a_damaged_table() {
     let (fs, _) = build(true);
     for path in named(&fs, ".sst") {
         let size = fs.size(&path).unwrap();
@@ -328,7 +328,7 @@ fn an_interrupted_repair_can_be_planned_and_applied_again() {
 }
 
 #[test]
-fn a_plan_is_only_good_for_what_it_saw() {
+fn a_repair_plan_is_rejected_after_the_files_changed() {
     let (fs, _) = build(true);
     flip(&fs, "db/CURRENT", 20);
     let plan = repair::plan(&fs, DIR).unwrap();

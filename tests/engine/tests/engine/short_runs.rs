@@ -143,17 +143,17 @@ fn check_mix(write: impl Fn(&mut World, &TestDb, u64)) {
 }
 
 #[test]
-fn one_small_set() {
+fn runs_of_one_small_set_keep_the_database_small() {
     check_mix(|world, db, run| world.set(db, run, 20, None));
 }
 
 #[test]
-fn one_large_set() {
+fn runs_of_one_large_set_keep_the_database_small() {
     check_mix(|world, db, run| world.set(db, run, 20_000, None));
 }
 
 #[test]
-fn sets_that_background_work_moves_down() {
+fn sets_that_background_work_moves_down_keep_the_database_small() {
     check_mix(|world, db, run| {
         world.set(db, run, 20, None);
         db.compact_range(CfId::DEFAULT, None, None).unwrap();
@@ -170,7 +170,7 @@ fn small_changes_do_not_rewrite_a_large_table() {
 }
 
 #[test]
-fn overwrites_of_inline_and_large_values() {
+fn overwrites_of_inline_and_large_values_keep_the_database_small() {
     for (len, count) in [(4000, 40), (100_000, 2)] {
         check_mix(|world, db, _| {
             for _ in 0..count {
@@ -182,7 +182,7 @@ fn overwrites_of_inline_and_large_values() {
 }
 
 #[test]
-fn large_values_that_expire_or_are_deleted_or_shrink() {
+fn large_values_that_expire_or_are_deleted_or_shrink_keep_the_database_small() {
     for how in 0..sampled(1, 4) {
         check_mix(|world, db, run| {
             world.set(db, run + 20, 200_000, (how == 0).then_some(20));
@@ -243,7 +243,7 @@ fn garbage_that_averages_hide_is_freed() {
 }
 
 #[test]
-fn runs_that_never_close() {
+fn runs_that_never_close_keep_the_database_small() {
     let mut world = World::new(1);
     for run in 0..runs() {
         let db = world.open();
@@ -255,7 +255,7 @@ fn runs_that_never_close() {
 }
 
 #[test]
-fn dropped_column_families() {
+fn dropped_column_families_keep_the_database_small() {
     check_mix(|world, db, run| {
         if run > 0 {
             db.drop_cf("cache").unwrap();
@@ -266,7 +266,7 @@ fn dropped_column_families() {
 }
 
 #[test]
-fn random_runs_with_kills_and_power_failures_also_while_closing() {
+fn random_runs_with_kills_and_power_failures_also_while_closing_keep_the_database_small() {
     for seed in 1..=sampled(1, 2) {
         let mut world = World::new(seed);
         for run in 0..sampled(25, runs()) {

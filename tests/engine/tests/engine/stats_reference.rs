@@ -112,7 +112,7 @@ fn at<'a>(json: &'a Value, path: &str) -> &'a Value {
 }
 
 #[test]
-fn every_name_is_there_with_what_the_workload_did() {
+fn every_reference_statistic_reflects_the_workload() {
     let db = open_db(MemFs::new(), options()).unwrap();
     db.info().set_region_metrics(Arc::new(Regions));
     let done = work(&db);

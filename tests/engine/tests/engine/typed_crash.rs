@@ -272,18 +272,18 @@ fn crash_everywhere(watchdog: bool, maps: bool) {
 
 #[test]
 #[ignore = "slow: .ci/full slow"]
-fn with_the_watchdog() {
+fn typed_records_survive_a_crash_at_every_call_with_the_watchdog() {
     crash_everywhere(true, true);
 }
 
 #[test]
 #[ignore = "slow: .ci/full slow"]
-fn without_the_watchdog() {
+fn typed_records_survive_a_crash_at_every_call_without_the_watchdog() {
     crash_everywhere(false, false);
 }
 
 #[test]
-fn a_flushed_batch_was_there_after_a_power_cut_and_its_raft_record_was_not() {
+fn a_flushed_batch_never_survives_a_power_cut_without_its_raft_record() {
     let fs = MemFs::new();
     let engine: Store = open_engine(fs.clone(), DIR, options(true), environment()).unwrap();
     let books = Arc::new(Mutex::new(Books::default()));

@@ -167,7 +167,7 @@ fn a_database_of_format_1_with_raft_groups_opens() {
 
 /// Every byte of the log and the manifest, flipped: the right answers, or an error that names file and offset.
 #[test]
-fn damage_of_a_database_with_raft_groups_is_noticed() {
+fn damage_of_a_database_with_raft_groups_is_detected() {
     let mem = MemFs::new();
     let db = open_db(mem.clone(), options("db")).unwrap();
     fill(&db);

@@ -229,7 +229,7 @@ fn a_refused_batch_leaves_no_records() {
 }
 
 #[test]
-fn kinds_groups_and_sizes_that_cannot_be_are_refused_and_nothing_is_written() {
+fn invalid_kinds_groups_and_sizes_are_refused_and_nothing_is_written() {
     let db = open(&MemFs::new());
     let end = db.wal().end();
     for kind in [0, 1, 2, 5, 127].map(RecordKind::Other) {
@@ -250,7 +250,7 @@ fn kinds_groups_and_sizes_that_cannot_be_are_refused_and_nothing_is_written() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_passes() {
+fn a_full_disk_is_reported_until_space_returns() {
     let fs = MemFs::new();
     let db = open(&fs);
     append(&db, 1, 1);
@@ -295,7 +295,7 @@ fn the_log_is_kept_from_a_pointer_on_and_released_when_it_moves() {
 }
 
 #[test]
-fn a_pointer_without_a_place_keeps_all_records_of_its_group() {
+fn a_pointer_without_a_position_keeps_all_records_of_its_group() {
     let fs = MemFs::new();
     let db = open(&fs);
     db.wal().set_raft_pointer(RaftPointer { group: 1, committed: 3, ..RaftPointer::default() }).unwrap();
@@ -320,7 +320,7 @@ fn a_pointer_at_the_end_of_the_log_needs_nothing() {
 }
 
 #[test]
-fn a_pointer_that_cannot_be_is_refused_and_the_database_goes_on() {
+fn an_invalid_raft_pointer_is_rejected_and_the_database_stays_usable() {
     let db = open(&MemFs::new());
     let first = append(&db, 1, 0);
     let second = append(&db, 1, 1);
@@ -517,7 +517,7 @@ fn a_dump_shows_kind_and_group_of_each_section() {
 }
 
 #[test]
-fn a_checkpoint_is_in_no_group_and_a_repaired_log_neither() {
+fn checkpoints_and_repaired_logs_have_no_raft_pointers() {
     let fs = MemFs::new();
     let db = open(&fs);
     let at = append(&db, 1, 0);
@@ -554,7 +554,7 @@ fn a_checkpoint_is_in_no_group_and_a_repaired_log_neither() {
 }
 
 #[test]
-fn regions_are_kept_and_only_go_on() {
+fn regions_are_kept_and_never_move_backwards() {
     let fs = MemFs::new();
     let db = open(&fs);
     assert_eq!(db.regions(), []);

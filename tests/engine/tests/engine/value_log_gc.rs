@@ -74,7 +74,7 @@ fn verify(db: &TestDb) {
 }
 
 #[test]
-fn a_pass_has_one_job_a_bucket_and_so_many_at_once_and_keeps_every_value() {
+fn a_gc_pass_runs_one_job_per_bucket_within_the_limit_and_keeps_every_value() {
     let fs = MemFs::new();
     let db = mostly_dead(&fs, options());
     let engine = db.engine();
@@ -109,7 +109,7 @@ fn a_pass_has_one_job_a_bucket_and_so_many_at_once_and_keeps_every_value() {
 }
 
 #[test]
-fn collections_end_near_what_lives_without_any_threads() {
+fn gc_without_threads_shrinks_the_log_to_about_its_live_bytes() {
     let fs = MemFs::new();
     let db = mostly_dead(&fs, options());
     let engine = db.engine();
@@ -234,7 +234,7 @@ fn segments_that_another_collection_freed_meanwhile_are_not_refused() {
 }
 
 #[test]
-fn a_segment_whose_account_is_contradicted_is_left_alone_and_others_are_collected() {
+fn gc_skips_a_segment_whose_sample_contradicts_its_live_bytes_and_collects_others() {
     let too_low = |key: usize, len: u32| if len == 2001 { 0 } else { record_len(key, len) };
     let engine = with_a_wrong_account(too_low);
     let report = collect(&engine);
@@ -255,7 +255,7 @@ fn a_segment_whose_account_is_contradicted_is_left_alone_and_others_are_collecte
 }
 
 #[test]
-fn a_segment_that_has_less_than_its_account_says_is_left_alone() {
+fn gc_skips_a_segment_that_holds_less_than_its_recorded_live_bytes() {
     let too_high = |key: usize, len: u32| record_len(key, len) + if len == 2001 { 1 } else { 0 };
     let engine = with_a_wrong_account(too_high);
     let _ = engine.gc_start(0.3).map(|gc| engine.gc_abandon(gc));

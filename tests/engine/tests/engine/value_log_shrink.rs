@@ -173,7 +173,7 @@ fn shrink(setup: &Setup, dir: &Path) -> f64 {
 }
 
 #[test]
-fn a_log_of_64_mib_shrinks_below_1_3_times_what_lives() {
+fn a_log_of_64_mib_shrinks_below_1_3_times_its_live_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup {
         log_bytes: 64 << 20,
@@ -196,7 +196,7 @@ fn gib(options: &Options) -> Setup {
 
 #[test]
 #[ignore = "writes 2 GiB: run it by itself, in release"]
-fn a_log_of_1_gib_shrinks_below_1_3_times_what_lives() {
+fn a_log_of_1_gib_shrinks_below_1_3_times_its_live_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup {
         segment_bytes: 16 << 20,

@@ -83,7 +83,7 @@ fn without_groups_a_flush_releases_the_log_and_the_watchdog_finds_nothing() {
 }
 
 #[test]
-fn with_groups_passes_remove_a_batch_each_and_count() {
+fn with_raft_groups_each_watchdog_pass_removes_and_counts_one_batch() {
     let fs = MemFs::new();
     let db = open_with(&fs, Options { wal_auto_gc_min_removable: 2, wal_auto_gc_max_batch: 3, ..options() });
     fill_to(&db, 9);
@@ -108,7 +108,7 @@ fn with_groups_passes_remove_a_batch_each_and_count() {
 }
 
 #[test]
-fn never_above_the_flush_floor() {
+fn the_watchdog_removes_nothing_above_the_flush_floor() {
     let fs = MemFs::new();
     let db = open_with(&fs, options());
     db.set(b"unflushed", b"value").unwrap();
@@ -144,7 +144,7 @@ fn an_empty_memtable_does_not_pin_a_log_of_raft_records() {
 }
 
 #[test]
-fn what_was_left_below_the_floor_goes_with_a_close_or_an_open() {
+fn segments_below_the_floor_are_deleted_at_close_or_open() {
     let fs = MemFs::new();
     let db = open_with(&fs, options());
     fill_to(&db, 5);
@@ -226,7 +226,7 @@ impl EventListener for Passes {
 }
 
 #[test]
-fn the_thread_removes_by_itself() {
+fn the_background_watchdog_removes_segments() {
     let fs = MemFs::new();
     let (sender, passes) = channel();
     let listener = Some(Arc::new(Passes(Mutex::new(sender))) as Arc<dyn EventListener>);

@@ -6,7 +6,7 @@ use nokv_harness::hostile::image;
 use nokv_harness::hostile::seeds::seeds;
 
 #[test]
-fn an_image_gives_its_files_back() {
+fn a_corpus_image_round_trips_its_files() {
     for seed in seeds("open") {
         let files = image::parse(&seed);
         assert_eq!(image::encode(&files), seed);

@@ -59,7 +59,7 @@ pub fn meter(work: &mut dyn FnMut()) -> usize {
 }
 
 #[test]
-fn the_meter_counts_what_is_held_at_once() {
+fn the_meter_reports_peak_memory() {
     let kept = vec![1u8; 100];
     let peak = meter(&mut || {
         drop(vec![1u8; 5000]);

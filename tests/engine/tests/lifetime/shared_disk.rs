@@ -46,7 +46,7 @@ fn assert_refusal_is_predicted(life: &Life, garbage_is_kept: bool) {
 }
 
 #[test]
-fn writes_on_an_eventful_disk_are_refused_only_by_the_rule() {
+fn writes_on_a_shared_disk_are_refused_only_as_the_space_policy_says() {
     let mut refusals = 0;
     for seed in 0..sampled(2, 8) {
         let mut rng = Rng::new(seed);

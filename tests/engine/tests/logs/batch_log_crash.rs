@@ -176,12 +176,12 @@ fn crash_everywhere(maps: bool) {
 }
 
 #[test]
-fn crash_at_every_call_mapped() {
+fn a_mapped_log_recovers_from_a_crash_at_every_call() {
     crash_everywhere(true);
 }
 
 #[test]
-fn crash_at_every_call_positional() {
+fn a_positional_log_recovers_from_a_crash_at_every_call() {
     crash_everywhere(false);
 }
 
@@ -239,7 +239,7 @@ fn after_a_clean_close_any_flipped_bit_of_a_record_is_refused() {
 }
 
 #[test]
-fn damage_before_a_durable_mark_is_rot_and_behind_it_a_torn_tail() {
+fn damage_before_a_durable_mark_is_corruption_and_behind_it_a_torn_tail() {
     use nokv_core::vfs::{OpenMode, VfsFile};
     let fs = MemFs::new();
     let batch_log =
@@ -275,7 +275,7 @@ fn damage_before_a_durable_mark_is_rot_and_behind_it_a_torn_tail() {
 
 /// Batch 2 is synced, then batch 3, which was appended after the first of these syncs or during it.
 #[test]
-fn after_a_power_cut_rot_in_the_last_sync_but_one_is_known_as_such() {
+fn after_a_power_cut_corruption_in_the_last_sync_but_one_is_detected() {
     use nokv_core::vfs::{OpenMode, VfsFile};
     for overlaps in [false, true] {
         let fs = MemFs::new();
@@ -300,7 +300,7 @@ fn after_a_power_cut_rot_in_the_last_sync_but_one_is_known_as_such() {
 
 /// The records that name the durable position are gone with the others, so only the header can tell.
 #[test]
-fn after_a_power_cut_the_loss_of_several_synced_records_is_known_as_rot() {
+fn after_a_power_cut_the_loss_of_several_synced_records_is_detected_as_corruption() {
     use nokv_core::vfs::{OpenMode, VfsFile};
     let fs = MemFs::new();
     let batch_log =
@@ -320,7 +320,7 @@ fn after_a_power_cut_the_loss_of_several_synced_records_is_known_as_rot() {
 }
 
 #[test]
-fn a_foreign_or_misplaced_record_is_not_taken() {
+fn a_foreign_or_misplaced_record_is_not_replayed() {
     let fs = MemFs::new();
     let batch_log = filled(&fs, 3);
     batch_log.sync().unwrap();
@@ -331,7 +331,7 @@ fn a_foreign_or_misplaced_record_is_not_taken() {
 }
 
 #[test]
-fn a_full_disk_is_clean_also_in_the_middle_of_a_large_batch() {
+fn a_full_disk_fails_cleanly_even_in_the_middle_of_a_large_batch() {
     let fs = MemFs::new();
     let batch_log = filled(&fs, 5);
     fs.set_capacity(fs.used() + 9000);
@@ -396,7 +396,7 @@ fn released_segments_are_gone_and_the_rest_recovers_from_the_floor() {
 /// A segment that was made ahead learns the number of its first record without a sync: when that is lost with its
 /// records, the next segment's own number is no proof that nothing came before.
 #[test]
-fn records_behind_a_first_segment_that_was_lost_are_not_taken() {
+fn records_behind_a_first_segment_that_was_lost_are_not_replayed() {
     for maps in [true, false] {
         let fs = memory(maps);
         let batch_log = BatchLog::create(&fs, "wal", CONFIG, 1).unwrap();
@@ -428,7 +428,7 @@ fn records_behind_a_first_segment_that_was_lost_are_not_taken() {
 }
 
 #[test]
-fn a_failed_sync_is_for_good() {
+fn a_failed_sync_is_a_permanent_error() {
     let fs = MemFs::new();
     let batch_log = filled(&fs, 2);
     let fault =
@@ -464,7 +464,7 @@ fn appends_go_on_while_a_sync_flushes() {
 }
 
 #[test]
-fn a_covered_sync_flushes_nothing() {
+fn a_sync_of_already_durable_records_does_no_io() {
     let fs = MemFs::new();
     let batch_log = filled(&fs, 3);
     batch_log.sync().unwrap();

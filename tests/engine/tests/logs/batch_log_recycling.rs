@@ -30,7 +30,7 @@ fn names(fs: &MemFs) -> Vec<String> {
 }
 
 #[test]
-fn crash_at_every_call() {
+fn the_log_recovers_from_a_crash_at_every_call() {
     assert!(run_all() > 1000);
 }
 
@@ -73,7 +73,7 @@ fn a_file_with_a_reader_or_a_link_is_not_overwritten() {
 }
 
 #[test]
-fn old_records_are_no_damage_and_hide_none() {
+fn stale_records_of_a_recycled_segment_neither_count_as_corruption_nor_hide_it() {
     let (fs, log) = filled(2, 1);
     log.release_below(2).unwrap();
     for seq in 1..=3 {

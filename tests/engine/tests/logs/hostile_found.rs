@@ -31,7 +31,7 @@ fn append(log: &BatchLog<MemFs>, i: u8) {
 /// Recovery made the header of a segment anew and gave it a first record number counted from the end of the log, as if
 /// it were the last segment: the next opening took the log for rotten.
 #[test]
-fn a_rebuilt_header_in_the_middle_of_the_log_is_believed_by_the_next_opening() {
+fn a_rebuilt_header_in_the_middle_of_the_log_is_trusted_by_the_next_opening() {
     let fs = MemFs::new();
     let log = BatchLog::create(&fs, "wal", CONFIG, 1).unwrap();
     (1..=8).for_each(|i| append(&log, i));
@@ -105,7 +105,7 @@ fn with_header(change: impl Fn(&mut SegmentHeader)) -> MemFs {
 
 /// A first log index near the largest number made opening add past it.
 #[test]
-fn the_largest_first_log_index_is_no_panic() {
+fn the_largest_first_log_index_does_not_panic() {
     for first in [u64::MAX, u64::MAX - 1, u64::MAX - 2] {
         let fs = with_header(|header| header.first_log_index = first);
         for read_only in [true, false] {
@@ -120,7 +120,7 @@ fn the_largest_first_log_index_is_no_panic() {
 
 /// Counts of records were believed whatever the length of their segment, and added up.
 #[test]
-fn a_count_of_records_that_cannot_fit_is_no_panic() {
+fn a_count_of_records_that_cannot_fit_does_not_panic() {
     let fs = with_header(|header| header.entry_count = u64::MAX);
     for read_only in [true, false] {
         let options = LogOptions { segment_bytes: 256, read_only, ..LogOptions::default() };
@@ -200,7 +200,7 @@ fn log_indexes_past_the_largest_number_are_damage() {
 }
 
 #[test]
-fn the_largest_number_is_no_log_index() {
+fn the_maximum_integer_is_rejected_as_a_log_index() {
     let refused = |result: nokv_core::Result<_>| matches!(result, Err(Error::InvalidArgument(_)));
     let fs = MemFs::new();
     let log = Log::open(fs.clone(), "log", small()).unwrap();

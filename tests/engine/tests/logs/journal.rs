@@ -114,7 +114,7 @@ fn entries_come_back_in_order_after_a_reopen() {
 }
 
 #[test]
-fn one_process_at_a_time() {
+fn a_second_open_of_a_journal_is_locked_out() {
     let fs = MemFs::new();
     let _journal = open(&fs, SyncMode::None).unwrap();
     assert!(matches!(open(&fs, SyncMode::None), Err(Error::Locked { .. })));
@@ -158,7 +158,7 @@ fn a_callback_may_append_and_does_not_see_it() {
 }
 
 #[test]
-fn a_truncation_during_a_replay_is_told() {
+fn a_truncation_during_a_replay_is_reported() {
     let journal = open(&MemFs::new(), SyncMode::None).unwrap();
     append(&journal, 0..30);
     let mut seen = 0;
@@ -251,7 +251,7 @@ fn any_flipped_bit_of_a_closed_journal_gives_the_same_entries_or_corrupt() {
 }
 
 #[test]
-fn a_record_of_something_else_is_corrupt() {
+fn a_record_that_is_no_journal_entry_is_corrupt() {
     let fs = MemFs::new();
     let journal = open(&fs, SyncMode::None).unwrap();
     append(&journal, 0..1);

@@ -67,7 +67,7 @@ fn an_empty_log_has_no_ids_and_its_first_record_any_id_from_1_on() {
 }
 
 #[test]
-fn ids_that_do_not_follow_are_refused_and_nothing_is_written() {
+fn nonconsecutive_ids_are_refused_and_nothing_is_written() {
     let fs = MemFs::new();
     let log = open(&fs).unwrap();
     append(&log, 5..=9, 10);
@@ -182,7 +182,7 @@ fn appends_of_many_threads_that_race_for_an_id_give_it_to_one() {
 }
 
 #[test]
-fn truncate_removes_what_is_behind_and_the_ids_go_on_from_there() {
+fn truncate_removes_later_records_and_ids_continue_from_there() {
     let fs = MemFs::new();
     let log = open(&fs).unwrap();
     append(&log, 1..=12, QUARTER);
@@ -216,7 +216,7 @@ fn a_log_truncated_to_nothing_takes_any_id() {
 }
 
 #[test]
-fn truncate_under_an_iterator_is_told_when_it_moves() {
+fn truncate_under_an_iterator_fails_its_next_step() {
     let log = open(&MemFs::new()).unwrap();
     append(&log, 1..=12, QUARTER);
     let walk = |steps: u64| {
@@ -262,7 +262,7 @@ fn trim_removes_whole_segments_and_never_what_is_needed() {
 }
 
 #[test]
-fn trim_under_an_iterator_is_told_when_it_moves() {
+fn trim_under_an_iterator_fails_its_next_step() {
     let log = open(&MemFs::new()).unwrap();
     append(&log, 1..=12, QUARTER);
     let (mut lost, mut fine) = (log.iter(2), log.iter(1));
@@ -332,7 +332,7 @@ fn damage_is_corrupt_where_it_is_read() {
 }
 
 #[test]
-fn a_log_whose_ids_do_not_go_on_is_refused() {
+fn a_log_with_a_gap_in_its_ids_is_rejected() {
     for second in [0, 9] {
         let fs = MemFs::new();
         let log = Log::open(fs.clone(), "r", options()).unwrap();
@@ -349,7 +349,7 @@ fn a_log_whose_ids_do_not_go_on_is_refused() {
 }
 
 #[test]
-fn a_log_of_the_original_opens_and_goes_on() {
+fn a_log_of_the_original_opens_and_accepts_appends() {
     let from = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat/vectors/walfs/rotated");
     let dir = tempfile::tempdir().unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -494,7 +494,7 @@ fn live(fs: &MemFs, model: &mut Vec<(u64, usize)>, steps: &[Step]) -> usize {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(sampled(8, 48)))]
     #[test]
-    fn any_history_gives_what_a_list_gives(steps in steps()) {
+    fn any_history_matches_a_list_model(steps in steps()) {
         let fs = MemFs::new();
         let mut model = vec![];
         let mut rest = &steps[..];

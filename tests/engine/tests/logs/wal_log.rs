@@ -27,7 +27,7 @@ fn indexes(log: &Log<MemFs>) -> Vec<u64> {
 }
 
 #[test]
-fn crash_at_every_call() {
+fn the_log_recovers_from_a_crash_at_every_call() {
     for maps in [true, false] {
         let fs = MemFs::with_capabilities(Capabilities { maps, ..MemFs::new().capabilities() });
         let log = Log::open(fs.clone(), "log", options()).unwrap();
@@ -121,7 +121,7 @@ fn a_reader_follows_over_segments_made_after_it() {
 }
 
 #[test]
-fn a_reader_inside_a_released_segment_ends_it_and_a_later_one_is_told() {
+fn a_reader_finishes_a_released_segment_and_a_later_reader_gets_an_error() {
     let fs = MemFs::new();
     let log = Log::open(fs, "log", options()).unwrap();
     for i in 1..=40 {
@@ -136,7 +136,7 @@ fn a_reader_inside_a_released_segment_ends_it_and_a_later_one_is_told() {
 }
 
 #[test]
-fn a_record_larger_than_a_segment_is_refused_and_a_gap_in_the_numbers_told() {
+fn a_record_larger_than_a_segment_is_refused_and_a_gap_in_the_numbers_reported() {
     let fs = MemFs::new();
     let log = Log::open(fs.clone(), "log", options()).unwrap();
     assert!(matches!(log.append(&[0; 5000], 1), Err(Error::BatchTooLarge { .. })));
@@ -158,7 +158,7 @@ fn a_record_larger_than_a_segment_is_refused_and_a_gap_in_the_numbers_told() {
 }
 
 #[test]
-fn places_that_are_none_are_told_apart() {
+fn invalid_positions_get_distinct_errors() {
     let log = Log::open(MemFs::new(), "log", options()).unwrap();
     let first = log.append(b"first", 0).unwrap();
     let second = log.append(b"second", 0).unwrap();
@@ -177,7 +177,7 @@ fn places_that_are_none_are_told_apart() {
 /// Where overwriting takes space, a full disk refuses headers. A sync said yes without any header that claims its bytes,
 /// and damage to them later passed for an append that a stop had interrupted: it was cut.
 #[test]
-fn a_sync_that_no_header_claims_is_not_acknowledged() {
+fn a_sync_is_not_acknowledged_until_a_header_records_it() {
     let (mut refused_syncs, mut damaged) = (0, 0);
     // Records alone in a segment; in several; and the last of them empty.
     for (records, rotate) in [(3, false), (12, false), (3, true), (12, true)] {

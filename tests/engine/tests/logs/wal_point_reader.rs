@@ -13,7 +13,7 @@ fn payload(i: u64) -> Vec<u8> {
 }
 
 #[test]
-fn it_gives_what_the_log_gives() {
+fn a_point_reader_returns_the_same_records_as_the_log() {
     for window_bytes in [0, 4096, 20_000, 1 << 20] {
         let log =
             Log::open(MemFs::new(), "log", LogOptions { segment_bytes: 64 << 10, ..LogOptions::default() })
@@ -61,7 +61,7 @@ fn filled(fs: &FaultFs<MemFs>) -> (Log<FaultFs<MemFs>>, Vec<Position>) {
 }
 
 #[test]
-fn damage_is_told_each_time_until_it_is_mended() {
+fn damage_is_reported_each_time_until_it_is_fixed() {
     let fs = FaultFs::new(MemFs::new());
     let (log, positions) = filled(&fs);
     let file = fs.inner().open("log/000000001.wal", OpenMode::ReadWrite).unwrap();
@@ -121,7 +121,7 @@ fn bytes_that_cannot_be_read_cost_their_record_and_no_other() {
 }
 
 #[test]
-fn a_segment_that_was_removed_is_gone_for_it_too() {
+fn a_point_reader_cannot_read_a_removed_segment() {
     let log = Log::open(MemFs::new(), "log", LogOptions { segment_bytes: 64 << 10, ..LogOptions::default() })
         .unwrap();
     let old = log.append(b"old", 1).unwrap();

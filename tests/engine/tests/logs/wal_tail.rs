@@ -116,7 +116,7 @@ fn at_the_end_of_an_active_log_there_is_no_new_data() {
 }
 
 #[test]
-fn a_commit_wakes_a_follower_that_may_not_pass_it() {
+fn a_commit_wakes_a_follower_waiting_at_the_committed_position() {
     let (log, watch) = watched(&MemFs::new(), LogOptions { commit_check: true, ..options() });
     let position = log.append(&payload(1), 1).unwrap();
     std::thread::scope(|scope| {
@@ -189,7 +189,7 @@ fn a_file_tail_follows_over_segments_that_are_made_ahead_of_time() {
 }
 
 #[test]
-fn a_file_tail_starts_behind_a_record_and_nowhere_else() {
+fn a_file_tail_starts_only_at_a_record_boundary() {
     let fs = MemFs::new();
     let log = Log::open(fs.clone(), "log", options()).unwrap();
     let positions: Vec<_> = (1..=30).map(|i| log.append(&payload(i), i).unwrap()).collect();
@@ -207,7 +207,7 @@ fn a_file_tail_starts_behind_a_record_and_nowhere_else() {
 }
 
 #[test]
-fn a_store_under_way_is_no_news_and_damage_in_a_finished_segment_is_corrupt() {
+fn a_partial_append_is_no_new_data_but_damage_in_a_finished_segment_is_corruption() {
     let fs = MemFs::new();
     let log = Log::open(fs.clone(), "log", options()).unwrap();
     log.append(&payload(1), 1).unwrap();
@@ -244,7 +244,7 @@ fn a_store_under_way_is_no_news_and_damage_in_a_finished_segment_is_corrupt() {
 }
 
 #[test]
-fn a_file_tail_whose_segment_was_removed_is_told() {
+fn a_file_tail_whose_segment_was_removed_gets_an_error() {
     let fs = MemFs::new();
     let log = Log::open(fs.clone(), "log", options()).unwrap();
     for i in 1..=40 {

@@ -48,7 +48,7 @@ fn every_index_is_found_in_memory_in_index_files_and_after_a_reopen() {
 }
 
 #[test]
-fn not_yet_truncated_and_missing_are_told_apart() {
+fn future_truncated_and_missing_indexes_get_distinct_errors() {
     let log = Log::open(MemFs::new(), "log", options()).unwrap();
     assert_eq!(log.index_bounds(), None);
     assert_eq!(log.position_for_index(1), Err(Error::IndexNotYet { index: 1, last: 0 }));
@@ -308,7 +308,7 @@ fn sealed_segments_with_a_good_index_file_are_not_read_at_open() {
 }
 
 #[test]
-fn an_index_file_that_lies_is_not_believed_and_is_made_again() {
+fn an_incorrect_index_file_is_ignored_and_rebuilt() {
     for damage in ["missing", "short", "wrong"] {
         let fs = MemFs::new();
         let log = Log::open(fs.clone(), "log", options()).unwrap();
@@ -336,7 +336,7 @@ fn an_index_file_that_lies_is_not_believed_and_is_made_again() {
 }
 
 #[test]
-fn a_damaged_sealed_segment_without_index_file_opens_and_the_lookup_tells() {
+fn a_damaged_sealed_segment_without_index_file_opens_and_the_lookup_reports_it() {
     let fs = MemFs::new();
     let log = Log::open(fs.clone(), "log", options()).unwrap();
     for i in 1..=30 {

@@ -53,7 +53,7 @@ fn bytes_per_sync_syncs_when_so_much_was_appended_and_counts_for_the_active_segm
 }
 
 #[test]
-fn the_rotation_hook_hears_of_each_new_segment_once_and_may_call_back() {
+fn the_rotation_hook_is_notified_of_each_new_segment_once_and_may_call_back() {
     let seen = Arc::new(Mutex::new(vec![]));
     let cell: Arc<OnceLock<Arc<Log<MemFs>>>> = Arc::default();
     let hook = {
@@ -89,7 +89,7 @@ fn the_rotation_hook_hears_of_each_new_segment_once_and_may_call_back() {
 }
 
 #[test]
-fn after_a_truncation_the_hook_hears_of_the_same_numbers_again() {
+fn after_a_truncation_the_hook_is_notified_of_the_same_numbers_again() {
     let count = Arc::new(AtomicU64::new(0));
     let hook = {
         let count = Arc::clone(&count);
@@ -173,7 +173,7 @@ fn readers_do_not_pass_the_committed_position() {
 }
 
 #[test]
-fn without_commit_check_a_commit_holds_nobody() {
+fn without_commit_check_the_committed_position_limits_no_reader() {
     let log = Log::open(MemFs::new(), "log", options()).unwrap();
     let first = log.append(b"one", 1).unwrap();
     log.append(b"two", 2).unwrap();

@@ -61,7 +61,7 @@ fn the_log_of_an_open_database_is_refused_and_stays_as_it_is() {
 }
 
 #[test]
-fn the_engines_records_are_known_without_a_database_around_them() {
+fn engine_records_are_recognised_outside_a_database_directory() {
     let fs = MemFs::new();
     engines_log(&fs, 3);
     refused(Log::open(fs.clone(), "copy", LogOptions::default()), "whole");
@@ -74,7 +74,7 @@ fn the_engines_records_are_known_without_a_database_around_them() {
 }
 
 #[test]
-fn the_engines_log_is_still_there_to_be_read() {
+fn the_log_of_a_database_can_still_be_read() {
     let fs = MemFs::new();
     engines_log(&fs, 3);
     let reading = LogOptions { read_only: true, ..LogOptions::default() };
@@ -100,7 +100,7 @@ fn the_log_of_a_database_without_atomic_rename_is_refused() {
 
 #[test]
 #[cfg(unix)]
-fn a_link_or_a_relative_path_to_a_database_s_log_is_no_way_around() {
+fn a_database_log_is_also_refused_through_a_link_or_a_relative_path() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_string();
     let db = nokv_db::Db::open(nokv_db::Options::new(path("db"))).unwrap();
@@ -112,7 +112,7 @@ fn a_link_or_a_relative_path_to_a_database_s_log_is_no_way_around() {
 }
 
 #[test]
-fn a_log_of_one_s_own_that_holds_other_records_opens() {
+fn a_user_log_with_other_records_opens() {
     let fs = MemFs::new();
     for payload in [&b""[..], &[1, 0, 0, 0, 0, 0, 0, 0], &[0; 200], &[1; 200]] {
         let log = Log::open(fs.clone(), "log", LogOptions::default()).unwrap();

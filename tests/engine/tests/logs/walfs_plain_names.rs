@@ -43,7 +43,7 @@ fn count(log: &Log<FaultFs<MemFs>>) -> u64 {
 }
 
 #[test]
-fn a_log_survives_every_stop_while_its_segments_get_their_names() {
+fn a_log_survives_a_crash_at_any_step_of_naming_its_segments() {
     let disk = disk();
     let images = Arc::new(Mutex::new(vec![]));
     let synced = Arc::new(Mutex::new(0));

@@ -139,7 +139,7 @@ fn a_reader_that_had_read_nothing_starts_at_the_new_first_segment() {
 }
 
 #[test]
-fn a_reader_that_starts_while_a_segment_goes_does_not_look_for_it() {
+fn a_reader_that_starts_during_a_removal_skips_that_segment() {
     for (op, path) in [(Op::Unlink, "log/000000001.wal"), (Op::SyncDir, "log")] {
         let (fs, log) = one_a_segment(4);
         let seen = Arc::new(OnceLock::new());
@@ -206,7 +206,7 @@ fn a_lookup_during_a_truncation_answers_for_the_log_before_or_behind_it() {
 }
 
 #[test]
-fn a_read_during_a_truncation_gives_no_byte_that_it_took() {
+fn a_read_during_a_truncation_returns_no_truncated_byte() {
     // The log changes just before its file is opened, just before it is read, or when all of it was read ahead.
     for op in [Some(Op::Open), Some(Op::Read), None] {
         let fs = FaultFs::new(MemFs::new());
@@ -245,7 +245,7 @@ fn a_read_during_a_truncation_gives_no_byte_that_it_took() {
 }
 
 #[test]
-fn an_iterator_that_looks_while_the_log_is_trimmed_says_so() {
+fn an_iterator_that_races_with_a_trim_reports_the_removal() {
     let fs = FaultFs::new(MemFs::new());
     let options = LogOptions { segment_bytes: 2 << 20, log_index: false, ..LogOptions::default() };
     let log = Arc::new(RecordLog::open(fs.clone(), "r", options).unwrap());
@@ -261,7 +261,7 @@ fn an_iterator_that_looks_while_the_log_is_trimmed_says_so() {
 }
 
 #[test]
-fn a_truncation_that_may_have_been_decided_leaves_no_living_log_whatever_the_directory_is_called() {
+fn a_truncation_with_unknown_outcome_poisons_the_log_in_any_directory() {
     for dir in ["log", "log.tmp"] {
         let fs = FaultFs::new(MemFs::new());
         let log = Log::open(fs.clone(), dir, options()).unwrap();

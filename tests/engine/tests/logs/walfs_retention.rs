@@ -44,7 +44,7 @@ fn yes(_: u32) -> bool {
 }
 
 #[test]
-fn too_many_segments_lose_the_oldest() {
+fn the_oldest_segments_are_removed_above_the_count_limit() {
     let clock = clock();
     let log = filled(MemFs::new(), Retention { max_segments: 3, ..POLICY }, &clock, 8);
     assert_eq!(log.mark_for_deletion(0), 5);
@@ -99,7 +99,7 @@ fn a_policy_that_is_off_or_has_no_limit_removes_nothing_and_undated_segments_hav
 }
 
 #[test]
-fn the_callers_no_keeps_the_segment_and_all_behind_it() {
+fn a_veto_by_the_predicate_keeps_the_segment_and_all_later_ones() {
     let clock = clock();
     let log = filled(MemFs::new(), Retention { max_segments: 1, ..POLICY }, &clock, 6);
     let cleaned = log.clean_step(0, &|segment| segment != 3).unwrap();
@@ -126,7 +126,7 @@ fn a_segment_that_is_read_stays_until_the_reader_leaves() {
 }
 
 #[test]
-fn segments_that_somebody_else_removed_are_forgotten_and_a_hole_is_told() {
+fn segments_that_somebody_else_removed_are_forgotten_and_a_hole_is_reported() {
     let clock = clock();
     let fs = MemFs::new();
     let log = filled(fs.clone(), Retention { max_segments: 2, ..POLICY }, &clock, 6);
@@ -171,7 +171,7 @@ fn a_crash_while_cleaning_leaves_a_log_without_a_hole() {
 }
 
 #[test]
-fn a_failed_removal_is_told_and_the_step_can_be_done_again() {
+fn a_failed_removal_is_reported_and_the_step_can_be_done_again() {
     let clock = clock();
     let fs = FaultFs::new(MemFs::new());
     let log = filled(fs.clone(), Retention { max_segments: 1, ..POLICY }, &clock, 5);

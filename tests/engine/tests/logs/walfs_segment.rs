@@ -103,7 +103,7 @@ fn will_exceed_is_true_exactly_where_a_write_says_full() {
 }
 
 #[test]
-fn an_index_that_does_not_follow_is_refused_and_nothing_is_written() {
+fn a_nonconsecutive_index_is_refused_and_nothing_is_written() {
     let segment = filled(&MemFs::new(), 2);
     for index in [0, 11, 13] {
         assert!(matches!(segment.write(b"x", index), Err(Error::InvalidArgument(_))), "{index}");
@@ -135,7 +135,7 @@ fn sealing_stops_writes_writes_the_index_file_and_ends_readers() {
 }
 
 #[test]
-fn sealed_in_memory_stops_writes_without_a_word_on_disk() {
+fn sealed_in_memory_stops_writes_without_changing_the_file() {
     let fs = MemFs::new();
     let segment = filled(&fs, 1);
     segment.mark_sealed_in_memory();
@@ -146,7 +146,7 @@ fn sealed_in_memory_stops_writes_without_a_word_on_disk() {
 }
 
 #[test]
-fn places_are_in_memory_until_cleared_and_found_again() {
+fn positions_are_in_memory_until_cleared_and_found_again() {
     let segment = filled(&MemFs::new(), 4);
     let entries = segment.index_entries().unwrap();
     assert_eq!(
@@ -191,7 +191,7 @@ fn truncation_to_an_index_that_is_not_there_is_a_typed_error() {
 }
 
 #[test]
-fn a_reader_behind_the_cut_keeps_the_segment_as_it_is() {
+fn a_reader_past_the_truncation_point_prevents_the_truncation() {
     let segment = filled(&MemFs::new(), 5);
     let mut reader = segment.reader();
     (0..3).for_each(|_| assert!(matches!(reader.next().unwrap(), Next::Record(_))));
@@ -293,7 +293,7 @@ fn a_second_writer_and_a_wrong_number_are_refused_and_a_reader_writes_nothing() 
 }
 
 #[test]
-fn damage_is_told_and_a_torn_tail_is_cut() {
+fn damage_is_reported_and_a_torn_tail_is_cut() {
     let fs = MemFs::new();
     filled(&fs, 4).close().unwrap();
     fs.open("log/000000001.wal", OpenMode::ReadWrite).unwrap().write_at(&[9; 5], 64 + 416).unwrap();
@@ -304,7 +304,7 @@ fn damage_is_told_and_a_torn_tail_is_cut() {
 }
 
 #[test]
-fn after_a_failed_sync_the_segment_is_dead_until_it_is_opened_again() {
+fn after_a_failed_sync_the_segment_is_poisoned_until_it_is_opened_again() {
     let fs = FaultFs::new(MemFs::new());
     let segment = SegmentFile::open(fs.clone(), "log", 1, &options()).unwrap();
     segment.write(&payload(1), 10).unwrap();
@@ -356,7 +356,7 @@ fn syncs_beside_a_seal_leave_the_sealed_header_as_it_is() {
 
 /// Only the header tells rot from a torn append, so a sync does not leave its page behind.
 #[test]
-fn each_sync_takes_the_claim_of_the_one_before_to_the_disk() {
+fn each_sync_persists_the_write_offset_of_the_previous_one() {
     let (direct, logged) = (MemFs::new(), MemFs::new());
     let options = LogOptions { segment_bytes: 1 << 20, ..options() };
     let segment = SegmentFile::open(direct.clone(), "log", 1, &options).unwrap();

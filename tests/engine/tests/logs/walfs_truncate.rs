@@ -40,7 +40,7 @@ fn names(fs: &MemFs) -> Vec<String> {
 }
 
 #[test]
-fn keeps_the_records_up_to_the_index_and_appends_behind_them() {
+fn truncation_keeps_the_records_up_to_the_index_and_appends_behind_them() {
     for keep in 1..=30 {
         let fs = MemFs::new();
         let log = filled(&fs, 1..=30);
@@ -75,7 +75,7 @@ fn removed_records_never_return_after_a_reopen() {
 }
 
 #[test]
-fn zero_removes_everything_and_starts_again_at_segment_1() {
+fn truncating_to_zero_removes_everything_and_starts_again_at_segment_1() {
     let fs = MemFs::new();
     let log = filled(&fs, 1..=30);
     log.release_below(3).unwrap();
@@ -89,7 +89,7 @@ fn zero_removes_everything_and_starts_again_at_segment_1() {
 }
 
 #[test]
-fn an_index_above_the_last_removes_nothing() {
+fn truncating_to_an_index_above_the_last_removes_nothing() {
     let fs = MemFs::new();
     let log = filled(&fs, 1..=10);
     log.sync().unwrap();
@@ -101,7 +101,7 @@ fn an_index_above_the_last_removes_nothing() {
 }
 
 #[test]
-fn an_index_below_what_is_there_is_a_typed_error_unless_it_is_the_one_before_the_first() {
+fn truncating_to_an_index_below_what_is_there_is_a_typed_error_unless_it_is_the_one_before_the_first() {
     let fs = MemFs::new();
     let log = filled(&fs, 100..=120);
     let e = log.truncate_after(50).unwrap_err();
@@ -114,7 +114,7 @@ fn an_index_below_what_is_there_is_a_typed_error_unless_it_is_the_one_before_the
 }
 
 #[test]
-fn an_index_in_a_gap_keeps_what_is_below_it() {
+fn truncating_to_an_index_in_a_gap_keeps_what_is_below_it() {
     let fs = MemFs::new();
     let log = filled(&fs, [1, 2, 3, 10, 11, 12].into_iter());
     log.truncate_after(7).unwrap();
@@ -145,7 +145,7 @@ fn records_without_an_index_behind_the_last_go_with_the_rest() {
 }
 
 #[test]
-fn a_reader_behind_the_cut_makes_it_a_typed_error_that_removes_nothing() {
+fn truncation_before_a_reader_fails_and_removes_nothing() {
     let fs = MemFs::new();
     let log = filled(&fs, 1..=30);
     let last = log.segments().last().unwrap().number;
@@ -265,7 +265,7 @@ fn a_crash_at_any_step_leaves_the_old_log_or_the_new() {
 }
 
 #[test]
-fn a_damaged_intention_is_told_and_changes_nothing() {
+fn corrupt_truncation_marker_is_reported_and_changes_nothing() {
     use nokv_core::vfs::VfsFile;
     let fs = MemFs::new();
     drop(filled(&fs, 1..=30));
@@ -280,7 +280,7 @@ fn a_damaged_intention_is_told_and_changes_nothing() {
 }
 
 #[test]
-fn a_failure_before_the_decision_changes_nothing_and_one_behind_it_is_finished_by_the_next_open() {
+fn a_failure_before_the_truncation_marker_changes_nothing_and_a_later_one_is_finished_at_open() {
     use nokv_core::vfs::IoErrorKind;
     use nokv_vfs_mem::{FaultFs, Op, Rule};
     for (op, path, is_clean) in [

@@ -154,7 +154,7 @@ fn every_vector_is_read_and_reading_writes_nothing() {
 }
 
 #[test]
-fn headers_and_ends_are_those_of_the_list() {
+fn headers_and_end_positions_match_the_vector_list() {
     for name in READABLE.into_iter().filter(|n| *n != "torn-header") {
         let vector = vector(name);
         let dir = copy(name);
@@ -170,7 +170,7 @@ fn headers_and_ends_are_those_of_the_list() {
 }
 
 #[test]
-fn every_vector_opens_for_writing_and_goes_on() {
+fn every_vector_opens_for_writing_and_accepts_appends() {
     for name in READABLE {
         let dir = copy(name);
         let mut all = expected(name);
@@ -218,7 +218,7 @@ fn index_files_of_the_original_are_used_and_wrong_ones_rebuilt() {
 }
 
 #[test]
-fn a_flipped_bit_is_told_with_what_lies_behind_it() {
+fn a_flipped_bit_is_reported_with_the_records_after_it() {
     let dir = copy("flipped-bit");
     let before = snapshot(dir.path());
     let damage = |e: &Error| match e {

@@ -39,7 +39,7 @@ fn what_was_acknowledged_is_in_the_files_of_a_stopped_process() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs to mount a tmpfs")]
-fn a_full_disk_is_clean_and_passes() {
+fn a_full_disk_fails_writes_cleanly_until_space_returns() {
     // 0 where nothing may be mounted: that is printed.
     let cases = slice(real::tmpfs_full);
     assert!(matches!(cases, 0 | 2), "{cases}");

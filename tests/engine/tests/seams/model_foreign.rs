@@ -13,7 +13,7 @@ use nokv_testkit::sampled;
 use nokv_vfs_mem::MemFs;
 
 #[test]
-fn the_file_system_keeps_the_laws() {
+fn the_file_system_passes_the_conformance_checks() {
     check_vfs(|| {
         let fs = MapFs::new();
         fs.create_dir_all("some/dir").expect("a directory");
@@ -23,12 +23,12 @@ fn the_file_system_keeps_the_laws() {
 
 #[test]
 #[ignore = "slow: .ci/full slow"]
-fn the_index_keeps_the_laws() {
+fn the_index_passes_the_conformance_checks() {
     check_index(|| TreeIndex::new(&(), 1 << 20));
 }
 
 #[test]
-fn foreign_file_system_and_index() {
+fn the_engine_matches_the_model_with_a_foreign_file_system_and_index() {
     let kill = Some(MapFs::kill_clone as fn(&MapFs) -> MapFs);
     let (fs, dir) = (MapFs::new(), "m".to_owned());
     let name = "foreign file system and index";
@@ -45,7 +45,7 @@ fn foreign_file_system_and_index() {
 }
 
 #[test]
-fn foreign_file_system() {
+fn the_engine_matches_the_model_with_a_foreign_file_system() {
     let kill = Some(MapFs::kill_clone as fn(&MapFs) -> MapFs);
     let (fs, dir) = (MapFs::new(), "m".to_owned());
     let index = |options: &nokv_db::Options| options.mem_table_engine;
@@ -62,7 +62,7 @@ fn foreign_file_system() {
 }
 
 #[test]
-fn foreign_index() {
+fn the_engine_matches_the_model_with_a_foreign_index() {
     let kill = Some(MemFs::kill_clone as fn(&MemFs) -> MemFs);
     let (fs, dir) = (MemFs::new(), "m".to_owned());
     run::<_, TreeIndex>(Setup {

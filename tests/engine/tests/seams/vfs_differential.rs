@@ -229,7 +229,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn memory_and_files_agree(steps in proptest::collection::vec(step(), 1..120)) {
+    fn mem_fs_and_std_fs_give_the_same_results(steps in proptest::collection::vec(step(), 1..120)) {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().to_str().unwrap();
         let files = std_fs(root);

@@ -28,26 +28,26 @@ fn check_mem<V: Vfs>(make: impl Fn() -> V) {
 }
 
 #[test]
-fn files() {
+fn std_fs_conforms() {
     check_std(StdFs::new());
     assert_eq!(StdFs::new().capabilities().maps, cfg!(feature = "mmap") && cfg!(target_os = "linux"));
 }
 
 #[test]
-fn files_without_maps() {
+fn std_fs_without_maps_conforms() {
     check_std(StdFs::without_maps());
     assert!(!StdFs::without_maps().capabilities().maps);
 }
 
 #[test]
-fn memory() {
+fn mem_fs_conforms() {
     check_mem(MemFs::new);
     check_builtin_vfs(|| (MemFs::new(), String::new()));
     check_builtin_vfs(|| (MemFs::new(), "/".to_owned()));
 }
 
 #[test]
-fn memory_of_a_plain_host() {
+fn mem_fs_conforms_with_any_capabilities() {
     for n in 0..16 {
         let caps = Capabilities {
             maps: n & 1 != 0,
@@ -60,7 +60,7 @@ fn memory_of_a_plain_host() {
 }
 
 #[test]
-fn memory_with_a_limit() {
+fn mem_fs_with_a_size_limit_conforms() {
     check_mem(|| {
         let fs = MemFs::new();
         fs.set_capacity(16 << 20);
@@ -69,7 +69,7 @@ fn memory_with_a_limit() {
 }
 
 #[test]
-fn images_of_memory() {
+fn crash_images_of_mem_fs_conform() {
     check_mem(|| {
         use nokv_vfs_mem::{CrashImage, CrashMode};
         MemFs::new().crash_clone(3, CrashMode::Hostile, CrashImage::Random)
@@ -78,7 +78,7 @@ fn images_of_memory() {
 }
 
 #[test]
-fn faults_without_rules() {
+fn fault_fs_without_rules_conforms() {
     check_mem(|| FaultFs::new(MemFs::new()));
     check_mem(|| FaultFs::new(FaultFs::new(MemFs::new())));
 }

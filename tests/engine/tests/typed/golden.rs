@@ -21,7 +21,7 @@ fn check<K: Key + Debug + PartialEq>(key: K, name: &str, bytes: &str) {
 }
 
 #[test]
-fn keys() {
+fn keys_match_the_golden_bytes() {
     check(0xfeu8, "u8", "fe");
     check(0x0102u16, "u16", "0102");
     check(0x0102u32, "u32", "00000102");

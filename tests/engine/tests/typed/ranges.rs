@@ -90,7 +90,7 @@ proptest! {
 }
 
 #[test]
-fn every_range_syntax() -> Result<()> {
+fn every_range_syntax_selects_its_rows() -> Result<()> {
     let table = open().open_table::<i32, ()>("t")?;
     [i32::MIN, -1, 0, 1, i32::MAX].iter().try_for_each(|key| table.insert(key, &()))?;
     let (low, high) = (-1, 1);

@@ -47,7 +47,7 @@ fn is_refused<T: Serialize + DeserializeOwned>(value: T) {
 }
 
 #[test]
-fn shapes_that_serde_buffers_come_back() {
+fn shapes_that_serde_buffers_round_trip() {
     let field = IpAddr::from([10, 0, 0, 1]);
     assert_eq!(stored(Tagged::With { field }), b"\xff{\"type\":\"With\",\"field\":\"10.0.0.1\"}");
     stored(Tagged::With {
@@ -56,7 +56,7 @@ fn shapes_that_serde_buffers_come_back() {
 }
 
 #[test]
-fn shapes_that_cbor_would_change_silently_come_back() {
+fn shapes_that_cbor_would_change_silently_round_trip() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(untagged)]
     enum Host {

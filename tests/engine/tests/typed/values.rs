@@ -94,7 +94,7 @@ fn an_iterator_reports_each_wrong_row_and_continues() -> Result<()> {
 }
 
 #[test]
-fn values_that_need_a_self_describing_format_or_a_large_buffer() -> Result<()> {
+fn values_that_need_a_self_describing_format_or_a_large_buffer_round_trip() -> Result<()> {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(tag = "type")]
     enum Event {

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_numbers_for_a_missing_operation_are_unsupported() {
+    fn both_errnos_for_a_missing_operation_are_unsupported() {
         for errno in [Errno::NOTSUP, Errno::OPNOTSUPP] {
             assert_eq!(from_io(errno.into()).kind, IoErrorKind::Unsupported);
         }

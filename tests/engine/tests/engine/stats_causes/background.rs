@@ -30,7 +30,7 @@ fn a_compaction_is_counted_with_its_time() {
 }
 
 #[test]
-fn tables_above_the_mark_make_score_and_backlog() {
+fn tables_above_the_trigger_raise_score_and_backlog() {
     let db = Slow::open(quiet());
     for n in 0..3 {
         db.fill(n..n + 1, b"value");
@@ -95,7 +95,7 @@ fn the_forecast_follows_the_growth_of_level_0() {
 }
 
 #[test]
-fn an_iterator_over_a_collection_keeps_segments_pending_until_it_goes() {
+fn an_open_iterator_keeps_collected_segments_pending() {
     let db = Slow::open(quiet());
     db.fill(0..20, &[1; 8 << 10]);
     db.db.flush().unwrap();

@@ -40,7 +40,7 @@ fn deletes_are_the_dead_bytes_of_a_level() {
 }
 
 #[test]
-fn what_has_expired_is_told_of_levels_and_segments() {
+fn expired_bytes_are_reported_for_levels_and_segments() {
     let db = Slow::open(quiet());
     for k in [b"a", b"b"] {
         db.db.set_with_ttl(k, &[1; 8 << 10], Expiry::At(NOW_MS + 1000)).unwrap();

@@ -212,7 +212,7 @@ fn work_on_the_ingest_set_is_counted_by_level() {
 }
 
 #[test]
-fn the_value_weight_is_told_and_a_higher_one_suggested_where_values_dominate() {
+fn the_value_weight_is_reported_and_a_higher_one_suggested_where_values_dominate() {
     let options = Options { compaction_value_weight: 0.25, ..quiet() };
     let slow = Slow::open(options);
     assert_eq!(slow.stats().compaction.value_weight, 0.25);
@@ -247,7 +247,7 @@ fn filters_and_indexes_in_memory_are_hits() {
 }
 
 #[test]
-fn hot_keys_and_their_rings_are_told() {
+fn hot_keys_and_their_rings_are_reported() {
     let options = Options {
         hot_ring_enabled: true,
         hot_ring_top_k: 2,
@@ -304,7 +304,7 @@ fn rings_that_are_off_are_left_out() {
 }
 
 #[test]
-fn writers_behind_a_blocked_one_are_the_queue() {
+fn writers_behind_a_blocked_leader_count_as_queued() {
     // Without maps the log is written by calls, which can be held up.
     let fs = MemFs::with_capabilities(Capabilities { maps: false, ..MemFs::new().capabilities() });
     let slow = Slow::open_on(fs, quiet());

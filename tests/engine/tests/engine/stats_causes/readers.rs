@@ -148,7 +148,7 @@ fn a_snapshot_pins_at_most_what_was_written_since() {
 }
 
 #[test]
-fn an_iterator_pins_what_left_the_tree() {
+fn an_iterator_pins_obsolete_files() {
     let db = Slow::open(quiet());
     db.fill(0..100, &[1; 100]);
     db.db.flush().unwrap();

@@ -11,7 +11,7 @@ use nokv_vfs_mem::FaultFs;
 use super::{Slow, quiet};
 
 #[test]
-fn an_open_after_a_kill_tells_what_it_replayed() {
+fn an_open_after_a_kill_reports_what_it_replayed() {
     let db = Slow::open(quiet());
     db.fill(0..400, &[1; 1000]);
     let log = db.stats();
@@ -30,7 +30,7 @@ fn an_open_after_a_kill_tells_what_it_replayed() {
 }
 
 #[test]
-fn a_torn_tail_is_told_with_its_bytes() {
+fn a_torn_tail_is_reported_with_its_bytes() {
     let db = Slow::open(quiet());
     db.fill(0..10, b"value");
     let end = db.stats().wal.active_size as u64;
@@ -45,7 +45,7 @@ fn a_torn_tail_is_told_with_its_bytes() {
 }
 
 #[test]
-fn a_slow_open_is_told_with_its_time() {
+fn a_slow_open_is_reported_with_its_time() {
     let db = Slow::open(quiet());
     db.fill(0..10, b"value");
     let clock = Arc::new(nokv_db::ManualClock::new(super::NOW_MS));
@@ -62,7 +62,7 @@ fn a_slow_open_is_told_with_its_time() {
 }
 
 #[test]
-fn files_tell_sizes_and_no_counters() {
+fn offline_statistics_report_sizes_but_no_counters() {
     let db = Slow::open(quiet());
     db.fill(0..100, &[1; 1000]);
     db.fill(0..10, &[1; 8 << 10]);

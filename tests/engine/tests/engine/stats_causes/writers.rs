@@ -27,7 +27,7 @@ fn groups_are_counted_with_their_entries_and_bytes() {
 }
 
 #[test]
-fn the_log_is_told_by_segments_and_sizes() {
+fn the_log_is_reported_by_segments_and_sizes() {
     let db = Slow::open(quiet());
     let wal = db.stats().wal;
     assert_eq!((wal.active_segment, wal.segment_count), (1, 1));
@@ -62,7 +62,7 @@ fn a_slow_sync_shows_in_the_latency_of_sync_and_of_set() {
 }
 
 #[test]
-fn values_of_their_own_are_counted_apart() {
+fn separated_values_are_counted_separately() {
     let db = Slow::open(quiet());
     db.fill(0..2, &[1; 8 << 10]);
     let stats = db.stats();
@@ -74,7 +74,7 @@ fn values_of_their_own_are_counted_apart() {
 }
 
 #[test]
-fn memory_is_told_by_consumer_and_stays_in_its_bounds() {
+fn memory_is_reported_by_consumer_and_stays_in_its_bounds() {
     let db = Slow::open(Options { block_cache_bytes: 64 << 10, mem_table_bytes: 256 << 10, ..quiet() });
     let empty = db.stats().engine.memory;
     assert_eq!(empty.consumers["memtables"].budget_bytes, 4 * (256 << 10));

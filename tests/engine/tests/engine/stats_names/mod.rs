@@ -86,7 +86,7 @@ fn numbers(json: &Value, visit: &mut impl FnMut(&Value)) {
 }
 
 #[test]
-fn a_fresh_database_says_0_and_never_null() {
+fn a_fresh_database_reports_zero_and_never_null() {
     let db = open_db(MemFs::new(), Options::new("db")).unwrap();
     let json = serde_json::to_value(db.stats()).unwrap();
     numbers(&json, &mut |leaf| assert!(!leaf.is_null(), "{json:#}"));
@@ -106,7 +106,7 @@ fn a_fresh_database_says_0_and_never_null() {
 }
 
 #[test]
-fn reading_gives_what_was_written() {
+fn a_statistics_snapshot_round_trips() {
     let mut full = full();
     full.flush.max_wait_ms = 0.125;
     full.entries = -1;
@@ -115,7 +115,7 @@ fn reading_gives_what_was_written() {
 }
 
 #[test]
-fn reading_passes_over_unknown_fields_and_takes_missing_ones_as_0() {
+fn parsing_ignores_unknown_fields_and_defaults_missing_ones_to_zero() {
     let text = r#"{"entries": 5, "later": {"a": [1]}, "flush": {"completed": 2, "later": null}}"#;
     let read: StatsSnapshot = serde_json::from_str(text).unwrap();
     let mut expected = StatsSnapshot { entries: 5, ..StatsSnapshot::default() };

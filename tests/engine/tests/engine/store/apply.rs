@@ -19,7 +19,7 @@ fn batch(key: &str, value: &[u8]) -> WriteBatch {
 }
 
 #[test]
-fn what_is_applied_is_visible_not_logged_and_lost_unless_flushed() {
+fn an_applied_batch_is_visible_unlogged_and_lost_unless_flushed() {
     let fs = MemFs::new();
     let db = open(&fs, options());
     let end = db.wal().end();
@@ -34,7 +34,7 @@ fn what_is_applied_is_visible_not_logged_and_lost_unless_flushed() {
 }
 
 #[test]
-fn hot_keys_and_limits_of_users_batches_do_not_hold_it_up() {
+fn apply_ignores_hot_key_and_user_batch_limits() {
     let limits = Options {
         hot_ring_enabled: true,
         write_hot_key_limit: 3,
@@ -72,7 +72,7 @@ fn a_batch_with_preconditions_or_above_the_memtable_is_refused() {
 }
 
 #[test]
-fn full_memtables_are_told_at_once_and_nothing_is_written() {
+fn apply_with_full_memtables_fails_at_once_and_writes_nothing() {
     let db = open(&MemFs::new(), options());
     let write = |i: u32| db.try_apply(&batch(&format!("key {i}"), &[7; 1000]));
     let mut i = 0;
@@ -128,7 +128,7 @@ fn writers_that_are_still_inserting_are_waited_for() {
 }
 
 #[test]
-fn level_0_at_its_stop_mark_is_told_at_once() {
+fn apply_at_the_level_0_stop_trigger_fails_at_once() {
     let stop =
         Options { level0_compaction_tables: 2, num_level_zero_tables: 2, level0_stop_tables: 2, ..options() };
     let db = open(&MemFs::new(), stop);
@@ -144,7 +144,7 @@ fn level_0_at_its_stop_mark_is_told_at_once() {
 /// The commit leader waits for an ingest and another writer is queued behind it. `try_apply` must still return `Busy`
 /// immediately.
 #[test]
-fn an_ingest_is_told_at_once_also_behind_a_writer_that_waits() {
+fn apply_during_an_ingest_fails_at_once_even_behind_a_waiting_writer() {
     let fs = MemFs::new();
     let db = open(&fs, Options { background_threads: true, ..options() });
     let mut table = TableWriter::create_on(&fs, "foreign", Compression::None).unwrap();

@@ -48,7 +48,7 @@ fn scan(db: &TestDb, lower: &str) -> (Vec<String>, u64) {
 }
 
 #[test]
-fn locks_that_were_given_back() {
+fn a_scan_skips_few_keys_after_many_locks_were_released() {
     let mut rng = Rng::new(3);
     let names: Vec<u64> = (0..MANY).map(|_| rng.below(1 << 53)).collect();
     let (db, _) = after(|db, n| {
@@ -64,7 +64,7 @@ fn locks_that_were_given_back() {
 /// A key that was written and deleted after a transaction began counts as changed, and an untouched key does not, even
 /// across a flush.
 #[test]
-fn a_transaction_knows_its_keys_over_a_flush() {
+fn conflict_detection_survives_a_flush_that_drops_the_key() {
     let db = open(&MemFs::new(), options());
     for (name, is_changed) in [(&b"none"[..], false), (b"lock", true)] {
         let before = db.published_seq();
@@ -105,7 +105,7 @@ fn the_second_scan_steps_over_few_keys() {
 }
 
 #[test]
-fn a_queue_that_moved_on() {
+fn a_scan_skips_few_keys_after_a_queue_has_advanced() {
     // A queue of ten items: each step appends one, removes the first, and updates the end markers.
     let (db, _) = after(|db, n| {
         let mut batch = WriteBatch::new();
@@ -120,7 +120,7 @@ fn a_queue_that_moved_on() {
 }
 
 #[test]
-fn a_window_of_which_the_old_half_is_deleted_at_once() {
+fn a_scan_skips_few_keys_after_bulk_deletes() {
     let (db, _) = after(|db, n| {
         db.set(format!("seen:{n:08}").as_bytes(), b"").unwrap();
         if n % 5000 == 4999 {
@@ -137,7 +137,7 @@ fn a_window_of_which_the_old_half_is_deleted_at_once() {
 }
 
 #[test]
-fn sessions_that_expired() {
+fn expired_sessions_stop_slowing_scans() {
     let (db, clock) = after(|db, n| {
         db.set_with_ttl(format!("session:{n:08}").as_bytes(), b"who", Expiry::At(1_000_001 + n)).unwrap();
     });
@@ -152,7 +152,7 @@ fn sessions_that_expired() {
 
 /// Tombstones for data in SSTables must be flushed to shadow that data, and are then compacted away with it.
 #[test]
-fn deletes_of_what_tables_hold() {
+fn deletes_of_flushed_keys_stop_slowing_scans_after_background_work() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let db = open(&MemFs::new(), large_memtable(&clock));
     let key = |n: u64| format!("k{n:08}").into_bytes();
@@ -168,7 +168,7 @@ fn deletes_of_what_tables_hold() {
 
 /// Tombstones are also removed without any read, when the host reports that it is idle.
 #[test]
-fn deletes_go_when_no_more_writes_come() {
+fn tombstones_are_dropped_when_writes_stop() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let db = open(&MemFs::new(), large_memtable(&clock));
     let key = |n: u64| format!("k{n:08}").into_bytes();
@@ -203,7 +203,7 @@ fn garbage_causes_no_flush_while_writers_are_busy_and_goes_when_they_slow_down()
 
 /// Early flushes, and the tombstones that they drop, change no result at any snapshot.
 #[test]
-fn answers_are_those_of_a_map() {
+fn reads_match_a_map_while_tombstones_are_dropped() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let db = open(&MemFs::new(), large_memtable(&clock));
     let (mut rng, mut model) = (Rng::new(11), BTreeMap::new());
@@ -238,7 +238,7 @@ fn answers_are_those_of_a_map() {
 
 /// A clock that jumps ahead expires existing entries, but not entries written after the clock is corrected.
 #[test]
-fn a_clock_that_was_ahead_does_not_cost_later_entries_their_time() {
+fn a_clock_that_was_ahead_does_not_expire_later_entries_early() {
     let (fs, clock) = (MemFs::new(), Arc::new(ManualClock::new(1_000_000)));
     let db = open(&fs, large_memtable(&clock));
     clock.set_unix_ms(9_000_000);
@@ -259,7 +259,7 @@ fn a_clock_that_was_ahead_does_not_cost_later_entries_their_time() {
 
 /// A GC check that stayed due after it had run would keep the GC thread from ever sleeping.
 #[test]
-fn no_look_is_due_where_it_changes_nothing() {
+fn no_gc_check_is_due_after_a_fatal_error() {
     let db = open(&MemFs::new(), options());
     db.engine().watch_value_log();
     let mut n = 0u32;

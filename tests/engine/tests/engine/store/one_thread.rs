@@ -176,7 +176,7 @@ fn writers_do_the_work_that_they_would_wait_for() {
 }
 
 #[test]
-fn a_full_disk_is_told_to_writers_and_passes() {
+fn a_full_disk_is_reported_to_writers_until_space_returns() {
     let fs = MemFs::new();
     let db = open(&fs, options());
     let write = |i: u32| {
@@ -202,7 +202,7 @@ fn a_full_disk_is_told_to_writers_and_passes() {
 
 /// The WAL watchdog and value-log GC are scheduled by the database's clock.
 #[test]
-fn what_is_due_at_intervals_is_due_by_the_clock_that_was_given() {
+fn periodic_tasks_follow_the_injected_clock() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let options = Options {
         clock: Some(clock.clone()),

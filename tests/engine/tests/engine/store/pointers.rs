@@ -51,7 +51,7 @@ fn power_cut(fs: &MemFs) -> TestDb {
 }
 
 #[test]
-fn what_a_pointer_calls_applied_is_in_a_table() {
+fn the_applied_index_of_a_raft_pointer_covers_only_flushed_writes() {
     let fs = MemFs::new();
     let db = open(&fs, options());
     let wal = db.wal();
@@ -70,7 +70,7 @@ fn what_a_pointer_calls_applied_is_in_a_table() {
 }
 
 #[test]
-fn a_group_is_forgotten_when_the_row_that_says_so_is_in_a_table() {
+fn a_group_is_forgotten_when_its_removal_row_is_flushed() {
     let fs = MemFs::new();
     let db = open(&fs, options());
     db.wal().append_typed(STATE, 7, &1u64.to_le_bytes(), true).unwrap();
@@ -82,7 +82,7 @@ fn a_group_is_forgotten_when_the_row_that_says_so_is_in_a_table() {
 }
 
 #[test]
-fn a_pointer_passes_no_vote() {
+fn advancing_a_raft_pointer_keeps_the_hard_state() {
     let fs = MemFs::new();
     let db = open(&fs, Options { enable_wal_watchdog: false, ..options() });
     let wal = db.wal();
@@ -111,7 +111,7 @@ fn a_pointer_passes_no_vote() {
 
 /// A hard-state record larger than a WAL segment, appended together with records of other groups.
 #[test]
-fn a_vote_in_parts_is_carried_on_whole() {
+fn a_hard_state_that_spans_records_is_reappended_whole() {
     let fs = MemFs::new();
     let small = Options { mem_table_bytes: 1 << 20, enable_wal_watchdog: false, ..options() };
     let db = open(&fs, small);
@@ -131,7 +131,7 @@ fn a_vote_in_parts_is_carried_on_whole() {
 
 /// A new vote arrives while the old one is being copied forward past a new pointer.
 #[test]
-fn a_vote_that_comes_meanwhile_stays_the_newest() {
+fn a_concurrent_hard_state_stays_the_newest() {
     let fs = MemFs::new();
     let db = open(&fs, options());
     let wal = db.wal();
@@ -223,7 +223,7 @@ fn verify(db: &TestDb, books: &Books, what: &str) {
 
 #[test]
 #[ignore = "slow: .ci/full slow"]
-fn at_no_moment_is_an_entry_or_a_vote_gone() {
+fn raft_entries_and_hard_states_are_never_lost_while_pointers_move() {
     for seed in 0..6 {
         let watched = Options { enable_wal_watchdog: seed % 2 == 0, ..options() };
         let fs = MemFs::new();

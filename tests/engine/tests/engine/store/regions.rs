@@ -43,7 +43,7 @@ fn a_crash_within_a_split_leaves_one_region_or_both() {
 }
 
 #[test]
-fn of_regions_that_cannot_all_be_set_none_is() {
+fn setting_several_regions_is_all_or_nothing() {
     let db = open(&MemFs::new(), options());
     let old = region(1, b"", b"", 5);
     db.set_region(&old).expect("a region");

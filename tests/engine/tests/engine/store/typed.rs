@@ -162,7 +162,7 @@ fn records_behind_a_pointer_are_durable_before_a_table_also_after_a_release() {
 }
 
 #[test]
-fn batches_that_no_table_holds_keep_the_log_all_the_same() {
+fn unflushed_batches_retain_the_log_despite_a_release() {
     let fs = MemFs::new();
     let db = open(&fs, Options { enable_wal_watchdog: false, ..options() });
     db.set(b"logged", b"v").unwrap();
@@ -228,7 +228,7 @@ fn a_crash_during_a_release_leaves_all_that_is_needed() {
 }
 
 #[test]
-fn records_with_a_batch_go_among_other_writers() {
+fn a_batch_with_typed_records_commits_beside_other_writers() {
     const EACH: u32 = 300;
     let fs = MemFs::new();
     let db = open(&fs, Options { background_threads: true, ..options() });

@@ -29,7 +29,7 @@ fn a_layer_that_cannot_run_is_not_run_and_the_next_one_is() {
 }
 
 #[test]
-fn one_case_alone_is_not_too_few_and_none_is() {
+fn picking_one_case_passes_and_picking_none_fails() {
     let one = campaign((100, 100), |_| {
         picked_of("one");
         1
