@@ -153,6 +153,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         let report = &mut self.report;
         let wal_dir = join(dir, WAL_DIR);
         let config = BatchLogConfig { segment_bytes: options.wal_segment_bytes / 8 * 8, db_id: state.db_id };
+        // The manifest lists no WAL. Creating one deletes old segments, so none of them may hold a batch.
         if state.wal_floor == 0 {
             if unknown_log(fs, &wal_dir, state.db_id)?.is_some() {
                 let what = "a log exists, but its start is not recorded: the end of the manifest is lost";
@@ -182,6 +183,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         let mut verified = BTreeSet::new();
         // Nothing is written before the whole log was visited: an error in between leaves it as it is.
         let first = recover(from, &mut |record| {
+            // Only a crash can persist a pointer without its value: a clean close syncs both.
             if clean.is_none() && !is_resolvable(&record, state.flushed_seq, vlog, tables, &mut verified)? {
                 value_lost = true;
                 return Err(Error::corrupt(
@@ -192,6 +194,8 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
             }
             replay.take(&record)
         });
+        // A lost value ends the log only if its record was never durable. The durable mark is known only
+        // after a pass over the whole log, so find the end first and then replay again.
         let (batch_log, recovery): (Option<BatchLog<V>>, RecoveryReport) = if value_lost {
             replay.forget();
             from.end_before =

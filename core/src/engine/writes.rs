@@ -162,11 +162,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         extra: &[Section<'_>],
     ) -> Result<Option<Appended>> {
         self.health.check_writable()?;
+        // An ingest or a large commit is about to take the next seqs for its tables.
         if commit.paused {
             return Err(Error::Busy("an ingest is in progress"));
         }
         let batch_log = self.wal.log().ok_or(Error::Closed)?;
         check_seqs(commit.next_seq)?;
+        // Rotate before any ticket is issued, so that the whole group goes to one memtable.
         if self.is_full(&commit.active) || self.seals_early(commit) {
             self.rotate_locked(commit)?;
             self.signals.work_ready();
@@ -174,6 +176,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let refusal =
             group.iter().any(|member| !member.disable_wal).then(|| self.wal_reserve_error()).flatten();
         let is_shared = refusal.is_some() && self.is_wal_reserve_shared();
+        // Deletes may use the reserve, or a full disk could never be emptied.
         let is_exempt = |batch: &WriteBatch| is_shared && batch.uses_reserve || frees_space(batch);
         let first = commit.next_seq;
         let mut next = first;
@@ -218,6 +221,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 }
             }
         }
+        // Seqs and tickets are consumed only now. After a failed append, nobody would apply these tickets,
+        // and publishing would wait for them for ever.
         commit.next_seq = next;
         commit.next_ticket = number;
         if let Some(last) = unlogged {
@@ -271,6 +276,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 }
                 // A full disk is recoverable: the record is void and no seq has been consumed.
                 Err(error) if is_transient(&error) && last.is_none() => return Err(error),
+                // The failed record, or an earlier one of this group, may be replayed. Their seqs must
+                // not be issued again.
                 Err(error) => {
                     self.health.poison(&error);
                     return Err(Error::OutcomeUnknown(error.to_string()));
@@ -292,6 +299,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if batch.is_empty() {
             return Err(Error::InvalidArgument("a batch without operations".to_string()));
         }
+        // The ticket's slot in the publisher's ring still belongs to an unpublished batch.
         if !self.publisher.has_capacity(number) {
             return Err(Error::Busy("too many writes in flight"));
         }
@@ -320,6 +328,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if open.peek().is_none() {
             return Ok(());
         }
+        // A batch that is logged but not yet inserted is invisible to the lookups below.
         if !self.publisher.is_drained(next_ticket) {
             return Err(Error::Busy("earlier writes are not yet applied"));
         }
@@ -329,6 +338,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if self.may_have_changed(&view, key, condition.since, None)? {
                 return Err(Error::Conflict);
             }
+            // Earlier members of this group are in no memtable yet, so their batches are searched.
             let touched =
                 before.iter().filter(|m| matches!(m.outcome, Some(Ok(_)))).flat_map(|m| m.batch.iter()).any(
                     |op| match op.kind {

@@ -189,6 +189,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             wants.push((self.scores.level[at], LevelSet { level: n, ingest: false }));
             wants.push((self.scores.ingest[at], LevelSet { level: n, ingest: true }));
         }
+        // Scores are thousandths of the limit.
         wants.retain(|(score, _)| *score >= 1000);
         // Highest score first. Ties go to the upper level, which is the one that stalls writers.
         wants.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
@@ -223,6 +224,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             LevelSet { level, .. } => {
                 let mut seeds = self.set(level_set);
                 seeds.retain(|meta| !self.busy.holds(meta.id));
+                // Prefer the table that rewrites the fewest bytes below it for each byte that it moves down.
                 seeds.sort_by_cached_key(|meta| (self.overlap_per_mille(level + 1, meta), meta.id));
                 let push = seeds.iter().find_map(|meta| self.push_down(level, meta, Reason::LevelFull));
                 // The excess may be entirely in the ingest set.
@@ -249,6 +251,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             sum(below().map(|table| table.meta().file_bytes)).min(self.opts.base_bytes) / LEVEL0_OVERLAP_MAX;
         let bytes = self.scores.level_bytes[0];
         let values = self.scores.value_bytes[0];
+        // Level 0 is no longer small beside the data below it, so a merge into that data is worth its cost.
         if bytes > limit || bytes.saturating_add(values) > sum(below().map(stored_bytes)) / LEVEL0_OVERLAP_MAX
         {
             return None;
@@ -348,6 +351,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let mut inputs: Vec<(LevelSet, &TableMeta)> = taken.iter().map(|meta| (from, *meta)).collect();
         let mut all = taken;
         let ingest_set = LevelSet { level: to, ingest: true };
+        // The target's ingest set is read before the target. Older entries left there would hide the output.
         if from != ingest_set {
             let set = self.set(ingest_set);
             let (smallest, largest) = key_span(&all)?;
@@ -368,6 +372,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             return None;
         }
         Some(match inputs.as_slice() {
+            // Nothing at the target overlaps the table, so a manifest edit is enough.
             [(_, only)] => Choice::Move { tables: Vec::from([only.id]), from, to: to_set },
             _ => merge(inputs, to_set, reason),
         })
@@ -434,6 +439,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             bytes <= self.opts.input_bytes && !self.busy.holds(meta.id) && meta.props.seq_max < level0
         });
         let inputs: Vec<_> = within.map(|meta| (level_set, *meta)).collect();
+        // Rewriting a single table would not reduce the number that a read probes.
         if inputs.len() < 2 {
             return None;
         }

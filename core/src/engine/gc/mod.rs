@@ -140,6 +140,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Builds a job from the segments in `picked` that still exist. The caller has reserved their buckets.
     fn gc_job(&self, picked: &[SegmentUse], is_automatic: bool) -> Job {
+        // A head segment would keep receiving values, among them those that this job moves.
         for s in picked.iter().filter(|s| s.head) {
             self.vlog.seal_head(s.bucket, s.segment);
         }

@@ -42,6 +42,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next action of `job`; `None` while it is blocked by writers, flushes or compactions.
     #[inline(never)]
     pub(super) fn gc_next_action(&self, job: &mut Job) -> Result<Option<Action>> {
+        // A writer or merge that began before the victims were sealed may still add a pointer to them.
         if !self.in_flight.passed(job.barrier) {
             return Ok(None);
         }
@@ -49,11 +50,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if job.victims.is_empty() {
             return Ok(Some(Action::Remove(Vec::new())));
         }
+        // Removal trusts the tables' counts of live bytes, so a sample checks them first.
         if !job.verified {
             return Ok(Some(Action::Verify));
         }
         let view = self.view();
         let referenced = |m: &Arc<Memtable<I>>| job.victims.iter().any(|v| m.names_segment(v.id.0, v.id.1));
+        // GC rewrites only tables. Pointers in a memtable must be flushed before their values can move.
         if referenced(&view.active) {
             match self.rotate_memtable() {
                 Ok(()) | Err(Error::Busy(_)) => {}
@@ -105,6 +108,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<()> {
         let candidates: Vec<_> = job.victims.iter().map(|v| v.id).chain(self.gc.moving()).collect();
         let mut relocator = Relocator::new(self, &[input], &candidates, true, is_cancelled);
+        // The output stays in the input's level. Higher up, its entries would hide newer ones.
         let (level, ingest) =
             if planted::is(Bug::CollectionOnTop) { (0, false) } else { (input.level, input.ingest) };
         let level_set = LevelSet { level, ingest };
@@ -126,6 +130,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .filter(|v| state.vlog_segments.contains_key(&v.id))
             .map(|v| Edit::VlogRemove { bucket: v.id.0, segment: v.id.1 })
             .collect();
+        // ORDER: the edit is synced before the files are retired. An open fails if a listed segment is missing.
         if !edits.is_empty() {
             self.record(&mut install, &edits, true)?;
         }

@@ -78,6 +78,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let installed = before.or_else(|| self.gc.candidates());
         let must_stay = |s: &mut SegmentUse| {
             let is_new = installed.as_ref().is_some_and(|ids| ids.binary_search(&s.id()).is_err());
+            // A new segment may look dead only because its tables are not installed yet. Deleting a
+            // hard-linked one frees nothing, while the copies of its live values take space.
             is_new || (linked.binary_search(&s.id()).is_ok() && s.live > s.bytes / LINKED_LIVE_SHARE)
         };
         let kept_bytes = segments.extract_if(.., must_stay).map(|s| s.bytes).sum();

@@ -165,6 +165,7 @@ impl Walk {
             Ok(envelope) => envelope,
             Err(what) => return Ok(Err(what)),
         };
+        // A record is missing or stale. Replaying past it would not give a prefix of the commits.
         if self.expected.is_some_and(|n| n != envelope.record_no) && !planted::is(Bug::OldRecordsReplayed) {
             return Ok(Err("the next record number"));
         }
@@ -199,6 +200,7 @@ impl Walk {
             body: Vec::new(),
         });
         partial.records += 1;
+        // Hold the parts back until the last one: a batch is replayed whole or not at all.
         if !envelope.last_part {
             partial.body.extend_from_slice(chunk);
             partial.next_part = partial.next_part.saturating_add(1);
@@ -268,6 +270,7 @@ impl Walk {
         if self.broken.is_none() && s.is_sealed() {
             return Ok(false);
         }
+        // Records past the chain are not replayed, but they can prove that the chain ended too early.
         let mut is_recycled = false;
         let mut budget = frames.len().saturating_mul(8);
         while let Some(location) = frames.find(behind_from, &mut budget)? {
@@ -485,6 +488,7 @@ fn walk<V: Vfs>(
         );
         return Err(Error::corrupt(path_of(chain_end.segment), chain_end.offset, text));
     }
+    // The chain reaches the mark, so nothing after it is known to be durable: it is a torn tail.
     let torn = walk.broken.take();
     if torn.is_some() || walk.partial.is_some() || cut_bytes > 0 {
         let what = torn.map_or(

@@ -269,6 +269,7 @@ impl<I: MemIndex> CommitQueue<I> {
             let ticket = self.lead(target, &prepared, options, params, followers)?;
             return self.finish(target, &prepared, &ticket, params.sync);
         }
+        // Only a follower needs to own its batch: the leader reads it from another thread.
         let request = Arc::new(Request {
             batch: prepared.into_owned(),
             disable_wal: options.disable_wal,
@@ -372,10 +373,12 @@ impl<I: MemIndex> CommitQueue<I> {
             if state.is_abandoned {
                 return Err(Error::ReadOnly(PANICKED.into()));
             }
+            // Without a leader, nobody would take the request from the queue.
             if !state.led {
                 state.led = true;
                 return Ok(None);
             }
+            // The leader waits for background work, and so would this request (invariant 7).
             if state.is_stalled && request.params.no_wait {
                 return Err(WOULD_WAIT);
             }
@@ -391,6 +394,7 @@ impl<I: MemIndex> CommitQueue<I> {
                 Some(Reply::Lead) => return Ok(None),
                 None => {
                     let mut state = self.state.lock();
+                    // No leader has the batch, so the error can promise that nothing was written.
                     if let Some(at) = state.waiting.iter().position(|r| Arc::ptr_eq(r, request)) {
                         state.waiting.remove(at);
                         return Err(Error::DeadlineExceeded);
@@ -539,6 +543,7 @@ impl<I: MemIndex> CommitQueue<I> {
             }
         }
         let mut state = self.state.lock();
+        // In reverse, so that the requests keep their order of arrival.
         for request in put_back.into_iter().rev() {
             state.waiting.push_front(request.clone());
         }
@@ -563,6 +568,8 @@ impl<I: MemIndex> CommitQueue<I> {
         if let Some(started) = started {
             self.counters.applied(self.clock.monotonic_ns().saturating_sub(started));
         }
+        // Batches become visible in commit order. Wait for earlier writers, so that the caller can read
+        // its own write.
         if !engine.is_published(ticket) {
             target.signals.wait_published(|| engine.is_published(ticket) || engine.has_panicked());
             if !engine.is_published(ticket) {
@@ -592,6 +599,7 @@ impl<I: MemIndex> CommitQueue<I> {
             return self.abandon();
         }
         match state.waiting.pop_front() {
+            // `led` stays set, so that a new writer cannot overtake the queue (invariant 1).
             Some(next) => {
                 drop(state);
                 next.mailbox.send(Reply::Lead);
