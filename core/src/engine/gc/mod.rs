@@ -150,6 +150,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut buckets: Vec<u16> = picked.iter().map(|s| s.bucket).collect();
         buckets.sort_unstable();
         buckets.dedup();
+        debug_assert!(!is_automatic || buckets.len() <= 1, "an automatic job has one bucket (invariant 1)");
         // ORDER: list after reserving the buckets, when only this job can remove their segments. Another job may
         // have freed some of `picked` earlier, which must not be mistaken for corruption.
         let existing = self.value_segments().list();

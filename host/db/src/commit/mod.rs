@@ -409,6 +409,7 @@ impl<I: MemIndex> CommitQueue<I> {
 
     /// Dequeues as many requests as fit into one WAL record together with the leader's batch `own`.
     fn take_followers(&self, state: &mut State<I>, own: &WriteBatch, scale: u32) -> Followers<I> {
+        debug_assert!(state.led, "only the leader takes followers (invariant 1)");
         let mut followers = Vec::new();
         let mut scale = scale;
         let mut bytes = own.bytes();
@@ -523,6 +524,10 @@ impl<I: MemIndex> CommitQueue<I> {
         mut followers: Followers<I>,
         counts: &mut LeaderCounts,
     ) -> Result<Ticket<I>> {
+        debug_assert!(
+            followers.0.iter().all(|request| !request.is_alone),
+            "a batch that needs its own record joined a group (invariant 6)"
+        );
         let mut group = Vec::with_capacity(followers.0.len() + 1);
         group.push(Member { batch: own, disable_wal, outcome: None });
         group.extend(followers.0.iter().map(|r| Member {
@@ -592,6 +597,7 @@ impl<I: MemIndex> CommitQueue<I> {
     /// Promotes the first queued writer to leader.
     fn hand_over_leadership(&self, counts: &LeaderCounts) {
         let mut state = self.state.lock();
+        debug_assert!(state.led, "only the leader hands over (invariant 1)");
         state.counts.add(counts);
         state.is_stalled = false;
         if state.is_abandoned {
