@@ -312,8 +312,8 @@ impl MemIndex for Art {
                 *node = None;
             }
         }
-        let mut goes_on = true;
-        while core::mem::take(&mut goes_on) {
+        let mut has_descended = true;
+        while core::mem::take(&mut has_descended) {
             for (key, slot_ref) in keys.iter().zip(&mut path_nodes) {
                 match slot_ref.take().map(NodeRef::get) {
                     Some(Node::Inner(inner)) => {
@@ -322,7 +322,7 @@ impl MemIndex for Art {
                         *slot_ref = child.map(|(_, child)| child);
                         // Where the path ends, an insert compares its key with that of a leaf.
                         slot_ref.unwrap_or(inner.leaf().node()).prefetch();
-                        goes_on |= slot_ref.is_some();
+                        has_descended |= slot_ref.is_some();
                     }
                     Some(Node::Leaf(leaf)) => {
                         leaf.entries().prefetch();

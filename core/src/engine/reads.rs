@@ -465,14 +465,14 @@ impl<C: Cursor> Entries<C> {
     /// Seeks to the first entry.
     pub fn seek_first(&mut self) -> Result<()> {
         self.merge.seek_first()?;
-        self.settle();
+        self.pick_current();
         Ok(())
     }
 
     /// Seeks to the first entry of the first key at or after `key`.
     pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.merge.seek(key)?;
-        self.settle();
+        self.pick_current();
         Ok(())
     }
 
@@ -482,18 +482,18 @@ impl<C: Cursor> Entries<C> {
     pub fn next(&mut self) -> Result<bool> {
         let Some(current) = self.current else { return Ok(false) };
         self.merge.source_mut(current).next_entry()?;
-        self.settle();
+        self.pick_current();
         if self.current.is_some() {
             return Ok(false);
         }
         self.merge.next_key()?;
-        self.settle();
+        self.pick_current();
         Ok(true)
     }
 
     /// Picks the source whose entry comes next.
     #[inline]
-    fn settle(&mut self) {
+    fn pick_current(&mut self) {
         self.current = None;
         if !self.merge.valid() {
             return;

@@ -78,7 +78,7 @@ impl<'o, I: MemIndex> Replay<'o, I> {
         }
     }
 
-    fn take(&mut self, record: &BatchLogRecord<'_>) -> Result<()> {
+    fn apply_record(&mut self, record: &BatchLogRecord<'_>) -> Result<()> {
         let marker = Marker::check(record, self.flushed, &self.manifest)?;
         self.last_intent = (marker == Some(Marker::Intent)).then_some(record.first_seq);
         let file = "log record";
@@ -128,7 +128,7 @@ impl<'o, I: MemIndex> Replay<'o, I> {
     }
 
     /// Resets the state for a second replay.
-    fn forget(&mut self) {
+    fn reset(&mut self) {
         self.done.clear();
         self.filling = None;
         self.last = self.before;
@@ -192,15 +192,15 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
                     "a log record points to a value that is lost",
                 ));
             }
-            replay.take(&record)
+            replay.apply_record(&record)
         });
         // A lost value ends the log only if its record was never durable. The durable mark is known only
         // after a pass over the whole log, so find the end first and then replay again.
         let (batch_log, recovery): (Option<BatchLog<V>>, RecoveryReport) = if value_lost {
-            replay.forget();
+            replay.reset();
             from.end_before =
                 first_unresolvable(fs, &wal_dir, config, from, state.flushed_seq, vlog, tables)?;
-            recover(from, &mut |record| replay.take(&record))?
+            recover(from, &mut |record| replay.apply_record(&record))?
         } else {
             first?
         };

@@ -34,9 +34,9 @@ struct Choice {
 }
 
 /// The numbers that follow from the caller's seed.
-struct Draws(u64);
+struct Rng(u64);
 
-impl Draws {
+impl Rng {
     fn within(&mut self, range: Range<usize>) -> usize {
         range.start + (splitmix::next(&mut self.0) % range.len().max(1) as u64) as usize
     }
@@ -109,7 +109,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let tier = ReadTier::of(mode.budget());
         let next_family = KeyRef::new(CfId(lower.cf.0.saturating_add(1)), &[]);
         let range = lower..upper.map_or(next_family, |upper| KeyRef::new(lower.cf, upper));
-        let mut draws = Draws(seed);
+        let mut rng = Rng(seed);
         let mut total = 0;
         let mut of_memtable = None;
         let mut of_table = None;
@@ -117,8 +117,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let fences = memtable.fences(tier)?;
             let run_of = |key| fences.partition_point(|fence| fence.as_ref() < key);
             let runs = run_of(range.start)..run_of(range.end) + 1;
-            if draws.prefers((runs.len() * FENCE_STRIDE).min(memtable.index().len()) as u64, &mut total) {
-                of_memtable = Some((memtable, draws.within(runs), fences));
+            if rng.prefers((runs.len() * FENCE_STRIDE).min(memtable.index().len()) as u64, &mut total) {
+                of_memtable = Some((memtable, rng.within(runs), fences));
             }
         }
         for table in view.tables.tables() {
@@ -132,16 +132,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let is_inside = range.contains(&smallest) && range.contains(&largest);
             let share = if is_inside { 1.0 } else { table.share_of(lower, upper) };
             let entries = props.puts as f64 + props.pointers as f64 + props.deletes as f64;
-            if draws.prefers((entries * share) as u64, &mut total) {
+            if rng.prefers((entries * share) as u64, &mut total) {
                 of_table = Some(table);
             }
         }
         let mut choice = Choice::default();
         if let Some(table) = of_table {
-            draws.offer_blocks(&mut choice, table, table.blocks_in(lower, upper)?)?;
+            rng.offer_blocks(&mut choice, table, table.blocks_in(lower, upper)?)?;
         } else if let Some((memtable, run, fences)) = of_memtable {
             let after = run.checked_sub(1).and_then(|before| fences.get(before));
-            draws.offer_run(&mut choice, memtable.index().cursor(), after, fences.get(run))?;
+            rng.offer_run(&mut choice, memtable.index().cursor(), after, fences.get(run))?;
         }
         let Some((key, seq)) = choice.key.filter(|(key, _)| range.contains(&key.as_ref())) else {
             return Ok(None);

@@ -88,7 +88,7 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
         };
         versions.entries.seek(KeyRef::new(cf, lower))?;
         versions.start_key();
-        versions.settle()?;
+        versions.skip_invisible()?;
         Ok(versions)
     }
 
@@ -112,7 +112,7 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
     #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
     pub fn next(&mut self) -> Result<()> {
         self.step()?;
-        self.settle()
+        self.skip_invisible()
     }
 
     fn step(&mut self) -> Result<()> {
@@ -131,7 +131,7 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
     }
 
     /// Skips entries invisible to the snapshot.
-    fn settle(&mut self) -> Result<()> {
+    fn skip_invisible(&mut self) -> Result<()> {
         while let Some((entry, _)) = self.entries.entry()
             && self.end.is_after(self.entries.key())
             && !(entry.seq <= self.seq && self.hidden.is_next_visible(&entry, self.now_ms))

@@ -146,7 +146,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
     ) -> Result<Option<Seq>> {
         for memtable in self.memtables() {
             // With a single version, the first entry is the newest.
-            let looked = if memtable.is_plain() { 1 } else { usize::MAX };
+            let versions_max = if memtable.is_plain() { 1 } else { usize::MAX };
             let entries = memtable.may_hold(hash).then(|| memtable.index().entries(key));
             let entry = entries.and_then(|mut entries| {
                 let mut version = None;
@@ -154,7 +154,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
                     version.inspect(|version| I::skip_entries(&mut entries, *version, Seq::ZERO));
                     entries.next().inspect(|entry| version = Some(entry.version))
                 };
-                core::iter::from_fn(next_version).take(looked).map(|entry| entry.seq).max()
+                core::iter::from_fn(next_version).take(versions_max).map(|entry| entry.seq).max()
             });
             let newest = entry.max(memtable.range_delete(key, Seq::MAX));
             if newest.is_some_and(|seq| seq > since) {

@@ -391,10 +391,10 @@ impl<F: VfsFile> TableBuilder<F> {
         let start = self.out.len();
         encode(&mut self.out);
         block::seal(&mut self.out, start, Codec::None, self.uid, self.written + start as u64);
-        self.here()
+        self.end_offset()
     }
 
-    fn here(&self) -> u64 {
+    fn end_offset(&self) -> u64 {
         self.written + self.out.len() as u64
     }
 
@@ -414,7 +414,7 @@ impl<F: VfsFile> TableBuilder<F> {
         if self.block_open {
             self.end_block()?;
         }
-        let blocks_end = self.here();
+        let blocks_end = self.end_offset();
         let mut filter_end = blocks_end;
         if !self.hashes.is_empty() {
             self.filter = Some(Filter::build(&self.hashes, self.options.bloom_bits_per_key));

@@ -124,14 +124,14 @@ mod tests {
     #[test]
     fn compression_backs_off_on_incompressible_blocks_and_resumes_after_them() {
         let mut backoff = Backoff::default();
-        let mut in_vain = 0;
+        let mut failed_tries = 0;
         for _ in 0..801 {
             backoff.try_next(|| {
-                in_vain += 1;
+                failed_tries += 1;
                 false
             });
         }
-        assert!((100..=110).contains(&in_vain), "{in_vain}");
+        assert!((100..=110).contains(&failed_tries), "{failed_tries}");
         assert!((0..100).filter(|_| !backoff.try_next(|| true)).count() <= 13);
     }
 

@@ -15,9 +15,9 @@ use crate::sync::{Arc, AtomicBool, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
 /// Poisons the value log when dropped by an error or a panic, which loses track of what is unsynced.
-struct Unfinished<'a>(&'a AtomicBool);
+struct PoisonOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Unfinished<'_> {
+impl Drop for PoisonOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
@@ -32,11 +32,11 @@ impl<V: Vfs> ValueLog<V> {
         self.check_alive()?;
         let _turn = self.sync_lock.lock();
         self.check_alive()?;
-        let unfinished = Unfinished(&self.dead);
+        let poison_guard = PoisonOnDrop(&self.dead);
         let logged = self.logged.load(Ordering::Acquire);
         self.sync_all()?;
         self.logged_durable.store(logged, Ordering::Release);
-        core::mem::forget(unfinished);
+        core::mem::forget(poison_guard);
         Ok(())
     }
 
@@ -64,7 +64,7 @@ impl<V: Vfs> ValueLog<V> {
         let _turn = self.sync_lock.lock();
         self.write_back_due.store(false, Ordering::Release);
         self.check_alive()?;
-        let unfinished = Unfinished(&self.dead);
+        let poison_guard = PoisonOnDrop(&self.dead);
         for bucket in &self.buckets {
             let open = bucket.lock().open_segments();
             for segment in open {
@@ -74,7 +74,7 @@ impl<V: Vfs> ValueLog<V> {
                     .at(IoOp::Write.name(), &segment.path)?;
             }
         }
-        core::mem::forget(unfinished);
+        core::mem::forget(poison_guard);
         Ok(())
     }
 
@@ -85,14 +85,14 @@ impl<V: Vfs> ValueLog<V> {
     pub(crate) fn sync_dirtiest(&self) -> Result<()> {
         let _turn = self.sync_lock.lock();
         self.check_alive()?;
-        let unfinished = Unfinished(&self.dead);
+        let poison_guard = PoisonOnDrop(&self.dead);
         let open = self.buckets.iter().flat_map(|bucket| bucket.lock().open_segments());
         let unsynced =
             |s: &Arc<Segment<V>>| s.written.load(Ordering::Acquire) - s.synced.load(Ordering::Acquire);
         if let Some(segment) = open.max_by_key(unsynced) {
             sync_segment(&segment)?;
         }
-        core::mem::forget(unfinished);
+        core::mem::forget(poison_guard);
         Ok(())
     }
 
@@ -126,7 +126,7 @@ impl<V: Vfs> ValueLog<V> {
                 state.open_segments()
             };
             dirty.iter().try_for_each(|segment| sync_segment(segment))?;
-            dirty.iter().try_for_each(|segment| settle(state, segment))?;
+            dirty.iter().try_for_each(|segment| record_final_len(state, segment))?;
         }
         // ORDER: sync data before directory entries. An entry without data is an empty segment.
         if self.fs.capabilities().directory_sync && !new_names.is_empty() {
@@ -154,7 +154,7 @@ fn sync_segment<V: Vfs>(segment: &Segment<V>) -> Result<()> {
 }
 
 /// Records the final length of a sealed segment whose appends are all synced. The caller holds one reference to it.
-fn settle<V: Vfs>(state: &Mutex<Bucket<V>>, segment: &Arc<Segment<V>>) -> Result<()> {
+fn record_final_len<V: Vfs>(state: &Mutex<Bucket<V>>, segment: &Arc<Segment<V>>) -> Result<()> {
     {
         let state = state.lock();
         let synced = segment.synced.load(Ordering::Acquire);

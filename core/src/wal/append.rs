@@ -207,22 +207,22 @@ impl<V: Vfs> Log<V> {
         check_log_index(log_index)?;
         let len = frame_len(payload.len()).map_or(u64::MAX, |n| n as u64);
         loop {
-            state.alive()?;
+            state.check_usable()?;
             let largest = tail.config.segment_bytes.max(state.active.segment.capacity) - HEADER_BYTES as u64;
             let too_large = |limit| Error::BatchTooLarge { bytes: payload.len() as u64, count: 1, limit };
             if len > largest {
                 return Err(too_large(largest));
             }
             let follows = following_index(&state);
-            let goes_on = log_index != 0 && follows == log_index;
-            if state.active.entries == 0 && !goes_on && !state.rotated.is_empty() {
+            let is_consecutive = log_index != 0 && follows == log_index;
+            if state.active.entries == 0 && !is_consecutive && !state.rotated.is_empty() {
                 drop(state);
                 tail.seal_rotated()?;
                 state = tail.state();
                 continue;
             }
             if follows != log_index || len > state.free_bytes() {
-                if state.active.entries != 0 && !goes_on {
+                if state.active.entries != 0 && !is_consecutive {
                     tail.rotate(&mut state, follows)?;
                     continue;
                 }
@@ -237,28 +237,34 @@ impl<V: Vfs> Log<V> {
                     return Err(too_large(state.free_bytes()));
                 }
             }
-            let position = self.store(&mut state, payload, log_index, goes_on)?;
+            let position = self.store(&mut state, payload, log_index, is_consecutive)?;
             return Ok((state, position));
         }
     }
 
     /// Stores a record at the end of the active segment, which has room for it.
     #[inline]
-    fn store(&self, state: &mut State<V>, payload: &[u8], log_index: u64, goes_on: bool) -> Result<Position> {
+    fn store(
+        &self,
+        state: &mut State<V>,
+        payload: &[u8],
+        log_index: u64,
+        is_consecutive: bool,
+    ) -> Result<Position> {
         state.frame.clear();
         encode_frame(payload, &mut state.frame);
         let position = state.store_frame()?;
-        self.note(log_index, goes_on, position);
+        self.note(log_index, is_consecutive, position);
         Ok(position)
     }
 
     /// Adds a record to the in-memory index. The caller holds the append lock.
     #[inline]
-    fn note(&self, log_index: u64, goes_on: bool, position: Position) {
+    fn note(&self, log_index: u64, is_consecutive: bool, position: Position) {
         if log_index == 0 || !self.options.log_index {
             return;
         }
-        if !goes_on {
+        if !is_consecutive {
             self.positions.delete_range(log_index, u64::MAX);
         }
         self.positions.set(log_index, position);

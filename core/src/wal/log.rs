@@ -175,7 +175,7 @@ impl<V: Vfs> Log<V> {
             self.seal()?;
             state = tail.state();
         }
-        state.alive()?;
+        state.check_usable()?;
         let follows = following_index(&state);
         tail.rotate(&mut state, follows)?;
         drop(state);

@@ -24,7 +24,7 @@ impl<V: Vfs> SegmentFile<V> {
     pub fn truncate_to(&self, log_index: u64) -> Result<()> {
         let _one_at_a_time = self.flush.lock();
         let mut state = self.state.lock();
-        state.alive()?;
+        state.check_usable()?;
         self.writable()?;
         let first = state.info.first_log_index;
         let entries = state.info.entries;

@@ -208,7 +208,7 @@ impl<V: Vfs> SegmentFile<V> {
         index: u64,
         written: usize,
     ) -> Result<Position> {
-        state.alive()?;
+        state.check_usable()?;
         self.writable()?;
         check_log_index(index)?;
         if state.sealed_in_memory {
@@ -273,7 +273,7 @@ impl<V: Vfs> SegmentFile<V> {
         let _one_at_a_time = self.flush.lock();
         let open = {
             let state = self.state.lock();
-            state.alive()?;
+            state.check_usable()?;
             state.open.clone()
         };
         let Some(open) = open else { return Ok(()) };
@@ -297,7 +297,7 @@ impl<V: Vfs> SegmentFile<V> {
         let _one_at_a_time = self.flush.lock();
         let open = {
             let mut state = self.state.lock();
-            state.alive()?;
+            state.check_usable()?;
             self.writable()?;
             // From here on writes are refused.
             state.open.take()
@@ -409,7 +409,7 @@ impl<V: Vfs> SegmentFile<V> {
 }
 
 impl<V: Vfs> State<V> {
-    pub(super) fn alive(&self) -> Result<()> {
+    pub(super) fn check_usable(&self) -> Result<()> {
         match &self.dead {
             Some(e) => Err(e.clone()),
             None if self.removed || self.delete_pending => Err(Error::Closed),

@@ -162,7 +162,7 @@ impl<V: Vfs> Tail<V> {
         let mut state = loop {
             self.flush_to_end(false)?;
             let state = self.state.lock();
-            state.alive()?;
+            state.check_usable()?;
             if state.rotated.is_empty() {
                 break state;
             }
@@ -171,8 +171,8 @@ impl<V: Vfs> Tail<V> {
         check(&self.fs, &self.config, &truncation)?;
         let mut next = self.next.lock();
         decide(&self.fs, &self.config.dir, &truncation).map_err(|failed| match failed {
-            Undecided::Unchanged(e) => e,
-            Undecided::Unknown(e) => {
+            MarkerFailure::Unchanged(e) => e,
+            MarkerFailure::Unknown(e) => {
                 state.kill(&e);
                 e
             }
@@ -194,7 +194,7 @@ impl<V: Vfs> Tail<V> {
 }
 
 /// The outcome of a failure in step b.
-enum Undecided {
+enum MarkerFailure {
     /// The temporary file was not made: the log is as it was.
     Unchanged(Error),
     /// The next open may find the truncation.
@@ -228,14 +228,14 @@ fn check<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -> Result<()>
 }
 
 /// Step b: persists the truncation intent.
-fn decide<V: Vfs>(fs: &V, dir: &str, truncation: &Truncation) -> core::result::Result<(), Undecided> {
+fn decide<V: Vfs>(fs: &V, dir: &str, truncation: &Truncation) -> core::result::Result<(), MarkerFailure> {
     if planted::is(Bug::CutNotDecided) {
         return Ok(());
     }
     let path = join(dir, TRUNCATION_FILE_NAME);
-    let temporary = write_temporary(fs, &path, &truncation.to_bytes()).map_err(Undecided::Unchanged)?;
+    let temporary = write_temporary(fs, &path, &truncation.to_bytes()).map_err(MarkerFailure::Unchanged)?;
     let named = fs.rename(&temporary, &path).at(IoOp::Rename.name(), &path);
-    named.and_then(|()| fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)).map_err(Undecided::Unknown)
+    named.and_then(|()| fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)).map_err(MarkerFailure::Unknown)
 }
 
 /// Reads the intent of an interrupted truncation, if any.

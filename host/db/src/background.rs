@@ -136,7 +136,7 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
     }
 
     fn work_job(self: &Arc<Self>, role: Role) -> (Role, Run) {
-        let mut next_look = now() + IDLE_POLL;
+        let mut next_idle_check = now() + IDLE_POLL;
         self.job(role, move |workers, retry| {
             let engine = &workers.engine;
             let work = if role == Role::Log {
@@ -148,10 +148,10 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
                 *retry = workers.run(work);
                 return None;
             }
-            if role == Role::Flush && next_look <= now() && !engine.has_flush_work() {
+            if role == Role::Flush && next_idle_check <= now() && !engine.has_flush_work() {
                 engine.look_when_idle();
                 workers.signals.pace.sample(&engine.backlog());
-                next_look = now() + IDLE_POLL;
+                next_idle_check = now() + IDLE_POLL;
             }
             Some(now() + IDLE_POLL)
         })
@@ -161,7 +161,7 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
     /// whenever the value log has grown substantially.
     fn gc_job(self: &Arc<Self>, interval: Option<Duration>) -> (Role, Run) {
         let mut next = interval.map(after);
-        let mut looked = now();
+        let mut polled_at = now();
         self.job(Role::Gc, move |workers, retry| {
             let engine = &*workers.engine;
             if let Some(work) = engine.next_collection() {
@@ -169,14 +169,14 @@ impl<V: Vfs, I: MemIndex> Workers<V, I> {
                 return None;
             }
             let now = now();
-            let is_urgent = || engine.is_short_of_space() && looked + IDLE_POLL <= now;
+            let is_urgent = || engine.is_short_of_space() && polled_at + IDLE_POLL <= now;
             if let Some(interval) = interval
                 && let Some(at) = next
                 && (at <= now || engine.is_collection_due() || is_urgent())
             {
-                looked = now;
+                polled_at = now;
                 // Check again as soon as this GC pass ends: more segments may qualify.
-                next = Some(match look_for_collections(engine) {
+                next = Some(match poll_gc(engine) {
                     GcTick::Started(_) => now,
                     GcTick::Running => now + GC_POLL,
                     GcTick::Nothing | GcTick::Skipped => after(interval),
@@ -289,7 +289,7 @@ pub(crate) fn run_step<V: Vfs, I: MemIndex>(
 }
 
 /// Starts a value-log GC pass if any segment qualifies. Errors are logged, and the next call retries.
-pub(crate) fn look_for_collections<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> GcTick {
+pub(crate) fn poll_gc<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> GcTick {
     engine.gc_tick().unwrap_or_else(|error| {
         if !matches!(error, Error::Closed | Error::ReadOnly(_)) {
             tracing::error!(%error, "value-log collection failed");

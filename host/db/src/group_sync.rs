@@ -48,9 +48,9 @@ struct State {
 }
 
 impl State {
-    /// Whether a WAL sync should start now. `there` is the number of waiting writers.
-    fn is_time(&self, there: usize) -> bool {
-        !self.is_syncing && (self.undelayed_syncs > 0 || there >= self.expected_writers)
+    /// Whether a WAL sync should start now. `writers` is the number of waiting writers.
+    fn is_sync_due(&self, writers: usize) -> bool {
+        !self.is_syncing && (self.undelayed_syncs > 0 || writers >= self.expected_writers)
     }
 
     /// The time at which the timekeeper stops waiting for more writers and runs the sync.
@@ -82,7 +82,7 @@ impl GroupSync {
             return;
         }
         let mut state = self.state.lock();
-        if state.is_time(state.waiting.len() + 1) {
+        if state.is_sync_due(state.waiting.len() + 1) {
             return self.lead(state, sync);
         }
         let own = Arc::new(Mailbox::default());
@@ -113,7 +113,7 @@ impl GroupSync {
                 state.timeouts = (state.timeouts + 1).min(TIMEOUTS_MAX);
                 state.undelayed_syncs = 1 << state.timeouts;
             }
-            if state.is_time(state.waiting.len()) {
+            if state.is_sync_due(state.waiting.len()) {
                 state.waiting.remove(at);
                 return self.lead(state, sync);
             }

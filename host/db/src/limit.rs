@@ -16,7 +16,7 @@ struct State {
 impl State {
     /// Extends the rate limiter's bandwidth reservation by the duration `cost`, and returns the instant at which it
     /// ends.
-    fn pay(&mut self, now: Instant, cost: Duration) -> Instant {
+    fn reserve(&mut self, now: Instant, cost: Duration) -> Instant {
         let from = self.paid_at.map_or(now, |at| at.max(now));
         let until = from.checked_add(cost).unwrap_or(from);
         self.paid_at = Some(until);
@@ -51,7 +51,7 @@ impl RateLimit {
         let cost = self.cost(bytes);
         let mut state = self.state.lock();
         state.waits += 1;
-        let until = state.pay(now(), cost);
+        let until = state.reserve(now(), cost);
         while !state.is_stopped && !self.stopped.wait_until(&mut state, until).timed_out() {}
     }
 
@@ -79,9 +79,9 @@ mod tests {
         assert_eq!(limit.cost(1 << 19), 500 * MS);
         let now = Instant::now();
         let mut state = State::default();
-        assert_eq!(state.pay(now, 10 * MS), now + 10 * MS);
-        assert_eq!(state.pay(now, 10 * MS), now + 20 * MS);
-        assert_eq!(state.pay(now + 100 * MS, 10 * MS), now + 110 * MS);
+        assert_eq!(state.reserve(now, 10 * MS), now + 10 * MS);
+        assert_eq!(state.reserve(now, 10 * MS), now + 20 * MS);
+        assert_eq!(state.reserve(now + 100 * MS, 10 * MS), now + 110 * MS);
     }
 
     #[test]

@@ -10,13 +10,13 @@ use crate::sync::{Condvar, Mutex, spin_loop, spins};
 pub(crate) struct Mailbox<T> {
     message: Mutex<Option<T>>,
     /// Set once any message has been sent, so that the receiver can spin without the lock.
-    is_there: AtomicBool,
+    has_message: AtomicBool,
     came: Condvar,
 }
 
 impl<T> Default for Mailbox<T> {
     fn default() -> Self {
-        Self { message: Mutex::new(None), is_there: AtomicBool::new(false), came: Condvar::new() }
+        Self { message: Mutex::new(None), has_message: AtomicBool::new(false), came: Condvar::new() }
     }
 }
 
@@ -24,14 +24,14 @@ impl<T> Mailbox<T> {
     /// Stores `message` and wakes the receiver.
     pub(crate) fn send(&self, message: T) {
         *self.message.lock() = Some(message);
-        self.is_there.store(true, Ordering::Release);
+        self.has_message.store(true, Ordering::Release);
         self.came.notify_one();
     }
 
     /// Spins for less time than a sleep and wake-up would take. Returns true if a message has been sent.
-    pub(crate) fn comes_soon(&self) -> bool {
+    pub(crate) fn spin_for_message(&self) -> bool {
         for _ in 0..spins(256) {
-            if self.is_there.load(Ordering::Acquire) {
+            if self.has_message.load(Ordering::Acquire) {
                 return true;
             }
             spin_loop();

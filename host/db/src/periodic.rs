@@ -9,7 +9,7 @@ use std::time::Duration;
 use nokv_core::engine::{Engine, GcTick};
 use nokv_core::{MemIndex, Result, Vfs};
 
-use super::background::{IDLE_POLL, look_for_collections};
+use super::background::{IDLE_POLL, poll_gc};
 use super::events::EventListener;
 use super::hot::HotRings;
 use super::options::Options;
@@ -84,7 +84,7 @@ impl PeriodicTasks {
             while watch(engine, self.listener.as_deref(), &mut warned)? {}
             due.warned = warned;
         }
-        if due.collections.is_due(now) && matches!(look_for_collections(engine), GcTick::Started(_)) {
+        if due.collections.is_due(now) && matches!(poll_gc(engine), GcTick::Started(_)) {
             // Check again as soon as this GC pass ends: more segments may qualify.
             due.collections.next = now;
             is_more = true;

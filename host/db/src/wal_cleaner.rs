@@ -58,7 +58,7 @@ impl CleanerGuard {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name("nokv-wal-clean".into()).spawn(move || {
                 // On exit, including a panic in `can_delete`, this guard wakes the callers blocked in `run_now`.
-                let ending = Ending(shared);
+                let ending = NotifyOnExit(shared);
                 while let Some(asked) = ending.0.next_step(interval) {
                     let done = log.clean_step(clock.unix_ms(), &can_delete);
                     if let Err(e) = &done {
@@ -109,9 +109,9 @@ impl Shared {
     }
 }
 
-struct Ending(Arc<Shared>);
+struct NotifyOnExit(Arc<Shared>);
 
-impl Drop for Ending {
+impl Drop for NotifyOnExit {
     fn drop(&mut self) {
         self.0.state.lock().ended = true;
         self.0.changed.notify_all();

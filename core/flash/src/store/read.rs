@@ -87,10 +87,10 @@ impl<D: Device> Tree<D> {
                 other => other?,
             };
             let mut reader = Reader::new(&body);
-            let mut goes_on = is_intact || replay(Err(damaged), is_base)?;
+            let mut wants_more = is_intact || replay(Err(damaged), is_base)?;
             key.clear();
             // The first frame has the bounds.
-            while is_intact && at > 0 && !reader.is_empty() && (goes_on || !is_base) {
+            while is_intact && at > 0 && !reader.is_empty() && (wants_more || !is_base) {
                 let (shared, (rest, value)) =
                     parse(&mut reader).filter(|op| op.0 <= key.len()).ok_or(damaged)?;
                 if shared + rest.len() > self.buffers.key_bytes {
@@ -98,9 +98,9 @@ impl<D: Device> Tree<D> {
                 }
                 key.truncate(shared);
                 key.extend_from_slice(rest);
-                goes_on = replay(Ok((&key, value)), is_base)?;
+                wants_more = replay(Ok((&key, value)), is_base)?;
             }
-            if is_base && !goes_on {
+            if is_base && !wants_more {
                 len = base_bytes - at;
             }
             at = if at + len < base_bytes { at + len } else { flash.layout.marked(at + len) };

@@ -19,7 +19,7 @@ const SMALL_BLOCK_BYTES_MAX: usize = 8192;
 impl<D: Device> Tree<D> {
     /// One step of what is due. False if nothing is.
     pub(super) fn maintain(&mut self) -> Outcome<bool> {
-        Ok(self.make_room()? || self.heal()? || self.join_sparse()? || self.move_cold()?)
+        Ok(self.make_room()? || self.move_weak_block()? || self.join_sparse()? || self.move_cold()?)
     }
 
     /// After a write that was more than an append.
@@ -28,7 +28,9 @@ impl<D: Device> Tree<D> {
         let taken_max = if self.flash.geometry.block_bytes <= SMALL_BLOCK_BYTES_MAX { 2 } else { 1 };
         if (1..=taken_max).contains(&self.taken) {
             let may_join = has_split || taken_max == 1;
-            _ = self.heal()? || (may_join && self.join_sparse()?) || (!has_split && self.move_cold()?);
+            _ = self.move_weak_block()?
+                || (may_join && self.join_sparse()?)
+                || (!has_split && self.move_cold()?);
         }
         // Otherwise many leaves of a later batch could be full at once.
         let taken_max = taken_max + (ops / 16).min(3);
@@ -114,7 +116,7 @@ impl<D: Device> Tree<D> {
         }
     }
 
-    fn heal(&mut self) -> Outcome<bool> {
+    fn move_weak_block(&mut self) -> Outcome<bool> {
         let Some(head) = self.flash.device.with(|_, pool| pool.weak) else { return Ok(false) };
         self.move_first(Prefer::LeastWorn, &|_, segment| segment.head == head)
     }

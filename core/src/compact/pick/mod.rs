@@ -7,7 +7,7 @@
 //! data of key range R from level set `from` to a deeper level set `to`. It keeps the invariant if no source between the two, and
 //! none at `to`, is left with data of R older than what moves:
 //! - *Within the source set* (level 0 or an ingest set): an input pulls in every overlapping table that may hold a
-//!   lower seq, i.e. whose `seq_min` is below the input's `seq_max` ([`close`]).
+//!   lower seq, i.e. whose `seq_min` is below the input's `seq_max` ([`add_older_overlaps`]).
 //! - *Between*: a target below another level is taken only if the levels between hold nothing of R
 //!   ([`Picker::level0_target`]); from level n it is level n + 1, and between them stands ingest n + 1, whose
 //!   overlapping tables come along, closed as above.
@@ -115,7 +115,7 @@ fn key_span<'a>(tables: &[&'a TableMeta]) -> Option<(KeyRef<'a>, KeyRef<'a>)> {
 }
 
 /// Adds to `taken` every table of `set` that overlaps one of them and may hold a lower seq, until there is none.
-fn close<'a>(set: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
+fn add_older_overlaps<'a>(set: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
     let mut at = 0;
     while let Some(table) = taken.get(at).copied() {
         for other in set {
@@ -292,7 +292,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             if !wanted(meta) {
                 return None;
             }
-            let taken = self.take(&set, seed)?;
+            let taken = self.expand_seed(&set, seed)?;
             let (smallest, largest) = key_span(&taken)?;
             let level = if from.level == 0 { self.level0_target(smallest, largest) } else { from.level };
             self.merge_into(from, taken, level, reason)
@@ -301,9 +301,9 @@ impl<'a, T: TableInfo> Picker<'a, T> {
 
     /// Expands `seed` with the older tables it requires, then with newer overlapping ones up to `input_bytes`.
     /// `set` is ordered newest first. `None` if a required table is busy.
-    fn take(&self, set: &[&'a TableMeta], seed: usize) -> Option<Vec<&'a TableMeta>> {
+    fn expand_seed(&self, set: &[&'a TableMeta], seed: usize) -> Option<Vec<&'a TableMeta>> {
         let mut taken = Vec::from([*set.get(seed)?]);
-        close(set, &mut taken);
+        add_older_overlaps(set, &mut taken);
         if taken.iter().any(|meta| self.busy.holds(meta.id)) {
             return None;
         }
@@ -319,7 +319,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             }
             let mut more = taken.clone();
             more.push(meta);
-            close(set, &mut more);
+            add_older_overlaps(set, &mut more);
             if !more.iter().any(|t| self.busy.holds(t.id)) {
                 taken = more;
             }
@@ -356,7 +356,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             let set = self.set(ingest_set);
             let (smallest, largest) = key_span(&all)?;
             let mut along: Vec<_> = set.iter().copied().filter(|m| overlap(m, smallest, largest)).collect();
-            close(&set, &mut along);
+            add_older_overlaps(&set, &mut along);
             inputs.extend(along.iter().map(|meta| (ingest_set, *meta)));
             all.extend(along);
         }
@@ -387,7 +387,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let set = self.set(from);
         let seed = set.iter().rposition(|meta| !self.busy.holds(meta.id))?;
         let mut taken = Vec::from([*set.get(seed)?]);
-        close(&set, &mut taken);
+        add_older_overlaps(&set, &mut taken);
         let to = self.ingest_target(from, &taken)?;
         // More of them, the oldest first, as long as they go to the same level set.
         for meta in set.iter().take(seed).rev() {
@@ -399,7 +399,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             }
             let mut more = taken.clone();
             more.push(meta);
-            close(&set, &mut more);
+            add_older_overlaps(&set, &mut more);
             if more.len() > self.opts.ingest_batch || self.ingest_target(from, &more) != Some(to) {
                 break;
             }

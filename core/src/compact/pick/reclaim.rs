@@ -106,7 +106,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         }
         let entries = meta.props.entries().saturating_add(meta.props.range_deletes);
         let reason = if has_deletes { Reason::Dead } else { Reason::Expired };
-        (u128::from(steps) >= self.with_those_below(entries, source.level + 1, meta)).then_some(reason)
+        (u128::from(steps) >= self.scaled_by_overlap(entries, source.level + 1, meta)).then_some(reason)
     }
 
     /// Takes a table down once scans have spent as much on seeks in it as its compaction would cost. A range that is
@@ -124,11 +124,11 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             (level, false) => (Reason::LevelFull, level + 1),
         };
         let spent = u128::from(seeks) * u128::from(SEEK_BYTES);
-        (spent >= self.with_those_below(meta.file_bytes, below, meta)).then_some(reason)
+        (spent >= self.scaled_by_overlap(meta.file_bytes, below, meta)).then_some(reason)
     }
 
     /// Scales an `amount` of a table up to a merge with the first level from `level` on that overlaps it.
-    fn with_those_below(&self, amount: u64, level: u8, meta: &TableMeta) -> u128 {
+    fn scaled_by_overlap(&self, amount: u64, level: u8, meta: &TableMeta) -> u128 {
         let below = (level..=LAST).map(|n| self.overlap_per_mille(n, meta)).find(|overlap| *overlap > 0);
         u128::from(amount) * u128::from(below.unwrap_or(0).saturating_add(1000)) / 1000
     }

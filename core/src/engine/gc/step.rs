@@ -130,7 +130,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .filter(|v| state.vlog_segments.contains_key(&v.id))
             .map(|v| Edit::VlogRemove { bucket: v.id.0, segment: v.id.1 })
             .collect();
-        // ORDER: the edit is synced before the files are retired. An open fails if a listed segment is missing.
+        // ORDER: sync the edit before retiring the files. An open fails if a listed segment is missing.
         if !edits.is_empty() {
             self.record(&mut install, &edits, true)?;
         }

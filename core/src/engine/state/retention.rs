@@ -8,10 +8,10 @@ use crate::wal::BatchLog;
 const BACKUP_PER_FREE_BYTE: u64 = 4;
 
 #[derive(Default)]
-pub(crate) struct Retention(Mutex<Wishes>);
+pub(crate) struct Retention(Mutex<RetentionLimits>);
 
 #[derive(Default, Clone, Copy)]
-struct Wishes {
+struct RetentionLimits {
     stated_bytes: Option<u64>,
     backup_bytes: u64,
     /// A review of the space releases the log before a write is refused.
@@ -31,9 +31,9 @@ impl Retention {
 
     /// Returns whether a size was stated.
     pub(crate) fn note_follower(&self, default_bytes: u64) -> bool {
-        let mut wishes = self.0.lock();
-        wishes.default_bytes = Some(default_bytes);
-        wishes.stated_bytes.is_some()
+        let mut limits = self.0.lock();
+        limits.default_bytes = Some(default_bytes);
+        limits.stated_bytes.is_some()
     }
 
     pub(crate) fn keep_for_backup(&self, bytes: u64) {
@@ -45,26 +45,26 @@ impl Retention {
     }
 
     pub(crate) fn note_free_bytes(&self, bytes: u64, is_reviewed: bool) {
-        let mut wishes = self.0.lock();
-        wishes.free_bytes = bytes;
-        wishes.is_reviewed = is_reviewed;
+        let mut limits = self.0.lock();
+        limits.free_bytes = bytes;
+        limits.is_reviewed = is_reviewed;
     }
 
     pub(crate) fn release_before(&self, first_segment: u32) {
-        let mut wishes = self.0.lock();
-        wishes.released_before = wishes.released_before.max(first_segment);
+        let mut limits = self.0.lock();
+        limits.released_before = limits.released_before.max(first_segment);
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        let wishes = self.0.lock();
+        let limits = self.0.lock();
         let backup_bytes_max =
-            wishes.free_bytes.saturating_mul(if wishes.is_reviewed { BACKUP_PER_FREE_BYTE } else { 1 });
-        wishes
+            limits.free_bytes.saturating_mul(if limits.is_reviewed { BACKUP_PER_FREE_BYTE } else { 1 });
+        limits
             .stated_bytes
-            .or(wishes.default_bytes)
+            .or(limits.default_bytes)
             .unwrap_or(0)
-            .min(wishes.free_bytes)
-            .max(wishes.backup_bytes.min(backup_bytes_max))
+            .min(limits.free_bytes)
+            .max(limits.backup_bytes.min(backup_bytes_max))
     }
 
     /// The first segment that is retained, if any.

@@ -146,7 +146,7 @@ impl StageValues {
 }
 
 impl Stage {
-    pub(crate) fn ran(&self, ns: u64) {
+    pub(crate) fn record(&self, ns: u64) {
         self.runs.fetch_add(1, Ordering::Relaxed);
         self.sum_ns.fetch_add(ns, Ordering::Relaxed);
         self.last_ns.store(ns, Ordering::Relaxed);
@@ -296,11 +296,11 @@ impl Counters {
     }
 
     pub(crate) fn flushed(&self, bytes: u64, times: FlushTimes) {
-        self.flush.wait.ran(times.wait);
-        self.flush.value_sync.ran(times.value_sync);
-        self.flush.build.ran(times.build);
-        self.flush.install.ran(times.install);
-        self.flush.release.ran(times.release);
+        self.flush.wait.record(times.wait);
+        self.flush.value_sync.record(times.value_sync);
+        self.flush.build.record(times.build);
+        self.flush.install.record(times.install);
+        self.flush.release.record(times.release);
         self.flush_whole.record(times.value_sync + times.build + times.install + times.release);
         self.shared.flushes.add(1);
         self.shared.flushed_bytes.add(bytes);
@@ -308,7 +308,7 @@ impl Counters {
 
     pub(crate) fn compacted(&self, ns: u64) {
         self.shared.compactions.add(1);
-        self.compaction.ran(ns);
+        self.compaction.record(ns);
     }
 
     pub(crate) fn merged(&self, read: u64, written: u64, entries_in: u64, entries_out: u64) {
@@ -445,7 +445,7 @@ mod tests {
     fn a_stage_keeps_sum_last_and_maximum() {
         let stage = Stage::default();
         assert_eq!(stage.values().mean_ns(), 0);
-        [5, 9, 1].into_iter().for_each(|ns| stage.ran(ns));
+        [5, 9, 1].into_iter().for_each(|ns| stage.record(ns));
         assert_eq!(stage.values(), StageValues { runs: 3, sum_ns: 15, last_ns: 1, max_ns: 9 });
         assert_eq!(stage.values().mean_ns(), 5);
     }

@@ -25,7 +25,7 @@ impl<F: VfsFile> Source<F> {
     }
 
     /// Opens further tables until the cursor is on a key.
-    fn settle<V: Vfs<File = F>>(&mut self, files: &Files<V>, start: &[u8]) -> Result<()> {
+    fn open_until_valid<V: Vfs<File = F>>(&mut self, files: &Files<V>, start: &[u8]) -> Result<()> {
         while self.current().is_none() {
             self.cursor = None;
             let Some(id) = self.rest.pop() else { break };
@@ -55,7 +55,7 @@ impl<'a, V: Vfs> Merge<'a, V> {
     /// Adds disjoint, sorted tables as the oldest source.
     pub fn push(&mut self, tables: &[Table], start: &[u8]) -> Result<()> {
         let mut source = Source { cursor: None, rest: tables.iter().rev().map(|table| table.id).collect() };
-        source.settle(self.files, start)?;
+        source.open_until_valid(self.files, start)?;
         self.sources.push(source);
         Ok(())
     }
@@ -91,7 +91,7 @@ impl<'a, V: Vfs> Merge<'a, V> {
                 && cursor.current().is_some_and(|(other, _)| other == key)
             {
                 cursor.advance()?;
-                source.settle(self.files, &[])?;
+                source.open_until_valid(self.files, &[])?;
             }
         }
         self.key = key;

@@ -207,7 +207,7 @@ impl<V: Vfs> BatchLog<V> {
         sections: &[Section<'_>],
     ) -> Result<Appended> {
         let body_len = body_len(sections);
-        state.alive()?;
+        state.check_usable()?;
         let durable = self.tail.durable();
         let whole = frame_of(body_len);
         let fits = |free_bytes: u64| whole.is_some_and(|len| len <= free_bytes);

@@ -141,7 +141,11 @@ impl Walk {
     }
 
     /// Decodes the envelope and checks its database id and position, regardless of the chain.
-    fn own(&self, payload: &[u8], at: Position) -> core::result::Result<Envelope, &'static str> {
+    fn decode_own_envelope(
+        &self,
+        payload: &[u8],
+        at: Position,
+    ) -> core::result::Result<Envelope, &'static str> {
         let (envelope, _) = Envelope::decode(payload).map_err(|m| m.what)?;
         if envelope.db_id != self.db_id {
             return Err("a record of this database");
@@ -161,7 +165,7 @@ impl Walk {
         entries: u64,
         visit: Visit<'_>,
     ) -> Result<core::result::Result<(), &'static str>> {
-        let envelope = match self.own(payload, at) {
+        let envelope = match self.decode_own_envelope(payload, at) {
             Ok(envelope) => envelope,
             Err(what) => return Ok(Err(what)),
         };
@@ -174,8 +178,8 @@ impl Walk {
         };
         let chunk = payload.get(nokv_formats::envelope::ENVELOPE_BYTES..).unwrap_or_default();
         // The floor may start inside a batch that is not needed any more.
-        let is_rest = self.partial.is_none() && envelope.part != 0;
-        if is_rest && self.good_next.is_some() {
+        let lacks_first_part = self.partial.is_none() && envelope.part != 0;
+        if lacks_first_part && self.good_next.is_some() {
             return Ok(Err("the first part of a batch"));
         }
         if let Some(partial) = &self.partial
@@ -186,7 +190,7 @@ impl Walk {
         self.expected = Some(next);
         self.mark = self.mark.max(envelope.durable);
         self.behind += 1;
-        if is_rest {
+        if lacks_first_part {
             if envelope.last_part {
                 self.complete(end, entries, next);
             }
@@ -277,7 +281,7 @@ impl Walk {
             behind_from = location.end;
             let at = Position { segment: number, offset: location.at };
             let Some(payload) = frames.payload(&location)? else { continue };
-            let Ok(envelope) = self.own(payload, at) else {
+            let Ok(envelope) = self.decode_own_envelope(payload, at) else {
                 is_recycled |= is_old_record(payload, at);
                 continue;
             };
@@ -580,7 +584,7 @@ impl<V: Vfs> BatchLog<V> {
         }
         let record_no = walk.good_next.or(walk.expected).unwrap_or(1);
         let mut settled: VecDeque<SegmentInfo> = stale.iter().map(stale_info).collect();
-        let active = settle(fs, &tail_config, segments, record_no, walk.mark, &mut settled)?;
+        let active = truncate_and_seal(fs, &tail_config, segments, record_no, walk.mark, &mut settled)?;
         let tail = Tail::new(fs.clone(), tail_config, active, settled);
         {
             let mut state = tail.state();
@@ -594,7 +598,7 @@ impl<V: Vfs> BatchLog<V> {
 
 /// Durably zeroes the space after the kept records, newest segment first, then seals segments oldest first. Returns
 /// the active segment.
-fn settle<V: Vfs>(
+fn truncate_and_seal<V: Vfs>(
     fs: &V,
     config: &Config,
     segments: Vec<Surveyed>,

@@ -221,10 +221,11 @@ fn check_sequence(last: u64, records: &[Record<'_>]) -> Result<u64> {
 fn check_ids<V: Vfs>(log: &Log<V>) -> Result<u64> {
     let mut last = 0u64;
     for s in log.segments().iter().filter(|s| s.entries > 0) {
-        let goes_on = s.first_log_index != 0 && (last == 0 || s.first_log_index == last.saturating_add(1));
+        let is_consecutive =
+            s.first_log_index != 0 && (last == 0 || s.first_log_index == last.saturating_add(1));
         let new_last = s.first_log_index.checked_add(s.entries - 1);
         match new_last {
-            Some(new_last) if goes_on => last = new_last,
+            Some(new_last) if is_consecutive => last = new_last,
             _ => {
                 let path = join(&log.dir, &segment_file_name(s.number, &log.ext));
                 let what = format!(

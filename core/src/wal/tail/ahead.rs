@@ -58,7 +58,7 @@ impl<V: Vfs> Tail<V> {
 
     /// Deletes all unused files and continues in a small segment, as after a start.
     pub fn restart(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
-        state.alive()?;
+        state.check_usable()?;
         self.drop_spares()?;
         self.drop_next(state, 0);
         if state.active.segment.capacity <= self.config.first_segment_bytes {
@@ -70,7 +70,7 @@ impl<V: Vfs> Tail<V> {
     /// Like [`Tail::restart`], but always leaves the active segment, and no file up to it is ever recycled. The caller
     /// excludes removals.
     pub fn continue_in_new_file(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
-        state.alive()?;
+        state.check_usable()?;
         self.drop_spares()?;
         // ORDER: without spares, whatever is preallocated from now on is new.
         let mut next = self.next.lock();
@@ -147,7 +147,7 @@ impl<V: Vfs> Tail<V> {
 
     /// Preallocates the next segment, off the append path. Returns false if it already exists.
     pub fn prepare_next(&self) -> Result<bool> {
-        self.state.lock().alive()?;
+        self.state.lock().check_usable()?;
         self.prepare_after(None)
     }
 
@@ -155,7 +155,7 @@ impl<V: Vfs> Tail<V> {
     /// [`Tail::wants_next`] was true.
     pub fn prepare_next_if_wanted(&self) -> Result<bool> {
         let state = self.state.lock();
-        state.alive()?;
+        state.check_usable()?;
         let half_full = is_half_full(&state).then_some(state.active.segment.number);
         drop(state);
         if half_full.is_none() { Ok(false) } else { self.prepare_after(half_full) }

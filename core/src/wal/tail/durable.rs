@@ -46,7 +46,7 @@ impl<V: Vfs> Tail<V> {
     pub fn sync_after(&self, before: impl FnOnce() -> Result<()>) -> Result<Position> {
         let wanted = {
             let state = self.state.lock();
-            state.alive()?;
+            state.check_usable()?;
             state.end()
         };
         let durable = self.durable();
@@ -76,7 +76,7 @@ impl<V: Vfs> Tail<V> {
         let _one_at_a_time = self.flush.lock();
         let nothing_to_do = {
             let state = self.state.lock();
-            state.alive()?;
+            state.check_usable()?;
             state.rotated.is_empty()
         };
         if nothing_to_do { Ok(()) } else { self.flush_to_end(false).map(|_| ()) }
@@ -87,7 +87,7 @@ impl<V: Vfs> Tail<V> {
         let _one_at_a_time = self.flush.lock();
         {
             let mut state = self.state.lock();
-            state.alive()?;
+            state.check_usable()?;
             state.closed = true;
         }
         let (end, active) = self.flush_to_end(true)?;
@@ -110,7 +110,7 @@ impl<V: Vfs> Tail<V> {
     fn snapshot(&self, closing: bool) -> Result<Snapshot<V>> {
         let mut state = self.state.lock();
         if !closing || state.dead.is_some() {
-            state.alive()?;
+            state.check_usable()?;
         }
         if !closing {
             state.active.segment.write_ahead(state.active.end).inspect_err(|e| state.kill(e))?;

@@ -148,7 +148,7 @@ impl<V: Vfs> State<V> {
         self.active.segment.capacity.saturating_sub(self.active.end)
     }
 
-    pub fn alive(&self) -> Result<()> {
+    pub fn check_usable(&self) -> Result<()> {
         match &self.dead {
             Some(e) => Err(e.clone()),
             None if self.closed => Err(Error::Closed),
@@ -162,7 +162,7 @@ impl<V: Vfs> State<V> {
     }
 
     pub fn is_closed(&self) -> bool {
-        self.alive().is_err()
+        self.check_usable().is_err()
     }
 
     /// One segment, without looking at the others.

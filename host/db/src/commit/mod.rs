@@ -4,7 +4,7 @@
 //! A writer that finds no leader becomes the leader. Otherwise it queues its batch and sleeps until it receives the
 //! result or is promoted to leader. A logged batch has a *ticket*: its sequence numbers and its memtable.
 //!
-//! 1. `led` is true while there is a leader, including during the handover to the next one.
+//! 1. `has_leader` is true while there is a leader, including during the handover to the next one.
 //! 2. The leader delivers every follower's ticket or error before it waits for anything. The engine cannot drain until
 //!    each ticketed batch has been inserted by its own writer.
 //! 3. A follower that the engine rejects as busy returns to the head of the queue.
@@ -73,7 +73,7 @@ impl<I> Request<I> {
     /// Waits for the leader's reply and records the time spent asleep. Returns `None` if `until` passes first.
     fn wait(&self, until: Option<Instant>, clock: &dyn Clock, counters: &WriteCounters) -> Option<Reply<I>> {
         // Spin first: the leader usually logs a group in under a microsecond, which is faster than sleeping.
-        if self.mailbox.comes_soon() {
+        if self.mailbox.spin_for_message() {
             return self.mailbox.wait(until);
         }
         let asleep = clock.monotonic_ns();
@@ -98,7 +98,7 @@ impl<I> Drop for Followers<I> {
 const PANICKED: &str = "a panic interrupted an operation";
 
 struct State<I> {
-    led: bool,
+    has_leader: bool,
     is_abandoned: bool,
     /// The leader is waiting for followers (`write_batch_wait`).
     is_awaiting: bool,
@@ -175,7 +175,7 @@ pub(crate) struct CommitQueue<I> {
 impl<I: MemIndex> CommitQueue<I> {
     pub(crate) fn new(options: QueueOptions, clock: Arc<dyn Clock>) -> Self {
         let state = State {
-            led: false,
+            has_leader: false,
             is_abandoned: false,
             is_awaiting: false,
             is_stalled: false,
@@ -258,10 +258,10 @@ impl<I: MemIndex> CommitQueue<I> {
         let (prepared, _separated) = self.prepare(target, batch, options.deadline, params)?;
         let followers = {
             let mut state = self.state.lock();
-            if state.led {
+            if state.has_leader {
                 None
             } else {
-                state.led = true;
+                state.has_leader = true;
                 Some(self.take_followers(&mut state, &prepared, params.scale))
             }
         };
@@ -374,8 +374,8 @@ impl<I: MemIndex> CommitQueue<I> {
                 return Err(Error::ReadOnly(PANICKED.into()));
             }
             // Without a leader, nobody would take the request from the queue.
-            if !state.led {
-                state.led = true;
+            if !state.has_leader {
+                state.has_leader = true;
                 return Ok(None);
             }
             // The leader waits for background work, and so would this request (invariant 7).
@@ -409,7 +409,7 @@ impl<I: MemIndex> CommitQueue<I> {
 
     /// Dequeues as many requests as fit into one WAL record together with the leader's batch `own`.
     fn take_followers(&self, state: &mut State<I>, own: &WriteBatch, scale: u32) -> Followers<I> {
-        debug_assert!(state.led, "only the leader takes followers (invariant 1)");
+        debug_assert!(state.has_leader, "only the leader takes followers (invariant 1)");
         let mut followers = Vec::new();
         let mut scale = scale;
         let mut bytes = own.bytes();
@@ -597,7 +597,7 @@ impl<I: MemIndex> CommitQueue<I> {
     /// Promotes the first queued writer to leader.
     fn hand_over_leadership(&self, counts: &LeaderCounts) {
         let mut state = self.state.lock();
-        debug_assert!(state.led, "only the leader hands over (invariant 1)");
+        debug_assert!(state.has_leader, "only the leader hands over (invariant 1)");
         state.counts.add(counts);
         state.is_stalled = false;
         if state.is_abandoned {
@@ -605,12 +605,12 @@ impl<I: MemIndex> CommitQueue<I> {
             return self.abandon();
         }
         match state.waiting.pop_front() {
-            // `led` stays set, so that a new writer cannot overtake the queue (invariant 1).
+            // `has_leader` stays set, so that a new writer cannot overtake the queue (invariant 1).
             Some(next) => {
                 drop(state);
                 next.mailbox.send(Reply::Lead);
             }
-            None => state.led = false,
+            None => state.has_leader = false,
         }
     }
 }

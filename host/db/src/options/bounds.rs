@@ -74,7 +74,7 @@ impl Options {
         self.check_watchdog()?;
         // The engine has its own checks. Translate its option names in their messages.
         self.to_engine((), 1).validate().map_err(|error| match error {
-            Error::InvalidArgument(text) => Error::InvalidArgument(our_names(&text)),
+            Error::InvalidArgument(text) => Error::InvalidArgument(with_public_names(&text)),
             other => other,
         })
     }
@@ -194,7 +194,7 @@ const ENGINE_NAMES: [(&str, &str); 8] = [
 ];
 
 /// Replaces the engine's option names in a message with the public names.
-fn our_names(text: &str) -> String {
+fn with_public_names(text: &str) -> String {
     let word = |word: &str| {
         let known = OPTION_FIELDS.iter().any(|field| field.name == word);
         let ours = ENGINE_NAMES.iter().find(|(theirs, _)| !known && *theirs == word);
@@ -223,7 +223,7 @@ mod tests {
     fn engine_errors_use_the_public_option_names() {
         let text = "memtable_bytes must be at least 64 KiB, not level0_slowdown_tables; table_bytes";
         let ours = "mem_table_bytes must be at least 64 KiB, not num_level_zero_tables; table_bytes";
-        assert_eq!(our_names(text), ours);
+        assert_eq!(with_public_names(text), ours);
         assert!(ENGINE_NAMES.iter().all(|(_, ours)| OPTION_FIELDS.iter().any(|field| field.name == *ours)));
     }
 }

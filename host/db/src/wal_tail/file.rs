@@ -45,7 +45,7 @@ struct Open<F> {
 }
 
 /// The result of reading a frame from a file that may be written concurrently.
-enum Look {
+enum FrameRead {
     Record(Range<usize>),
     /// No record starts at this offset: the file holds zeros or ends here.
     End,
@@ -104,9 +104,9 @@ impl<V: Vfs> FileTail<V> {
         }
         while self.at.offset <= after.offset {
             let at = self.at;
-            match self.look()? {
-                Look::Record(payload) => self.step_over(payload.len()),
-                Look::End | Look::Other(_) => return Err(none()),
+            match self.read_frame()? {
+                FrameRead::Record(payload) => self.step_over(payload.len()),
+                FrameRead::End | FrameRead::Other(_) => return Err(none()),
             }
             if self.at.offset > after.offset && at.offset != after.offset {
                 return Err(none());
@@ -125,14 +125,14 @@ impl<V: Vfs> FileTail<V> {
             if !self.open_segment()? {
                 return Ok(None);
             }
-            if let Look::Record(payload) = self.look()? {
+            if let FrameRead::Record(payload) = self.read_frame()? {
                 break self.take(payload)?;
             }
             let Progress::Done { sealed_end } = self.progress()? else { return Ok(None) };
             // Read again: everything written before the segment was finished is now visible.
-            match self.look()? {
-                Look::Record(payload) => break self.take(payload)?,
-                Look::Other(what) if sealed_end.is_none_or(|end| self.at.offset < end) => {
+            match self.read_frame()? {
+                FrameRead::Record(payload) => break self.take(payload)?,
+                FrameRead::Other(what) if sealed_end.is_none_or(|end| self.at.offset < end) => {
                     return Err(self.corrupt(&format!("expected {what}")));
                 }
                 _ if sealed_end.is_some_and(|end| self.at.offset < end) => {
@@ -225,9 +225,9 @@ impl<V: Vfs> FileTail<V> {
     }
 
     /// Reads the frame at `at`, leaving a record's payload in the buffer.
-    fn look(&mut self) -> Result<Look> {
-        let Some(open) = &self.open else { return Ok(Look::End) };
-        look_at(&open.file, &open.path, self.at.offset, &mut self.buf)
+    fn read_frame(&mut self) -> Result<FrameRead> {
+        let Some(open) = &self.open else { return Ok(FrameRead::End) };
+        read_frame_at(&open.file, &open.path, self.at.offset, &mut self.buf)
     }
 
     fn progress(&mut self) -> Result<Progress> {
@@ -246,15 +246,15 @@ impl<V: Vfs> FileTail<V> {
             }
             Err(e) => return Err(Error::io("open", path, e)),
         };
-        Ok(match look_at(&file, &path, HEADER_BYTES as u64, &mut self.buf)? {
-            Look::Record(_) => Progress::Done { sealed_end: None },
-            Look::End | Look::Other(_) => Progress::Growing,
+        Ok(match read_frame_at(&file, &path, HEADER_BYTES as u64, &mut self.buf)? {
+            FrameRead::Record(_) => Progress::Done { sealed_end: None },
+            FrameRead::End | FrameRead::Other(_) => Progress::Growing,
         })
     }
 }
 
 /// Reads the frame at `offset`. A corrupt length field cannot cause an allocation larger than the file.
-fn look_at<F: VfsFile>(file: &F, path: &str, offset: u64, buf: &mut Vec<u8>) -> Result<Look> {
+fn read_frame_at<F: VfsFile>(file: &F, path: &str, offset: u64, buf: &mut Vec<u8>) -> Result<FrameRead> {
     const FIRST_READ_BYTES: usize = 4096;
     let mut want = FIRST_READ_BYTES;
     loop {
@@ -271,9 +271,11 @@ fn look_at<F: VfsFile>(file: &F, path: &str, offset: u64, buf: &mut Vec<u8>) -> 
             continue;
         }
         return Ok(match frame_at(buf, 0) {
-            Found::Record(frame) => Look::Record(FRAME_HEAD_BYTES..FRAME_HEAD_BYTES + frame.payload.len()),
-            Found::End => Look::End,
-            Found::Damage(m) => Look::Other(m.what),
+            Found::Record(frame) => {
+                FrameRead::Record(FRAME_HEAD_BYTES..FRAME_HEAD_BYTES + frame.payload.len())
+            }
+            Found::End => FrameRead::End,
+            Found::Damage(m) => FrameRead::Other(m.what),
         });
     }
 }
