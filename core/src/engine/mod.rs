@@ -36,71 +36,40 @@ use crate::vlog::ValueLog;
 use crate::wal::BatchLog;
 use crate::write::publish::Publisher;
 
-mod appends;
 mod background;
-mod backlog;
 #[doc(hidden)]
 pub mod backup_notes;
-mod changes;
 mod check;
 mod checkpoint;
 mod close;
 mod compaction;
-#[cfg(feature = "std")]
-mod compressed_ahead;
-mod deletion;
-mod early_flush;
 mod erase;
 mod families;
-mod family_options;
 mod flush;
-mod flush_values;
-mod full_compaction;
 mod gc;
-mod ingest;
-mod links;
-mod log_trim;
-mod maintenance;
-mod markers;
 mod open;
 mod options;
-mod outputs;
-mod pinned;
-mod populate;
 mod problems;
-mod raft;
-mod range_check;
-mod read_mode;
 mod reads;
 mod reclaim;
 mod regions;
 mod repair;
-mod replay;
-mod sample;
-mod separate;
-mod sizes;
-mod snapshots;
 mod space;
 mod state;
 mod stats;
-mod stats_compaction;
-mod table_commit;
 mod tree;
-mod typed;
-mod value_compression;
-mod versions;
+mod wal;
 pub mod watchdog;
 mod writes;
 
 pub use crate::table::family::CfOptions;
+#[doc(hidden)]
+pub use background::backlog::FullSpeed;
 pub use background::{Stall, Work};
-#[doc(hidden)]
-pub use backlog::FullSpeed;
 pub use check::CheckReport;
-pub use compaction::table_name;
-#[cfg(feature = "std")]
 #[doc(hidden)]
-pub use compressed_ahead::CompressedValue;
+pub use checkpoint::pinned::{PinnedFile, PinnedFiles, write_manifest};
+pub use compaction::table_name;
 #[doc(hidden)]
 pub use erase::{Erasure, ErasureStep};
 pub use families::Families;
@@ -108,31 +77,32 @@ pub(crate) use families::is_family_name;
 pub use gc::{
     Collection, Contradiction, GcReport, GcStats, GcStep, GcTick, HeadInfo, Refusal, SegmentId, ValueLogStep,
 };
-pub use ingest::ReplacedRange;
-#[doc(hidden)]
-pub use ingest::WritePause;
-pub(crate) use markers::Marker;
 pub use open::{Environment, OpenReport};
 pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use options::EngineOptions;
 #[doc(hidden)]
-pub use pinned::{PinnedFile, PinnedFiles, write_manifest};
-#[doc(hidden)]
 pub use problems::Problem;
-pub use raft::REWRITE_BYTES_MAX;
 #[doc(hidden)]
-pub use read_mode::ReadMode;
+pub use reads::mode::ReadMode;
+pub use reads::snapshots::Snapshot;
+pub use reads::versions::Versions;
 pub use reads::{Entries, InternalScan, prefix_end};
 pub use repair::{RepairPlan, RepairStep, apply_repair, plan_repair};
-pub use snapshots::Snapshot;
+pub use stats::compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons};
 pub use stats::{
     CounterValues, EngineStats, FamilyCounts, FlushStages, Latencies, Latency, LevelStats, LogStats, Pin,
     PinOwner, PinStats, SAMPLED_ONE_IN, SegmentStats, StageValues,
 };
-pub use stats_compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons};
-pub use typed::{GroupsVisit, RecordKind, TypedSection, TypedVisit, WalSegment};
-pub use versions::Versions;
+pub use wal::raft::REWRITE_BYTES_MAX;
+pub use wal::typed::{GroupsVisit, RecordKind, TypedSection, TypedVisit, WalSegment};
 pub use watchdog::{RaftStatus, WalStatus, WatchdogOptions};
+#[cfg(feature = "std")]
+#[doc(hidden)]
+pub use writes::compressed_ahead::CompressedValue;
+pub use writes::ingest::ReplacedRange;
+#[doc(hidden)]
+pub use writes::ingest::WritePause;
+pub(crate) use writes::markers::Marker;
 pub use writes::{Member, Prepared, Separated, Ticket};
 
 /// The directory of the log.
@@ -149,8 +119,8 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     wal: Wal<V>,
     vlog: ValueLog<V>,
     cached_values: crate::table::values::CachedValues,
-    family_options: family_options::FamilyOptions,
-    value_compression: value_compression::ValueCompression,
+    family_options: families::options::FamilyOptions,
+    value_compression: writes::value_compression::ValueCompression,
     install: WatchedMutex<Install<V>>,
     appending: WatchedMutex<Appending>,
     commit: WatchedMutex<Commit<I>>,
@@ -161,17 +131,17 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     watermarks: Watermarks,
     watchdog: watchdog::Counters,
     retired: Retired<V, I>,
-    deleted_files: deletion::DeletedFiles<V>,
+    deleted_files: tree::deletion::DeletedFiles<V>,
     in_flight: InFlight,
     schedule: Schedule,
-    debts: backlog::Debts,
+    debts: background::backlog::Debts,
     /// The published seq after the recovery.
     opened_at: Seq,
     health: Health,
     gc: Collector,
-    compaction_counters: stats_compaction::CompactionCounters,
+    compaction_counters: stats::compaction::CompactionCounters,
     space: space::Space,
-    log_trim: log_trim::LogTrim,
+    log_trim: wal::trim::LogTrim,
     /// Taken before all other locks. Keeps two checkpoints out of one directory.
     checkpointing: crate::sync::Mutex<()>,
     unclaimed: crate::sync::Mutex<Option<backup_notes::Unclaimed>>,

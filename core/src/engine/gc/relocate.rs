@@ -14,7 +14,7 @@ use super::{SegmentId, Uninstalled};
 use crate::compact::Input;
 use crate::compact::run::Relocate;
 use crate::engine::Engine;
-use crate::engine::backlog::PacedJob;
+use crate::engine::background::backlog::PacedJob;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::pace::Priority;

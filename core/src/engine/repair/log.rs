@@ -8,7 +8,7 @@ use nokv_formats::envelope::SECTION_BATCH;
 use nokv_formats::walfs::Position;
 
 use super::LogBounds;
-use crate::engine::markers::Marker;
+use crate::engine::writes::markers::Marker;
 use crate::engine::{RecordKind, WAL_DIR};
 use crate::error::{Error, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};

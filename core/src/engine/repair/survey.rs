@@ -19,7 +19,7 @@ use super::{LogBounds, RepairPlan, RepairStep, Rewrite, Work};
 use crate::cursor::Cursor;
 use crate::engine::compaction::table_name;
 use crate::engine::open::list_or_empty;
-use crate::engine::replay::unknown_log;
+use crate::engine::open::replay::unknown_log;
 use crate::engine::{TABLE_DIR, WAL_DIR};
 use crate::error::{Error, IoOp, Result};
 use crate::frames::{Frames, ParsedFrame};

@@ -5,7 +5,7 @@
 
 use nokv_formats::Seq;
 
-use crate::engine::log_trim::QUIET_CHECKS;
+use crate::engine::wal::trim::QUIET_CHECKS;
 use crate::sync::{AtomicBool, AtomicU64, Ordering};
 use crate::write::publish::Publisher;
 

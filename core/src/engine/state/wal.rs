@@ -1,7 +1,7 @@
 //! The engine's WAL, and which of its segments must be kept.
 //!
 //! A read-only database has no open log. Its statistics come from the replay at open and from the files.
-//! The retention rules, and the order in which a new floor becomes durable, are in `engine/raft.rs`.
+//! The retention rules, and the order in which a new floor becomes durable, are in `engine/wal/raft.rs`.
 
 use alloc::vec::Vec;
 

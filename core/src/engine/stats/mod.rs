@@ -9,13 +9,15 @@ use nokv_formats::walfs::Position;
 use nokv_formats::{CfId, Seq};
 
 use crate::compact::{BusySet, LevelHeat, Scores, scores};
-use crate::engine::{CompactionStats, Engine, sizes};
+use crate::engine::reads::sizes;
+use crate::engine::{CompactionStats, Engine};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::table::{CacheStats, Lookups};
 use crate::vfs::Vfs;
 
 mod bytes;
+pub(super) mod compaction;
 mod counters;
 mod histogram;
 mod pins;

@@ -1,0 +1,584 @@
+//! Opening a database: take the lock, read CURRENT and the manifest, list the files, replay the WAL and check the
+//! value-log tails. Unreadable data is not discarded, and nothing is written until all referenced files are found.
+//!
+//! | step | crash after it leaves |
+//! |---|---|
+//! | new database: a. CURRENT names a manifest with log floor 0 | a database without a log: the next open makes it |
+//! | b. first log segment, durable | the same; the segment holds nothing and is made anew |
+//! | c. manifest edit {log floor 1} | an empty database |
+//! | any database: d. the torn tail of the log zeroed and removed | a shorter torn tail, the same prefix |
+//! | e. manifest rewritten, or CURRENT without its clean mark | an unclean shutdown with nothing lost |
+//! | f. orphan tables, collected value-log segments and unfinished WAL segments deleted | fewer of them |
+//!
+//! If the open had to truncate a torn WAL or manifest, it skips step f, and a later open removes those files.
+//! It renames the orphan tables whose seqs will be used again, because a repair would take them for commits.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use nokv_formats::names::parse_table as parse_table_name;
+use nokv_formats::walfs::Position;
+use nokv_formats::{Seq, TableId};
+
+use crate::clock::Clock;
+use crate::compact::BusySet;
+use crate::engine::compaction::table_name;
+use crate::engine::gc::Collector;
+use crate::engine::open::replay::Replay;
+use crate::engine::space::Space;
+use crate::engine::state::{
+    Catalog, CurrentView, Directory, Health, InFlight, Retired, ScanBuffers, Schedule, Snapshots, Wal,
+    Watermarks,
+};
+use crate::engine::stats::compaction::CompactionCounters;
+use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, stats, watchdog};
+use crate::error::{Error, IoContext, IoOp, Result};
+use crate::heat::{Heat, Signals};
+use crate::index::MemIndex;
+use crate::level::Version as TableVersion;
+use crate::manifest::{CleanClose, Manifest, ManifestState, Opened, probe};
+use crate::memtable::Memtable;
+use crate::planted::{self, Bug};
+use crate::read::faults::ReadFaults;
+use crate::read::view::{Tables, View};
+use crate::sync::Arc;
+use crate::table::{Table, TableShared};
+use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
+use crate::vlog::{ValueLog, ValueLogOptions};
+use crate::wal::batch_log::SEGMENT_EXT;
+use crate::wal::{BatchLog, Cut, remove_temporaries};
+use crate::write::publish::Publisher;
+
+pub(super) mod links;
+pub(super) mod replay;
+
+/// A higher table number can only come from corruption, and incrementing it could overflow.
+const TABLE_NUMBER_MAX: u64 = 1 << 62;
+
+/// Appended to the name of an orphan table that a repair must ignore.
+const VOID_SUFFIX: &str = ".void";
+
+/// How often a read-only open starts over beside a writer.
+const READ_ONLY_RETRIES_MAX: u32 = 64;
+
+/// Recovery details from opening the database.
+#[derive(Debug, Clone, Default)]
+pub struct OpenReport {
+    /// The database was made by this open.
+    pub created: bool,
+    /// It was closed cleanly before.
+    pub clean: bool,
+    /// Batches replayed from the log.
+    pub replayed_batches: u64,
+    /// Operations that went into memtables.
+    pub replayed_ops: u64,
+    /// Log records that were replayed; a batch may have several.
+    pub replayed_records: u64,
+    /// Log segments that hold records.
+    pub replayed_segments: u64,
+    /// Bytes of the records in them.
+    pub replayed_bytes: u64,
+    /// Where the log ended.
+    pub log_end: Position,
+    /// How long the open took, in nanoseconds.
+    pub open_ns: u64,
+    /// The WAL tail after the last durable mark that was truncated, if any.
+    pub cut: Option<Cut>,
+    /// Where a torn last edit of the manifest was cut, if any.
+    pub manifest_torn_at: Option<u64>,
+    /// Orphan files deleted.
+    pub swept_files: u64,
+}
+
+/// Services provided by the host.
+#[derive(Clone)]
+pub struct Environment {
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Hot key detection.
+    pub heat: Arc<dyn Heat>,
+    /// Callbacks to the host.
+    pub signals: Arc<dyn Signals>,
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Opens the database in `dir`, or makes one.
+    ///
+    /// # Errors
+    /// [`Error::Locked`], [`Error::Corrupt`] and [`Error::Io`] change nothing; [`Error::InvalidArgument`] for
+    /// invalid options.
+    pub fn open(
+        fs: V,
+        dir: &str,
+        options: EngineOptions<I::Config>,
+        environment: Environment,
+    ) -> Result<Arc<Self>> {
+        let shared = TableShared::new(options.block_cache_bytes, options.open_files_max);
+        let shared = Arc::new(shared.with_filter_bytes(options.filter_cache_bytes));
+        Self::open_with_caches(fs, dir, options, environment, shared)
+    }
+
+    /// Like [`Engine::open`], with caches that other engines may use too. The options' cache sizes are ignored.
+    #[doc(hidden)]
+    pub fn open_with_caches(
+        fs: V,
+        dir: &str,
+        options: EngineOptions<I::Config>,
+        environment: Environment,
+        shared: Arc<TableShared>,
+    ) -> Result<Arc<Self>> {
+        options.validate()?;
+        let mut last_failure = None;
+        let mut retries = 0;
+        loop {
+            let mut manifest_end = None;
+            let opened =
+                Self::try_open(&fs, dir, &options, environment.clone(), shared.clone(), &mut manifest_end);
+            let Err(error) = opened else { return opened };
+            // A writer makes the files look inconsistent, but only damage fails in the same way twice.
+            let may_be_race = match &error {
+                Error::Io { source, .. } => {
+                    matches!(source.kind, IoErrorKind::NotFound | IoErrorKind::UnexpectedEof)
+                }
+                error => matches!(error, Error::Corrupt { .. }),
+            };
+            let failure = Some((error.clone(), manifest_end));
+            if !options.read_only
+                || !may_be_race
+                || failure == last_failure
+                || retries == READ_ONLY_RETRIES_MAX
+            {
+                return Err(error);
+            }
+            last_failure = failure;
+            retries += 1;
+        }
+    }
+
+    /// Sets `manifest_end` to the path and length of the manifest that it has read.
+    fn try_open(
+        fs: &V,
+        dir: &str,
+        options: &EngineOptions<I::Config>,
+        environment: Environment,
+        shared: Arc<TableShared>,
+        manifest_end: &mut Option<(String, u64)>,
+    ) -> Result<Arc<Self>> {
+        let started_ns = environment.clock.monotonic_ns();
+        let mut recovery = Recovery::<V, I>::begin(fs, dir, options, &environment, shared, manifest_end)?;
+        recovery.replay_log()?;
+        let backed_up = if options.read_only { None } else { recovery.begin_writes()? };
+        if options.read_only && planted::is(Bug::ReadOnlySweeps) {
+            recovery.report.swept_files = recovery.sweep_tables()?;
+        }
+        let lacks_receipt = recovery.lacks_receipt();
+        let engine = recovery.into_engine(environment, started_ns);
+        if !options.read_only {
+            backed_up.inspect(|stored| engine.await_backup(*stored));
+            engine.check_tree();
+            engine.measure_space();
+            if lacks_receipt {
+                engine.append_receipt(&engine.appending.lock())?;
+            }
+        }
+        Ok(Arc::new(engine))
+    }
+
+    /// The database id.
+    pub const fn database_id(&self) -> u64 {
+        self.directory.database_id()
+    }
+}
+
+/// A database that is being opened. If a step fails, the fields drop in this order, so the lock outlasts the files.
+pub(super) struct Recovery<'o, V: Vfs, I: MemIndex> {
+    pub(super) options: &'o EngineOptions<I::Config>,
+    pub(super) report: OpenReport,
+    /// The manifest's state before this open appended to it.
+    pub(super) state: ManifestState,
+    pub(super) clean: Option<CleanClose>,
+    retired: Retired<V, I>,
+    /// `None` before the replay, and when read-only.
+    pub(super) batch_log: Option<BatchLog<V>>,
+    pub(super) replay: Replay<'o, I>,
+    pub(super) tables: Tables<V>,
+    pub(super) vlog: ValueLog<V>,
+    pub(super) manifest: Manifest<V>,
+    pub(super) directory: Directory<V>,
+}
+
+impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
+    /// Locks the directory, reads the manifest and finds the files that it lists.
+    fn begin(
+        fs: &V,
+        dir: &str,
+        options: &'o EngineOptions<I::Config>,
+        environment: &Environment,
+        shared: Arc<TableShared>,
+        manifest_end: &mut Option<(String, u64)>,
+    ) -> Result<Self> {
+        let may_create = options.create_if_missing && !options.read_only;
+        let (fs, anchor) = open_dir(fs, dir, may_create)?;
+        let lock = if options.read_only { None } else { Some(take_lock(&fs, dir)?) };
+        let created = !probe(&fs, dir)?;
+        if created {
+            if !may_create {
+                return Err(Error::io(
+                    IoOp::Open.name(),
+                    dir,
+                    crate::vfs::IoError::new(IoErrorKind::NotFound),
+                ));
+            }
+            // ORDER: the directory's own entry is durable before any write is acknowledged, even if an earlier
+            // process created it and crashed.
+            sync_parents(&fs, dir)?;
+            Manifest::create(fs.clone(), dir, options.database_id)?;
+        }
+        let Opened { mut manifest, clean, torn_at } = Manifest::open(fs.clone(), dir, options.read_only)?;
+        *manifest_end = Some((manifest.path(), manifest.len_bytes()));
+        manifest.set_rewrite_threshold(match options.manifest_rewrite_bytes {
+            0 => u64::MAX / 2,
+            bytes => bytes,
+        });
+        let report = OpenReport {
+            created,
+            clean: clean.is_some(),
+            manifest_torn_at: torn_at,
+            ..OpenReport::default()
+        };
+        let state = manifest.state().clone();
+        let next_table = next_table_number(&fs, dir, &state)?;
+        let vlog_options = value_log_options(options);
+        let vlog = ValueLog::open(fs.clone(), dir, vlog_options, options.read_only, &state, report.clean)?;
+        let read_faults = Arc::new(ReadFaults::new(environment.clock.clone()));
+        let directory = Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared, read_faults);
+        let tables = listed_tables(&directory, &state);
+        let replay = Replay::new(options, &state, manifest.path());
+        Ok(Self {
+            options,
+            report,
+            state,
+            clean,
+            retired: Retired::new(),
+            batch_log: None,
+            replay,
+            tables,
+            vlog,
+            manifest,
+            directory,
+        })
+    }
+
+    /// The highest seq in use, according to the replay and the clean mark.
+    fn last_seq(&self) -> Seq {
+        self.clean.as_ref().map_or(self.replay.last, |clean| self.replay.last.max(clean.last_seq))
+    }
+
+    /// Whether everything is flushed, but the WAL ends in an intent without its receipt.
+    fn lacks_receipt(&self) -> bool {
+        let last = self.last_seq();
+        last == self.state.flushed_seq && self.replay.last_intent.is_some_and(|seq| seq <= last)
+    }
+
+    /// Prepares the files for writes: steps e and f. Returns the last seq that a backup has stored, if any.
+    fn begin_writes(&mut self) -> Result<Option<Seq>> {
+        let fs = self.directory.fs();
+        let dir = self.directory.root();
+        let backed_up = super::backup_notes::recover(fs, dir, self.last_seq())?;
+        self.manifest.begin_writes()?;
+        make_table_dir(fs, dir)?;
+        if self.report.cut.is_some() || self.report.manifest_torn_at.is_some() {
+            rename_void_tables(fs, dir, &self.state, self.replay.last)?;
+        } else {
+            self.report.swept_files = self.sweep(backed_up.is_some())?;
+        }
+        Ok(backed_up)
+    }
+
+    /// Deletes obsolete files. Returns the number of orphans among them.
+    fn sweep(&mut self, has_backup: bool) -> Result<u64> {
+        let kept = has_backup.then_some((&self.retired, self.replay.last));
+        let mut swept = self.sweep_tables()?;
+        swept += self.manifest.sweep()? as u64;
+        swept += sweep_value_log(&self.state, &self.vlog, kept)?;
+        swept += sweep_unfinished_log(self.directory.fs(), self.directory.root())?;
+        if let Some(batch_log) = &self.batch_log {
+            batch_log.release_below(self.state.wal_floor)?;
+        }
+        Ok(swept)
+    }
+
+    fn sweep_tables(&self) -> Result<u64> {
+        sweep_tables(self.directory.fs(), self.directory.root(), &self.state, self.directory.first_table)
+    }
+
+    /// Takes the memtable that the replay was filling, or makes an empty one.
+    fn take_active_memtable(&mut self) -> Memtable<I> {
+        let wal_segment = self.batch_log.as_ref().map_or(0, |log| log.end().segment);
+        let options = self.options;
+        let next_seq = Seq(self.last_seq().0 + 1);
+        self.replay
+            .filling
+            .take()
+            .unwrap_or_else(|| Memtable::new(&options.index, options.memtable_bytes, wal_segment, next_seq))
+    }
+
+    /// Assembles the engine, without I/O.
+    fn into_engine(mut self, environment: Environment, started_ns: u64) -> Engine<V, I> {
+        let last = self.last_seq();
+        let active = Arc::new(self.take_active_memtable());
+        let Self {
+            options,
+            mut report,
+            state,
+            retired,
+            batch_log,
+            replay,
+            tables,
+            vlog,
+            manifest,
+            directory,
+            ..
+        } = self;
+        let sealed = replay.done;
+        let opened_ns = environment.clock.monotonic_ns();
+        report.open_ns = opened_ns.saturating_sub(started_ns);
+        sealed.iter().for_each(|memtable| memtable.note_sealed_at(opened_ns));
+        // Read it again: creating the WAL sets the floor.
+        let wal_floor = manifest.state().wal_floor;
+        let view = View {
+            id: 1,
+            active: active.clone(),
+            sealed: sealed.into_iter().rev().collect(),
+            tables: Arc::new(tables),
+        };
+        let health = Health::new(options.read_only);
+        Engine {
+            clock: environment.clock.clone(),
+            heat: environment.heat,
+            signals: environment.signals,
+            wal: Wal::new(batch_log, wal_floor, replay.tally, replay.end),
+            vlog,
+            family_options: super::families::options::FamilyOptions::new(options.separate_from()),
+            cached_values: crate::table::values::CachedValues::new(),
+            value_compression: super::writes::value_compression::ValueCompression::new(manifest.format()),
+            install: health.panics.mutex(Install { manifest, busy: BusySet::default(), flushing: None }),
+            appending: health.panics.mutex(super::Appending),
+            commit: health.panics.mutex(Commit {
+                next_seq: Seq(last.0 + 1),
+                next_ticket: 0,
+                active,
+                paused: false,
+            }),
+            view: CurrentView::new(view),
+            publisher: Publisher::new(last),
+            catalog: Catalog::new(&state),
+            snapshots: Snapshots::new(environment.clock),
+            watermarks: Watermarks::new(last, state.flushed_seq),
+            watchdog: watchdog::Counters::default(),
+            retired,
+            in_flight: InFlight::default(),
+            schedule: Schedule::new(),
+            debts: Default::default(),
+            deleted_files: Default::default(),
+            opened_at: last,
+            health,
+            gc: Collector::default(),
+            compaction_counters: CompactionCounters::default(),
+            space: Space::new(options),
+            log_trim: Default::default(),
+            checkpointing: Default::default(),
+            unclaimed: Default::default(),
+            counters: stats::Counters::default(),
+            pins: stats::PinList::default(),
+            scan_buffers: ScanBuffers::default(),
+            open_report: report,
+            directory,
+            options: options.clone(),
+        }
+    }
+}
+
+fn value_log_options<C>(options: &EngineOptions<C>) -> ValueLogOptions {
+    ValueLogOptions {
+        segment_bytes: options.value_log_segment_bytes,
+        max_entries: options.value_log_max_entries,
+        buckets: options.value_log_buckets,
+        hot_buckets: options.value_log_hot_buckets,
+        ..ValueLogOptions::default()
+    }
+}
+
+/// Makes a handle for each table in the manifest. The files are opened on first use.
+fn listed_tables<V: Vfs>(directory: &Directory<V>, state: &ManifestState) -> Tables<V> {
+    TableVersion::new(state.tables().map(|(level, ingest, meta)| {
+        let table = directory.table(meta.clone());
+        table.set_level(u32::from(level));
+        (level, ingest, table)
+    }))
+}
+
+/// Checks the table files, and returns the first number that neither they nor the manifest have used.
+fn next_table_number<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64> {
+    let next = state.next_file_id.max(check_tables(fs, dir, state)?.saturating_add(1));
+    if next > TABLE_NUMBER_MAX {
+        return Err(Error::corrupt(join(dir, TABLE_DIR), 0, "table numbers are exhausted"));
+    }
+    Ok(next)
+}
+
+/// Anchors a database's directory. With `create`, a missing one is created first.
+pub(crate) fn open_dir<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<(V, Anchor)> {
+    if create && matches!(fs.list(dir), Err(error) if error.kind == IoErrorKind::NotFound) {
+        fs.create_dir_all(dir).at("create directory", dir)?;
+    }
+    fs.anchor(dir).at(IoOp::Open.name(), dir)
+}
+
+pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str) -> Result<V::Lock> {
+    links::refuse_linked_tree(fs, dir)?;
+    let path = join(dir, "LOCK");
+    fs.lock(&path).map_err(|error| match error.kind {
+        IoErrorKind::WouldBlock => {
+            Error::Locked { file: path.clone(), pid: u32::try_from(error.code).ok().filter(|pid| *pid != 0) }
+        }
+        _ => Error::io("lock", &path, error),
+    })
+}
+
+/// Syncs the directory entries of `dir` and its ancestors.
+pub(crate) fn sync_parents<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
+    if !fs.capabilities().directory_sync {
+        return Ok(());
+    }
+    let mut below = dir;
+    while let Some((parent, _)) = crate::vfs::split(below).filter(|parts| !matches!(parts, ("", "." | "..")))
+    {
+        // An inaccessible ancestor was not created with `dir`, and neither were those above it.
+        if !crate::vfs::sync_parent(fs, below)? {
+            break;
+        }
+        below = parent;
+    }
+    Ok(())
+}
+
+/// A copy of a database without tables may have lost the empty directory.
+fn make_table_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
+    let table_dir = join(dir, TABLE_DIR);
+    match fs.list(&table_dir) {
+        Ok(_) => Ok(()),
+        Err(error) if error.kind == IoErrorKind::NotFound => {
+            fs.create_dir_all(&table_dir).at("create directory", &table_dir)?;
+            fs.sync_dir(dir).at(IoOp::Sync.name(), dir)
+        }
+        Err(error) => Err(Error::io("list", &table_dir, error)),
+    }
+}
+
+/// Checks that every table in the manifest exists with the right size. Returns the highest table file number.
+fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64> {
+    let table_dir = join(dir, TABLE_DIR);
+    let mut found: Vec<(TableId, u64)> = list_or_empty(fs, &table_dir)?
+        .into_iter()
+        .filter_map(|entry| parse_table_name(&entry.name).map(|id| (id, entry.size)))
+        .collect();
+    found.sort_unstable();
+    for (_, _, meta) in state.tables() {
+        let path = || join(&table_dir, &table_name(meta.id));
+        match found.binary_search_by_key(&meta.id, |(id, _)| *id) {
+            Err(_) => {
+                return Err(Error::corrupt(path(), 0, "the manifest lists this table, but it is missing"));
+            }
+            Ok(at) if found[at].1 != meta.file_bytes => {
+                return Err(Error::corrupt(
+                    path(),
+                    found[at].1,
+                    "the file length does not match the manifest",
+                ));
+            }
+            Ok(_) => {}
+        }
+    }
+    Ok(found.last().map_or(0, |(id, _)| id.0))
+}
+
+/// Deletes collected segments left by a crash: those up to the recorded head that the manifest does not list.
+/// If a backup may need them up to a seq, they are retired instead.
+fn sweep_value_log<V: Vfs, I: MemIndex>(
+    state: &ManifestState,
+    vlog: &ValueLog<V>,
+    kept: Option<(&Retired<V, I>, Seq)>,
+) -> Result<u64> {
+    let mut swept = 0;
+    for s in vlog.segments() {
+        let below_head = state.vlog_heads.get(&s.bucket).is_some_and(|head| s.segment <= *head);
+        if below_head && !state.vlog_segments.contains_key(&(s.bucket, s.segment)) {
+            if let Some((retired, last)) = kept {
+                retired.add_segments([(s.id(), s.size)].into_iter(), last);
+                continue;
+            }
+            vlog.remove_segment(s.bucket, s.segment)?;
+            swept += 1;
+        }
+    }
+    Ok(swept)
+}
+
+/// Deletes temporary files left by an interrupted WAL segment creation.
+fn sweep_unfinished_log<V: Vfs>(fs: &V, dir: &str) -> Result<u64> {
+    let wal_dir = join(dir, WAL_DIR);
+    match fs.list(&wal_dir) {
+        Err(e) if e.kind == IoErrorKind::NotFound => Ok(0),
+        Err(e) => Err(Error::io("list", &wal_dir, e)),
+        Ok(_) => remove_temporaries(fs, &wal_dir, SEGMENT_EXT),
+    }
+}
+
+/// Renames the unlisted tables that hold writes after `last`.
+fn rename_void_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, last: Seq) -> Result<()> {
+    let table_dir = join(dir, TABLE_DIR);
+    for entry in list_or_empty(fs, &table_dir)? {
+        if parse_table_name(&entry.name).is_none_or(|id| state.table(id).is_some()) {
+            continue;
+        }
+        let path = join(&table_dir, &entry.name);
+        match Table::<V>::read_meta(fs, &path) {
+            Ok(meta) if meta.props.seq_max > last => {
+                fs.rename(&path, &alloc::format!("{path}{VOID_SUFFIX}")).at(IoOp::Rename.name(), &path)?;
+                fs.sync_dir(&table_dir).at(IoOp::Sync.name(), &table_dir)?;
+            }
+            Err(error @ Error::Io { source, .. }) if source.kind != IoErrorKind::UnexpectedEof => {
+                return Err(error);
+            }
+            // No repair adopts an unfinished table.
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the tables below the number `below` that the manifest does not list.
+pub(super) fn sweep_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, below: u64) -> Result<u64> {
+    let table_dir = join(dir, TABLE_DIR);
+    let mut swept = 0;
+    for entry in list_or_empty(fs, &table_dir)? {
+        let is_void = entry.name.strip_suffix(VOID_SUFFIX).and_then(parse_table_name).is_some();
+        if is_void
+            || parse_table_name(&entry.name).is_some_and(|id| id.0 < below && state.table(id).is_none())
+        {
+            let path = join(&table_dir, &entry.name);
+            fs.unlink(&path).at(IoOp::Unlink.name(), &path)?;
+            swept += 1;
+        }
+    }
+    Ok(swept)
+}
+
+pub(crate) fn list_or_empty<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<crate::vfs::DirEntry>> {
+    match fs.list(dir) {
+        Ok(entries) => Ok(entries),
+        Err(error) if error.kind == IoErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(Error::io("list", dir, error)),
+    }
+}

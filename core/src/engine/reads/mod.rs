@@ -1,0 +1,593 @@
+//! The read path: point lookups, range scans and the internal scan over all entries.
+
+use alloc::vec::Vec;
+
+use nokv_formats::key::key_hash;
+use nokv_formats::{CfId, EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
+
+use crate::cursor::Cursor;
+use crate::engine::{Engine, ReadMode, Snapshot};
+use crate::error::{Error, Result};
+use crate::index::MemIndex;
+use crate::prefetch::KEYS_MAX;
+use crate::read::ahead;
+use crate::read::budget::{ReadBudget, ReadTier, spend_value};
+use crate::read::merge::MergeCursor;
+use crate::read::point::{self, Hit, Value};
+use crate::read::resolve::Bounds;
+use crate::read::scan::{Scan, ScanRange, SourceCursor, sources};
+use crate::read::view::View;
+use crate::sync::{Arc, ArcGuard};
+use crate::table::CursorOptions;
+use crate::vfs::Vfs;
+
+pub(super) mod mode;
+pub(super) mod sample;
+pub(super) mod sizes;
+pub(super) mod snapshots;
+pub(super) mod versions;
+
+/// A scan that skips this many invisible keys wakes the background workers.
+const SKIPPED_KEYS_TO_NOTIFY: u64 = 1 << 10;
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// The view and the seq that a read in `mode` uses.
+    #[inline]
+    fn pin_for(&self, mode: ReadMode<'_, V, I>) -> (ArcGuard<View<V, I>>, Seq) {
+        match mode {
+            ReadMode::At(snapshot) => (self.view.load(), snapshot.seq()),
+            ReadMode::Latest | ReadMode::NonBlocking(_) => self.view.pin(&self.publisher),
+        }
+    }
+
+    /// The newest visible entry of `key` with a version up to `version`.
+    ///
+    /// # Errors
+    /// Corruption or an I/O error; [`Error::Closed`].
+    #[inline]
+    pub fn get(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
+        self.get_sampled(ReadMode::Latest, key, version, &|| self.now_ms())
+    }
+
+    /// Like [`Engine::get`], but also returns expired entries that no merge has dropped yet. See
+    /// [`Engine::keep_expired_from`].
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    #[inline]
+    pub fn get_with_expired(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
+        self.get_with_expired_in(ReadMode::Latest, key, version)
+    }
+
+    /// The expiry time of the entry that [`Engine::get_with_expired`] returns; 0 = never. Does not read the value
+    /// log.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn expiry_of(&self, key: KeyRef<'_>, version: Version) -> Result<Option<u64>> {
+        Ok(self.get_unread(key, version)?.map(|hit| hit.expires_at))
+    }
+
+    /// Like [`Engine::get_with_expired`], but does not read the value log: a [`Kind::Pointer`] is returned
+    /// unresolved.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn get_unread(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
+        self.get_unread_in(ReadMode::Latest, key, version)
+    }
+
+    /// As [`Engine::get_unread`], in `mode`.
+    ///
+    /// # Errors
+    /// As [`Engine::get_with_expired_in`].
+    #[doc(hidden)]
+    pub fn get_unread_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+    ) -> Result<Option<Hit>> {
+        self.health.check_open()?;
+        self.counters.read(key.cf);
+        let (view, seq) = self.pin_for(mode);
+        point::get_within(&view, key, key_hash(key), Bounds { version, seq }, &|| 0, mode.budget())
+    }
+
+    /// As [`Engine::get_with_expired`], in `mode`.
+    ///
+    /// # Errors
+    /// As [`Engine::get`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn get_with_expired_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+    ) -> Result<Option<Hit>> {
+        self.get_sampled(mode, key, version, &|| 0)
+    }
+
+    #[inline]
+    fn get_sampled(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+        now_ms: &dyn Fn() -> u64,
+    ) -> Result<Option<Hit>> {
+        self.health.check_open()?;
+        if self.counters.read(key.cf) {
+            return self.get_timed(mode, key, version, now_ms);
+        }
+        let (view, seq) = self.pin_for(mode);
+        self.get_in(&view, key, Bounds { version, seq }, now_ms, mode.budget())
+    }
+
+    #[cold]
+    fn get_timed(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+        now_ms: &dyn Fn() -> u64,
+    ) -> Result<Option<Hit>> {
+        let started = self.clock.monotonic_ns();
+        let (view, seq) = self.pin_for(mode);
+        let hit = self.get_in(&view, key, Bounds { version, seq }, now_ms, mode.budget());
+        // An abandoned attempt would make cold reads look fast.
+        if !matches!(hit, Err(Error::WouldBlock)) {
+            self.counters.get.record(self.clock.monotonic_ns().saturating_sub(started));
+        }
+        hit
+    }
+
+    /// As [`Engine::get`], at a snapshot.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn get_at(
+        &self,
+        snapshot: &Snapshot<V, I>,
+        key: KeyRef<'_>,
+        version: Version,
+    ) -> Result<Option<Hit>> {
+        self.health.check_open()?;
+        self.counters.read(key.cf);
+        let view = self.view.load();
+        let bounds = Bounds { version, seq: snapshot.seq() };
+        self.get_in(&view, key, bounds, &|| snapshot.time_ms(), None)
+    }
+
+    #[inline]
+    fn get_in(
+        &self,
+        view: &View<V, I>,
+        key: KeyRef<'_>,
+        bounds: Bounds,
+        now_ms: &dyn Fn() -> u64,
+        budget: Option<&ReadBudget>,
+    ) -> Result<Option<Hit>> {
+        let hash = key_hash(key);
+        let Some(mut hit) = point::get_within(view, key, hash, bounds, now_ms, budget)? else {
+            return Ok(None);
+        };
+        if hit.kind == Kind::Pointer {
+            hit.value = self.resolve_cached(key, hit.version, &hit.value, budget)?;
+        }
+        Ok(Some(hit))
+    }
+
+    /// Loads the blocks for `key` into the block cache. Does not count as a read or touch the value log.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn warm(&self, key: KeyRef<'_>) -> Result<()> {
+        self.health.check_open()?;
+        let (view, seq) = self.view.pin(&self.publisher);
+        let bounds = Bounds { version: Version::MAX, seq };
+        // A full cache admits a block on its second miss.
+        (0..2).try_for_each(|_| point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop))
+    }
+
+    /// Prefetches in-memory data for the first [`KEYS_MAX`] of `keys` into the CPU cache. Affects neither results
+    /// nor statistics.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = KeyRef<'k>>) {
+        ahead::prefetch(&self.view.load(), ahead::Few::of(keys).keys());
+    }
+
+    /// Several point reads at one seq, in the order of `keys`. Their disk reads overlap if the file system supports
+    /// [`VfsFile::start_read`](crate::vfs::VfsFile::start_read).
+    ///
+    /// # Errors
+    /// As [`Engine::get`]; the first error ends it.
+    pub fn multi_get(&self, keys: &[KeyRef<'_>]) -> Result<Vec<Option<Hit>>> {
+        self.health.check_open()?;
+        let (view, seq) = self.view.pin(&self.publisher);
+        let bounds = Bounds { version: Version::MAX, seq };
+        let now = core::cell::Cell::new(None);
+        let now_ms = || {
+            now.get().unwrap_or_else(|| {
+                let ms = self.now_ms();
+                now.set(Some(ms));
+                ms
+            })
+        };
+        keys.iter().for_each(|key| _ = self.counters.read(key.cf));
+        let mut hits: Vec<Option<Hit>> = keys.iter().map(|_| None).collect();
+        let mut read = |at: usize, budget: Option<&ReadBudget>| {
+            if at.is_multiple_of(KEYS_MAX) && at + 1 < keys.len() {
+                ahead::prefetch(&view, &keys[at..]);
+            }
+            self.get_in(&view, keys[at], bounds, &now_ms, budget).map(|hit| hits[at] = hit)
+        };
+        #[cfg(feature = "std")]
+        crate::read::fetch::overlapped(keys.len(), &mut read)?;
+        #[cfg(not(feature = "std"))]
+        (0..keys.len()).try_for_each(|at| read(at, None))?;
+        Ok(hits)
+    }
+
+    /// As [`Engine::resolve`], through the block cache. Scans bypass it.
+    fn resolve_cached(
+        &self,
+        key: KeyRef<'_>,
+        version: Version,
+        pointer: &[u8],
+        budget: Option<&ReadBudget>,
+    ) -> Result<Value> {
+        let ptr = charged_pointer(pointer, budget)?;
+        self.cached_values.get_or_read(self.caches(), &ptr, key, version, || {
+            let mut record = Vec::new();
+            let read = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget));
+            read.inspect_err(|error| self.note_value_error(&ptr, error)).map(|_| record)
+        })
+    }
+
+    /// Resolves an encoded value pointer.
+    fn resolve(
+        &self,
+        key: KeyRef<'_>,
+        version: Version,
+        pointer: &[u8],
+        budget: Option<&ReadBudget>,
+    ) -> Result<Value> {
+        let ptr = charged_pointer(pointer, budget)?;
+        let mut record = Vec::new();
+        let read = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget));
+        let value_at = read.inspect_err(|error| self.note_value_error(&ptr, error))?;
+        Ok(Value::tail(record, value_at))
+    }
+
+    /// Returns the value of a scan's entry, reading the value log if needed.
+    ///
+    /// # Errors
+    /// Fails if the value log is corrupt or unreadable.
+    pub fn value_of(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) -> Result<Value> {
+        self.value_within(key, entry, None)
+    }
+
+    /// The value of the current entry of `scan`, read in the scan's mode; `None` if the scan is not valid.
+    ///
+    /// # Errors
+    /// A value-log read error; [`Error::WouldBlock`] for a non-blocking scan.
+    #[doc(hidden)]
+    #[inline]
+    pub fn scan_value(&self, scan: &Scan<V, I>) -> Result<Option<Value>> {
+        let (Some(key), Some(entry)) = (scan.key(), scan.entry()) else { return Ok(None) };
+        self.value_within(key, &entry, scan.budget()).map(Some)
+    }
+
+    /// Up to `len` bytes from the start of the current value of `scan`; empty if the scan is not valid. The rest of a
+    /// value in the value log is not read, so its checksum is not verified.
+    ///
+    /// # Errors
+    /// As [`Engine::scan_value`].
+    #[doc(hidden)]
+    pub fn scan_value_head(&self, scan: &Scan<V, I>, len: usize) -> Result<Vec<u8>> {
+        let (Some(key), Some(entry)) = (scan.key(), scan.entry()) else { return Ok(Vec::new()) };
+        if entry.kind != Kind::Pointer {
+            return Ok(entry.value[..len.min(entry.value.len())].to_vec());
+        }
+        if scan.budget().is_none()
+            && let Ok(ptr) = ValuePtr::decode(entry.value)
+            && let Some(head) = self.vlog.read_head(&ptr, key, len, ReadTier::Disk)
+        {
+            return Ok(head);
+        }
+        let value = self.value_within(key, &entry, scan.budget())?;
+        Ok(value[..len.min(value.len())].to_vec())
+    }
+
+    /// Starts to load the scan's value, if it is in the value log. May wait to open its file.
+    #[doc(hidden)]
+    pub fn start_value_read(&self, scan: &Scan<V, I>) {
+        if let (Some(key), Some(entry)) = (scan.key(), scan.entry())
+            && entry.kind == Kind::Pointer
+            && let Ok(ptr) = ValuePtr::decode(entry.value)
+        {
+            self.vlog.start_read(&ptr, key);
+        }
+    }
+
+    /// Up to `len` unverified bytes from the start of the value behind `pointer`, and the length of the rest. With a
+    /// `budget`, it does not wait for the disk. `None` after any failure: a full read then reports it.
+    #[doc(hidden)]
+    pub fn pointer_head(
+        &self,
+        key: KeyRef<'_>,
+        pointer: &[u8],
+        len: usize,
+        budget: Option<&ReadBudget>,
+    ) -> Option<(Vec<u8>, u64)> {
+        let ptr = ValuePtr::decode(pointer).ok()?;
+        let head = self.vlog.read_head(&ptr, key, len, ReadTier::of(budget))?;
+        Some((head, (ptr.value_len as usize).saturating_sub(len) as u64))
+    }
+
+    #[inline]
+    fn value_within(
+        &self,
+        key: KeyRef<'_>,
+        entry: &EntryRef<'_>,
+        budget: Option<&ReadBudget>,
+    ) -> Result<Value> {
+        if entry.kind == Kind::Pointer {
+            return self.resolve(key, entry.version, entry.value, budget);
+        }
+        spend_value(budget, entry.value.len())?;
+        Ok(Value::owned(entry.value.to_vec()))
+    }
+
+    /// A scan of the keys of `cf` in `lower..upper`, now or at a snapshot.
+    ///
+    /// # Errors
+    /// [`Error::Closed`], or a corrupt range tombstone block.
+    pub fn scan(
+        &self,
+        cf: CfId,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+        snapshot: Option<&Snapshot<V, I>>,
+        options: CursorOptions,
+    ) -> Result<Scan<V, I>> {
+        self.scan_in(snapshot.map_or(ReadMode::Latest, ReadMode::At), cf, lower, upper, options)
+    }
+
+    /// As [`Engine::scan`], in `mode`. The moves of a non-blocking scan are non-blocking too; a failed one leaves it invalid.
+    ///
+    /// # Errors
+    /// As [`Engine::scan`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
+    #[doc(hidden)]
+    pub fn scan_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        cf: CfId,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+        options: CursorOptions,
+    ) -> Result<Scan<V, I>> {
+        self.health.check_open()?;
+        let range = ScanRange {
+            lower: KeyRef::new(cf, lower).to_buf(),
+            upper: match upper {
+                Some(upper) => Some(KeyRef::new(cf, upper).to_buf()),
+                None => cf.0.checked_add(1).map(|next| KeyRef::new(CfId(next), &[]).to_buf()),
+            },
+        };
+        let (view, seq) = self.pin_for(mode);
+        let (now_ms, budget) = match mode {
+            ReadMode::Latest => (self.now_ms(), None),
+            ReadMode::NonBlocking(budget) => (self.now_ms(), Some(Arc::clone(budget))),
+            ReadMode::At(snapshot) => (snapshot.time_ms(), None),
+        };
+        let scan = Scan::within(Arc::clone(&view), range, seq, now_ms, options, budget)?;
+        let reused = self.scan_buffers.take();
+        Ok(match reused {
+            None => scan,
+            Some(buffers) => {
+                self.counters.shared.iterators_reused.add(1);
+                scan.with_buffers(buffers)
+            }
+        })
+    }
+
+    /// Records a finished scan's statistics and returns its buffers to the pool.
+    pub fn recycle(&self, scan: &mut Scan<V, I>) {
+        scan.charge_merged_sources(self.schedule.is_quiet(self.publisher.published().0));
+        let skipped = scan.take_skipped();
+        if skipped > 0 {
+            self.counters.shared.skipped_keys.add(skipped);
+        }
+        if skipped >= SKIPPED_KEYS_TO_NOTIFY {
+            // Its sources may be worth a flush or a merge now.
+            self.signals.work_ready();
+        }
+        self.scan_buffers.put(scan.take_buffers());
+    }
+
+    /// Every entry of every family as it is stored, deletes and hidden ones included, in comparator order.
+    /// Range deletes are not entries: see [`View::ranges`].
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub fn internal_scan(&self, options: CursorOptions) -> Result<InternalScan<V, I>> {
+        self.health.check_open()?;
+        let (view, seq) = self.view.pin(&self.publisher);
+        let merge = MergeCursor::new(sources(&view, options));
+        Ok(InternalScan { entries: Entries::new(merge), seq, view: Arc::clone(&view) })
+    }
+
+    /// The newest seq that touched `key` after `since`; `None` if none did.
+    ///
+    /// # Errors
+    /// Returns an error on corruption or a failed read.
+    pub fn touched_since(&self, key: KeyRef<'_>, since: Seq) -> Result<Option<Seq>> {
+        self.health.check_open()?;
+        self.view.load().touched_since(key, key_hash(key), since)
+    }
+}
+
+/// Decodes a value pointer, and charges its value to the budget.
+#[inline]
+fn charged_pointer(pointer: &[u8], budget: Option<&ReadBudget>) -> Result<ValuePtr> {
+    let ptr = ValuePtr::decode(pointer).map_err(|m| Error::malformed("value pointer", 0, m))?;
+    spend_value(budget, ptr.value_len as usize).map(|()| ptr)
+}
+
+/// Walks the entries of a merge in comparator order: keys ascending, then version and seq descending.
+pub struct Entries<C> {
+    merge: MergeCursor<C>,
+    /// Which source of the key holds the current entry.
+    current: Option<usize>,
+}
+
+impl<C: Cursor> Entries<C> {
+    /// Creates an unpositioned cursor over `merge`.
+    pub const fn new(merge: MergeCursor<C>) -> Self {
+        Self { merge, current: None }
+    }
+
+    /// Whether the cursor is positioned.
+    #[inline]
+    pub const fn valid(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// The current key. The cursor must be valid.
+    #[inline]
+    pub fn key(&self) -> KeyRef<'_> {
+        self.merge.key()
+    }
+
+    /// The current entry and the index of its source.
+    #[inline]
+    pub fn entry(&self) -> Option<(EntryRef<'_>, usize)> {
+        let (n, source) = self.merge.source(self.current?);
+        source.entry().map(|entry| (entry, n))
+    }
+
+    /// Seeks to the first entry.
+    pub fn seek_first(&mut self) -> Result<()> {
+        self.merge.seek_first()?;
+        self.pick_current();
+        Ok(())
+    }
+
+    /// Seeks to the first entry of the first key at or after `key`.
+    pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
+        self.merge.seek(key)?;
+        self.pick_current();
+        Ok(())
+    }
+
+    /// Advances to the next entry. Returns true if it moved past the current key.
+    #[inline]
+    #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
+    pub fn next(&mut self) -> Result<bool> {
+        let Some(current) = self.current else { return Ok(false) };
+        self.merge.source_mut(current).next_entry()?;
+        self.pick_current();
+        if self.current.is_some() {
+            return Ok(false);
+        }
+        self.merge.next_key()?;
+        self.pick_current();
+        Ok(true)
+    }
+
+    /// Picks the source whose entry comes next.
+    #[inline]
+    fn pick_current(&mut self) {
+        self.current = None;
+        if !self.merge.valid() {
+            return;
+        }
+        if self.merge.width() == 1 {
+            self.current = self.merge.source(0).1.entry().map(|_| 0);
+            return;
+        }
+        let mut best: Option<(Version, Seq)> = None;
+        for i in 0..self.merge.width() {
+            if let Some(entry) = self.merge.source(i).1.entry()
+                && best.is_none_or(|b| (entry.version, entry.seq) > b)
+            {
+                best = Some((entry.version, entry.seq));
+                self.current = Some(i);
+            }
+        }
+    }
+}
+
+/// A scan over all stored entries.
+pub struct InternalScan<V: Vfs, I: MemIndex> {
+    entries: Entries<SourceCursor<V, I>>,
+    seq: Seq,
+    view: Arc<View<V, I>>,
+}
+
+impl<V: Vfs, I: MemIndex> InternalScan<V, I> {
+    /// The view it holds.
+    pub const fn view(&self) -> &Arc<View<V, I>> {
+        &self.view
+    }
+
+    /// The seq it reads at.
+    pub const fn seq(&self) -> Seq {
+        self.seq
+    }
+
+    /// Seeks to the first entry.
+    ///
+    /// # Errors
+    /// Returns an error on corruption or a failed read.
+    pub fn seek_first(&mut self) -> Result<()> {
+        self.entries.seek_first()?;
+        self.skip_unpublished()
+    }
+
+    /// Seeks to the first entry of the first key at or after `key`.
+    ///
+    /// # Errors
+    /// Returns an error on corruption or a failed read.
+    pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
+        self.entries.seek(key)?;
+        self.skip_unpublished()
+    }
+
+    /// Advances to the next entry.
+    ///
+    /// # Errors
+    /// Returns an error on corruption or a failed read.
+    #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
+    pub fn next(&mut self) -> Result<()> {
+        self.entries.next()?;
+        self.skip_unpublished()
+    }
+
+    /// The current key and entry; `None` at the end.
+    pub fn entry(&self) -> Option<(KeyRef<'_>, EntryRef<'_>)> {
+        let (entry, _) = self.entries.entry()?;
+        Some((self.entries.key(), entry))
+    }
+
+    fn skip_unpublished(&mut self) -> Result<()> {
+        while self.entries.entry().is_some_and(|(e, _)| e.seq > self.seq) {
+            self.entries.next()?;
+        }
+        Ok(())
+    }
+}
+
+/// The exclusive upper bound of all keys that start with `prefix`; `None` if unbounded.
+pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return Some(end);
+        }
+    }
+    None
+}

@@ -1,0 +1,114 @@
+//! Commits a write that is too large for a memtable as tables. Other writers pause meanwhile, as for an ingest.
+//!
+//! | step | crash after it leaves |
+//! |---|---|
+//! | a. memtables flushed, preconditions checked | all earlier writes |
+//! | b. large values and tables written and synced | garbage, and orphan tables that the open deletes |
+//! | c. the [commit](super::markers) of the tables and value-log segments | all of them, or none |
+//!
+//! Each table has two seqs of its own, one for deletes and one for puts, so level 0 keeps its order and a repair needs no
+//! manifest. All are published at once.
+
+use alloc::vec::Vec;
+
+use nokv_formats::batch::Op;
+use nokv_formats::{EntryRef, Seq};
+
+use crate::compact::run::Outputs;
+use crate::engine::tree::outputs::NewTables;
+use crate::engine::writes::separate::Separator;
+use crate::engine::{Engine, WritePause};
+use crate::error::Result;
+use crate::index::MemIndex;
+use crate::vfs::Vfs;
+use crate::write::WriteBatch;
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Whether `ops`, which are encoded in `bytes`, can be committed as a batch.
+    #[doc(hidden)]
+    pub fn fits_memtable<'a>(&self, ops: impl Iterator<Item = Op<'a>>, bytes: usize) -> bool {
+        // A pointer can be longer than its value, but not by this factor.
+        bytes <= self.options.memtable_bytes / 16
+            || Separator::new(self).bytes_after(ops, bytes) <= self.options.memtable_bytes
+    }
+}
+
+impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
+    /// Commits `ops` durably if the preconditions of `conditions` hold, and returns the last seq. The operations are puts
+    /// and deletes in key order, encoded in `bytes`. A put may be followed by the delete of its key that preceded it.
+    ///
+    /// # Errors
+    /// [`crate::Error::Busy`] while another thread flushes; [`crate::Error::Conflict`]; an I/O error. A full
+    /// disk commits nothing.
+    pub fn commit_as_tables<'a>(
+        &self,
+        ops: impl Iterator<Item = Op<'a>>,
+        bytes: usize,
+        conditions: &WriteBatch,
+    ) -> Result<Seq> {
+        self.commit_ops(ops, bytes, conditions)
+            .inspect_err(|error| self.engine.note_write_error(error, bytes))
+    }
+
+    fn commit_ops<'a>(
+        &self,
+        ops: impl Iterator<Item = Op<'a>>,
+        bytes: usize,
+        conditions: &WriteBatch,
+    ) -> Result<Seq> {
+        let engine = self.engine;
+        let (first, ticket) = self.flush()?;
+        engine.check_preconditions(ticket, conditions, first, &[])?;
+        engine.check_free_space(bytes as u64)?;
+        let _in_flight = engine.register_in_flight();
+        let mut outputs = NewTables::new(engine, (first, first));
+        let mut separator = Separator::new(engine);
+        let mut tally = engine.counters.tally();
+        let written =
+            self.write_tables(ops.inspect(|op| tally.op(op.key.cf)), first, &mut separator, &mut outputs);
+        separator.finish();
+        let last = written?;
+        // ORDER: values are durable before the edit that adds their pointers.
+        let segments = engine.sync_values()?;
+        let tables = outputs.commit().inspect_err(|error| engine.health.poison_if_fatal(error))?;
+        let mut install = engine.install.lock();
+        let mut edits = Vec::new();
+        engine.value_segments().push_edits(&install, &segments, &mut edits);
+        engine.commit_tables(&mut install, &tables, edits, last, ticket)?;
+        tally.done(bytes);
+        engine.counters.shared.flushed_bytes.add(tables.iter().map(|table| table.file_bytes).sum());
+        Ok(last)
+    }
+
+    /// Returns the last seq that the tables use.
+    fn write_tables<'a>(
+        &self,
+        ops: impl Iterator<Item = Op<'a>>,
+        first: Seq,
+        separator: &mut Separator<'_, V, I>,
+        outputs: &mut NewTables<'_, V, I>,
+    ) -> Result<Seq> {
+        let mut ops = ops.peekable();
+        let mut next = first;
+        let table_bytes = self.engine.table_bytes();
+        let metadata_bytes = self.engine.metadata_bytes_max();
+        while ops.peek().is_some() {
+            let deleted_at = next;
+            let put_at = Seq(next.0 + 1);
+            outputs.seqs = (deleted_at, put_at);
+            next = Seq(put_at.0 + 1);
+            let mut table = outputs.create()?;
+            while let Some(op) = ops.next_if(|op| {
+                (table.estimated_bytes() < table_bytes && table.metadata_bytes() < metadata_bytes)
+                    || table.last_key().is_none_or(|last| last == op.key)
+            }) {
+                separator.pass(&op, |&Op { kind, key, version, meta, expires_at, value }| {
+                    let seq = if kind.has_value() { put_at } else { deleted_at };
+                    table.add(key, &EntryRef { version, seq, kind, meta, expires_at, value })
+                })??;
+            }
+            outputs.finished(table.finish()?)?;
+        }
+        Ok(outputs.seqs.1)
+    }
+}
