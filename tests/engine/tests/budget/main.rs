@@ -2,9 +2,9 @@
 //! damaged file decides how much is allocated.
 #![allow(missing_docs)]
 
+mod corrupt_lengths;
 mod costs;
 mod counting;
-mod lies;
 mod logs;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -3,6 +3,7 @@
 
 mod background_pace;
 mod bad_sectors;
+mod batch_atomicity;
 mod cache_loan;
 mod cache_warming;
 mod call_order;
@@ -11,7 +12,7 @@ mod checkpoints;
 mod chunked_strings;
 mod concurrent;
 mod crash;
-mod crash_found;
+mod crash_regressions;
 mod damage;
 #[cfg(unix)]
 mod directory;
@@ -19,15 +20,14 @@ mod erasure;
 mod error_kinds;
 mod family_options;
 mod fault;
-mod fault_found;
+mod fault_regressions;
 mod flush_values;
 mod flushed_memtables;
 mod full_volume;
-mod glimpse;
 mod golden;
 mod handle;
 mod health;
-mod hostile_found;
+mod hostile_regressions;
 mod hot_keys;
 mod large_transactions;
 #[cfg(unix)]
@@ -36,7 +36,7 @@ mod log_ahead;
 mod log_footprint;
 mod many_databases;
 mod model;
-mod model_found;
+mod model_regressions;
 mod options_bounds;
 mod options_effect;
 mod options_manifest_sync;

@@ -4,7 +4,7 @@
 mod batch_log_crash;
 mod batch_log_recycling;
 mod foreign_files;
-mod hostile_found;
+mod hostile_regressions;
 mod journal;
 mod journal_kill;
 mod logs_foreign;

@@ -8,7 +8,7 @@ use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 use crate::StdFs;
 use crate::tests::dir;
 
-// The suite `seams` checks the same, but needs the whole workspace built for Windows.
+// The suite `conformance` checks the same, but needs the whole workspace built for Windows.
 #[test]
 fn the_vfs_laws_hold_with_backslashes_in_the_path() {
     let (_guard, dir) = dir();

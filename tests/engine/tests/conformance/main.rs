@@ -1,11 +1,11 @@
-//! The laws of the seams, run by every implementation, ours and foreign ones.
+//! Conformance of every file system and memtable index, built in or third-party.
 #![allow(missing_docs)]
 
-mod index_laws;
 #[cfg(all(feature = "skiplist", not(miri)))]
-mod index_verdicts;
+mod index_checker;
+mod index_laws;
 mod model_foreign;
 mod quirky_fs;
+mod vfs_checker;
 mod vfs_differential;
 mod vfs_laws;
-mod vfs_verdicts;
