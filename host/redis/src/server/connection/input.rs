@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::sync::Notify;
 
 use super::{Connection, READ_BYTES, requests, sleep_until};
-use crate::server::request::{Meter, Pool, Transfer};
+use crate::server::request::{Meter, Pool, Transfer, WaitEvent};
 
 /// The smallest read, and the room that a growing query buffer keeps.
 const STEP_BYTES: usize = 256;
@@ -123,7 +123,7 @@ impl Connection<'_> {
             if client.user.is_some() { (room / 4).min(WATCHED_BYTES_MAX) } else { 0 }
         };
         let may_read = !self.is_at_end && self.unread() < most.max(self.shared.pool.unreserved_bytes());
-        self.client.borrow_mut().request.is_backlogged = !may_read && !self.is_at_end;
+        self.client.borrow_mut().request.apply(WaitEvent::Backlogged(!may_read && !self.is_at_end));
         self.client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
         let is_open = tokio::select! {
             biased;

@@ -30,7 +30,7 @@ use super::parsed::Requests;
 use super::pipeline::Pipeline;
 use super::prepare::Hints;
 use super::remote::Later;
-use super::request::{Pool, Transfer};
+use super::request::{Pool, Transfer, WaitEvent};
 use super::steps::UNREAD_BYTES_MAX;
 use super::syncer::{Durable, SyncHandle};
 use crate::resp::reply::{Protocol, Reply};
@@ -446,7 +446,7 @@ impl<'s> Connection<'s> {
         if client.held_up_by(false).is_none() {
             client.note_reply();
             if self.next == self.queue.list.len() {
-                client.request.end_wait();
+                client.request.apply(WaitEvent::QueueEmpty);
             }
         }
         synced.is_ok_and(|durable| durable.seq >= seq)

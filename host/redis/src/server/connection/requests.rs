@@ -16,7 +16,7 @@ use crate::server::pipeline::Apart;
 use crate::server::prefetch::prefetch;
 use crate::server::prepare::Prepared;
 use crate::server::remote::Event;
-use crate::server::request::{Expects, Phase};
+use crate::server::request::{Phase, WaitEvent};
 
 /// Maximum requests run before yielding to other clients.
 const REQUESTS_AT_ONCE: usize = 256;
@@ -86,7 +86,7 @@ impl Connection<'_> {
             client.note_reply();
             client.wait_for(None);
             if stop == Stop::Idle && self.batch.is_empty() {
-                client.request.end_wait();
+                client.request.apply(WaitEvent::QueueEmpty);
             }
         }
         match (&server.state.scheduler, stop) {
@@ -104,10 +104,7 @@ impl Connection<'_> {
             (_, Stop::Postponed) => {
                 let mut client = self.client.borrow_mut();
                 client.enter(Phase::Postponed);
-                client.wait_for(self.queue.list[self.next].entry);
-                if client.request.expects == Expects::Element {
-                    client.assume_long_wait();
-                }
+                client.note_postponed(self.queue.list[self.next].entry);
             }
             _ => {}
         }
@@ -136,25 +133,15 @@ impl Connection<'_> {
         }
         // A request that was incomplete at the last reply has not waited behind it.
         if (is_empty || (was_in_flight && self.next == self.queue.list.len())) && client.blocked.is_none() {
-            client.request.end_wait();
+            client.request.apply(WaitEvent::QueueEmpty);
         } else if !is_empty && server.state.watch.is_after_pause() {
-            client.assume_long_wait();
+            client.request.apply(WaitEvent::ProcessPaused);
         }
         client.enter(Phase::Ready);
         let can_cancel =
             if client.blocked.is_some() { client.waits_for_others() } else { !is_empty && !is_running };
         if client.request.has_waited() {
-            let next = self
-                .queue
-                .list
-                .get(self.next)
-                .and_then(|next| next.entry)
-                .filter(|_| client.blocked.is_none());
-            client.wait_for(next);
-            if client.ends_silent_wait(|| next) {
-                client.assume_long_wait();
-            }
-            client.check_cancelled();
+            client.note_resumed(self.queue.list.get(self.next).and_then(|next| next.entry));
         }
         if !(can_cancel && client.is_cancelled()) {
             return true;

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! mod          the phase of a request, and what it waits for
-//! cancel       the rule that cancels it
+//! wait         the rule that cancels it, as a pure state machine
+//! cancel       feeds that machine, and answers a cancelled request
 //! watch        the periodic check of all requests, and their statistics
 //! stall        the order of requests after a standalone server has stood still
 //! pool         who may hold how much memory
@@ -20,10 +21,10 @@ use super::client::Client;
 use super::socket::Socket;
 
 pub use self::cancel::Cancellation;
-pub(super) use self::cancel::Expects;
 pub(super) use self::ledger::Ledger;
 pub(super) use self::pool::{ALLOWANCE_BYTES_MAX, Pool};
 pub use self::reservation::Meter;
+pub(super) use self::wait::WaitEvent;
 pub(super) use self::watch::Watch;
 
 mod cancel;
@@ -34,6 +35,7 @@ mod model;
 mod pool;
 mod reservation;
 mod stall;
+mod wait;
 mod watch;
 
 /// A longer gap between two ticks means that the process has stood still.
@@ -95,11 +97,7 @@ impl Cause {
 pub struct RequestState {
     phase: Phase,
     pub(super) transfer: Transfer,
-    pub(super) expects: Expects,
-    wait: cancel::Wait,
-    input: cancel::Input,
-    /// The client is sending faster than it is served, as in a bulk load.
-    pub(super) is_backlogged: bool,
+    wait: wait::WaitState,
     pub cancellation: Cancellation,
     /// Bytes have arrived, or were sent, since the last tick.
     has_moved: bool,

@@ -84,7 +84,7 @@ impl State {
                 watch.waited_ms[cause as usize] += passed_ms;
             }
             if was_paused {
-                client.assume_long_wait();
+                client.request.apply(super::WaitEvent::ProcessPaused);
             }
             client.note_held_up(self.clients.len() >= self.config.clients_max);
         }
