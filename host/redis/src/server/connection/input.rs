@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::sync::Notify;
 
-use super::{Connection, READ_BYTES, requests, sleep_until};
+use super::{Connection, Flow, READ_BYTES, requests, sleep_until};
 use crate::server::request::{Meter, Pool, Transfer, WaitEvent};
 
 /// The smallest read, and the room that a growing query buffer keeps.
@@ -61,25 +61,25 @@ pub(super) async fn read_ahead(
 }
 
 impl Connection<'_> {
-    /// Handles the result of a read. Returns false if the connection must close now.
-    pub(super) fn has_read(&mut self, read: std::io::Result<usize>) -> bool {
+    /// Handles the result of a read.
+    pub(super) fn on_read(&mut self, read: std::io::Result<usize>) -> Flow {
         match read {
             Ok(0) | Err(_) => {
                 self.is_at_end = true;
                 self.client.borrow_mut().note_end_of_input();
-                read.is_ok() || self.outlives_peer()
+                if read.is_ok() { Flow::Continue } else { self.on_socket_error() }
             }
             Ok(bytes) => {
                 self.shared.server.borrow_mut().state.counters.bytes_in += bytes as u64;
                 self.client.borrow_mut().request.note_received(bytes);
-                self.holds_to_limits()
+                self.enforce_input_limit()
             }
         }
     }
 
     /// On a cluster, each batch costs round trips. So after a long read, this takes what else has
-    /// arrived. Returns false if the connection must close now.
-    pub(super) async fn read_rest_of_batch(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> bool {
+    /// arrived.
+    pub(super) async fn read_rest_of_batch(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> Flow {
         let may_grow = |connection: &Self| {
             let state = &connection.shared.server.borrow().state;
             let len = connection.input.len();
@@ -95,20 +95,19 @@ impl Connection<'_> {
                 read = reader.read_buf(&mut self.input) => read,
                 () = std::future::ready(()) => break,
             };
-            if !self.has_read(read) {
-                return false;
+            if self.on_read(read) == Flow::Close {
+                return Flow::Close;
             }
         }
-        true
+        Flow::Continue
     }
 
-    /// Waits for `wake` while units are held up in flight, and reads meanwhile to see the client leave. Returns false if the
-    /// connection must close now.
+    /// Waits for `wake` while units are held up in flight, and reads meanwhile to see the client leave.
     pub(super) async fn watch_in_flight(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
         wake: &Notify,
-    ) -> bool {
+    ) -> Flow {
         // The end of a long pipeline arrives only after what precedes it is read.
         let most = {
             let state = &self.shared.server.borrow().state;
@@ -125,16 +124,16 @@ impl Connection<'_> {
         let may_read = !self.is_at_end && self.unread() < most.max(self.shared.pool.unreserved_bytes());
         self.client.borrow_mut().request.apply(WaitEvent::Backlogged(!may_read && !self.is_at_end));
         self.client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
-        let is_open = tokio::select! {
+        let flow = tokio::select! {
             biased;
             read = read_next(reader, &mut self.input, &self.shared.pool), if may_read => {
                 self.has_read_in_flight |= matches!(read, Ok(1..));
-                self.has_read(read)
+                self.on_read(read)
             }
-            () = wake.notified() => true,
+            () = wake.notified() => Flow::Continue,
         };
         self.client.borrow_mut().request.transfer = Transfer::Idle;
-        is_open
+        flow
     }
 
     /// Reserves capacity for a large request. Returns the reservation to wait for, if the
@@ -182,8 +181,8 @@ impl Connection<'_> {
         max.saturating_sub(self.unread())
     }
 
-    /// Updates buffer accounting. Returns false if `client-query-buffer-limit` is exceeded.
-    pub(super) fn holds_to_limits(&self) -> bool {
+    /// Updates buffer accounting. Closes if `client-query-buffer-limit` is exceeded.
+    pub(super) fn enforce_input_limit(&self) -> Flow {
         let state = &mut self.shared.server.borrow_mut().state;
         {
             let mut client = self.client.borrow_mut();
@@ -193,7 +192,7 @@ impl Connection<'_> {
             let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
             if client.query_bytes + queued > state.config.query_bytes_max {
                 tracing::warn!(client = client.id, "a command is too large; its client is let go");
-                return false;
+                return Flow::Close;
             }
             state.note_bytes(&mut client);
             if !client.is_in_flight() {
@@ -201,6 +200,6 @@ impl Connection<'_> {
             }
         }
         state.shed_clients();
-        true
+        Flow::Continue
     }
 }

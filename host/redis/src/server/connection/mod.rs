@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use nokv_db::internal::within_budget;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::input::{read_ahead, read_next};
 pub(super) use self::output::Output;
@@ -51,6 +51,38 @@ const KEPT_OUT_BYTES: usize = 16 << 10;
 const OUT_PAUSE: usize = 32 << 20;
 /// Timeout of the stream shutdown.
 const GOODBYE: Duration = Duration::from_secs(1);
+
+/// Whether the connection goes on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flow {
+    Continue,
+    Close,
+}
+
+/// What is left after [`Connection::take_requests`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// There may be more to do without anything new from the client.
+    More,
+    /// The connection has to wait for input, or for its units.
+    Idle,
+}
+
+/// What the connection does after it has run its requests and sent their replies.
+enum Step {
+    /// Looks at its requests again at once.
+    Run,
+    /// Lets other tasks run first.
+    Yield,
+    /// Waits for its units in flight.
+    AwaitUnits,
+    /// Waits for units that are held up, and reads meanwhile to see the client leave.
+    WatchUnits,
+    /// Waits for input, a message, memory, or the timeout of a blocked command.
+    AwaitInput,
+    /// Sends what is still buffered, and closes.
+    Finish,
+}
 
 /// Waits until the client is marked for closing.
 pub(super) async fn close_requested(client: &ClientRef) {
@@ -141,69 +173,41 @@ async fn serve_halves(
             // The end of the input may have arrived with the last bytes. The runtime sees it in its next turn.
             tokio::task::yield_now().await;
         }
-        connection.is_more = connection.take_requests();
+        connection.progress = connection.take_requests();
         // An I/O thread forms its own phases, but writers still have to share a sync.
         if in_phases && (hints.is_none() || client.borrow().needs_durable > 0) {
             after_ready_tasks().await;
         }
         // May wait for writes to become durable.
-        if !connection.flush(&mut reader, &mut writer, &mut durable).await {
+        if connection.flush(&mut reader, &mut writer, &mut durable).await == Flow::Close {
             break;
         }
         // The runtime polls the sockets only after dozens of turns while a task stays ready, as a bulk load's does.
-        if std::mem::take(&mut connection.has_run_long) && in_phases && !connection.is_more {
+        if std::mem::take(&mut connection.has_run_long) && in_phases && connection.progress == Progress::Idle
+        {
             tokio::task::yield_now().await;
         }
-        if client.borrow().is_in_flight() {
-            if !client.borrow().request.has_waited() && client.borrow().blocked.is_none() {
-                wake.notified().await;
-            } else if !Box::pin(connection.watch_in_flight(&mut reader, &wake)).await {
-                break;
-            }
-            continue;
-        }
-        // In-flight units may have finished during the flush.
-        if connection.was_in_flight {
-            continue;
-        }
-        if client.borrow().is_done() {
-            connection.drain(&mut writer).await;
-            break;
-        }
-        if connection.is_more {
-            tokio::task::yield_now().await;
-            continue;
-        }
-        if connection.is_at_end && client.borrow().waits_for_others() {
-            continue;
-        }
-        if connection.is_at_end && !client.borrow().is_postponed && client.borrow().blocked.is_none() {
-            connection.drain(&mut writer).await;
-            break;
-        }
-        let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
-        let upload = if connection.is_at_end { None } else { connection.make_room() };
-        let may_read = upload.is_none() && !connection.is_at_end;
-        client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
-        let is_replica = client.borrow().feed.is_some();
-        let feed = |context: &mut Context<'_>| {
-            shared.server.borrow_mut().state.poll_feed(&mut client.borrow_mut(), context)
-        };
-        tokio::select! {
-            biased;
-            () = sleep_until(until) => {
-                shared.server.borrow_mut().state.stop_waiting(client, None);
-            }
-            read = read_next(&mut reader, &mut connection.input, &shared.pool), if may_read => {
-                if !connection.has_read(read) || !connection.read_rest_of_batch(&mut reader).await {
+        match connection.next_step() {
+            Step::Run => {}
+            Step::Yield => tokio::task::yield_now().await,
+            Step::AwaitUnits => wake.notified().await,
+            Step::WatchUnits => {
+                let flow = Box::pin(connection.watch_in_flight(&mut reader, &wake)).await;
+                if flow == Flow::Close {
                     break;
                 }
             }
-            () = std::future::poll_fn(feed), if is_replica => {}
-            () = wake.notified() => {}
-            () = async { if let Some(upload) = &upload { upload.granted().await } }, if upload.is_some() => {}
+            Step::AwaitInput => {
+                let flow = connection.await_input(&mut reader, &wake).await;
+                if flow == Flow::Close {
+                    break;
+                }
+            }
+            Step::Finish => {
+                connection.drain(&mut writer).await;
+                break;
+            }
         }
-        client.borrow_mut().request.transfer = Transfer::Idle;
     }
     // Unblock the client now, because the stream shutdown may take a while.
     client.borrow_mut().end(Close::Now);
@@ -258,8 +262,7 @@ pub(super) struct Connection<'s> {
     fresh_bytes: usize,
     /// The last call of [`Connection::take_requests`] left units in flight.
     was_in_flight: bool,
-    /// There may be more to do without anything new from the client.
-    is_more: bool,
+    progress: Progress,
     /// The input has reached EOF or failed.
     is_at_end: bool,
 }
@@ -283,9 +286,66 @@ impl<'s> Connection<'s> {
             batch_bytes: 0,
             fresh_bytes: 0,
             was_in_flight: false,
-            is_more: false,
+            progress: Progress::Idle,
             is_at_end: false,
         }
+    }
+
+    #[inline]
+    fn next_step(&self) -> Step {
+        let client = self.client.borrow();
+        if client.is_in_flight() {
+            let is_held_up = client.request.has_waited() || client.blocked.is_some();
+            return if is_held_up { Step::WatchUnits } else { Step::AwaitUnits };
+        }
+        // In-flight units may have finished during the flush.
+        if self.was_in_flight {
+            return Step::Run;
+        }
+        if client.is_done() {
+            return Step::Finish;
+        }
+        if self.progress == Progress::More {
+            return Step::Yield;
+        }
+        // The next turn cancels the blocked command of a client that has left.
+        if self.is_at_end && client.waits_for_others() {
+            return Step::Run;
+        }
+        if self.is_at_end && !client.is_postponed && client.blocked.is_none() {
+            return Step::Finish;
+        }
+        Step::AwaitInput
+    }
+
+    /// See [`Step::AwaitInput`].
+    async fn await_input(&mut self, reader: &mut (impl AsyncRead + Unpin), wake: &Notify) -> Flow {
+        let shared = self.shared;
+        let client = self.client;
+        let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
+        let upload = if self.is_at_end { None } else { self.make_room() };
+        let may_read = upload.is_none() && !self.is_at_end;
+        client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
+        let is_replica = client.borrow().feed.is_some();
+        let feed = |context: &mut Context<'_>| {
+            shared.server.borrow_mut().state.poll_feed(&mut client.borrow_mut(), context)
+        };
+        tokio::select! {
+            biased;
+            () = sleep_until(until) => {
+                shared.server.borrow_mut().state.stop_waiting(client, None);
+            }
+            read = read_next(reader, &mut self.input, &shared.pool), if may_read => {
+                if self.on_read(read) == Flow::Close || self.read_rest_of_batch(reader).await == Flow::Close {
+                    return Flow::Close;
+                }
+            }
+            () = std::future::poll_fn(feed), if is_replica => {}
+            () = wake.notified() => {}
+            () = async { if let Some(upload) = &upload { upload.granted().await } }, if upload.is_some() => {}
+        }
+        client.borrow_mut().request.transfer = Transfer::Idle;
+        Flow::Continue
     }
 
     /// The bytes of the requests that have not run.
@@ -295,9 +355,9 @@ impl<'s> Connection<'s> {
 
     /// The socket has failed. Returns whether the connection stays until the requests that have arrived have run, as
     /// they would in Redis. Their replies are dropped.
-    fn outlives_peer(&self) -> bool {
+    fn on_socket_error(&self) -> Flow {
         let client = self.client.borrow();
-        client.rest.is_none() && client.feed.is_none()
+        if client.rest.is_none() && client.feed.is_none() { Flow::Continue } else { Flow::Close }
     }
 
     /// Returns whether pending output is small enough to run more requests, or to stream more of a reply.
@@ -310,23 +370,23 @@ impl<'s> Connection<'s> {
                 && client.reply_bytes() <= server.state.reply_room().max(self.unread()))
     }
 
-    /// Sends pending output. Returns false if the connection must close now.
+    /// Sends pending output.
     async fn flush(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
         writer: &mut impl Output,
         durable: &mut watch::Receiver<Durable>,
-    ) -> bool {
+    ) -> Flow {
         loop {
             let mut out = {
                 let mut client = self.client.borrow_mut();
                 if client.close == Some(Close::Now) {
-                    return false;
+                    return Flow::Close;
                 }
                 // Keep the empty buffer for the next reply.
                 if client.out.is_empty() {
                     client.note_drained();
-                    return true;
+                    return Flow::Continue;
                 }
                 client.sending = client.out.len();
                 client.request.memory.spent_bytes = client.out.capacity() - client.out.len();
@@ -341,12 +401,12 @@ impl<'s> Connection<'s> {
                     Reply::Error(durable.borrow().failure_line().into()).write(Protocol::V2, &mut error);
                     self.send(reader, writer, &mut error).await;
                 }
-                return false;
+                return Flow::Close;
             }
             let len = out.len();
             let is_large = out.capacity() > KEPT_OUT_BYTES.min(self.shared.pool.allowance());
-            if !self.send(reader, writer, &mut out).await {
-                return false;
+            if self.send(reader, writer, &mut out).await == Flow::Close {
+                return Flow::Close;
             }
             let state = &mut self.shared.server.borrow_mut().state;
             let mut client = self.client.borrow_mut();
@@ -363,22 +423,21 @@ impl<'s> Connection<'s> {
         }
     }
 
-    /// Writes `out`, and keeps processing requests while the socket is full. Returns false if the connection
-    /// must close now.
+    /// Writes `out`, and keeps processing requests while the socket is full.
     async fn send(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
         writer: &mut impl Output,
         out: &mut Vec<u8>,
-    ) -> bool {
+    ) -> Flow {
         let len = out.len();
         // The client may have been killed during the sync.
         if self.client.borrow().close == Some(Close::Now) {
-            return false;
+            return Flow::Close;
         }
         if writer.hand_over(out, self.shared.pool.allowance()) {
             self.client.borrow_mut().request.note_moved(len);
-            return true;
+            return Flow::Continue;
         }
         let wake = self.client.borrow().wake.clone();
         let mut sent = 0;
@@ -388,7 +447,7 @@ impl<'s> Connection<'s> {
                 self.client.borrow_mut().request.transfer = Transfer::Sending;
                 let client = self.client.borrow();
                 if client.close == Some(Close::Now) {
-                    return false;
+                    return Flow::Close;
                 }
                 !client.is_done() && self.may_run(&self.shared.server.borrow())
             };
@@ -397,7 +456,7 @@ impl<'s> Connection<'s> {
             tokio::select! {
                 biased;
                 written = writer.write(out, sent) => {
-                    let Ok(bytes @ 1..) = written else { return self.outlives_peer() };
+                    let Ok(bytes @ 1..) = written else { return self.on_socket_error() };
                     (sent, blocked) = (sent + bytes, None);
                     let mut client = self.client.borrow_mut();
                     client.request.note_moved(bytes);
@@ -407,31 +466,35 @@ impl<'s> Connection<'s> {
                 // Each tick wakes a connection whose output is pending.
                 () = wake.notified() => {
                     self.hints.inspect(|hints| hints.borrow_mut().give_up());
-                    self.is_more = true;
+                    self.progress = Progress::More;
                 }
-                () = tokio::task::yield_now(), if self.is_more && may_run => self.is_more = self.take_requests(),
+                () = tokio::task::yield_now(), if self.progress == Progress::More && may_run => {
+                    self.progress = self.take_requests();
+                }
                 read = read_ahead(reader, &mut self.input, unread, room, &mut blocked, &self.shared.pool), if room > 0 => {
-                    if !self.has_read(read) {
-                        return false;
+                    if self.on_read(read) == Flow::Close {
+                        return Flow::Close;
                     }
-                    self.is_more = true;
+                    self.progress = Progress::More;
                 }
             }
         }
         self.drain(writer).await
     }
 
-    /// Waits for the bytes that TLS or an I/O thread still holds. Returns false if the connection must close now.
-    async fn drain(&mut self, writer: &mut impl Output) -> bool {
+    /// Waits for the bytes that TLS or an I/O thread still holds.
+    async fn drain(&mut self, writer: &mut impl Output) -> Flow {
         self.client.borrow_mut().request.transfer = Transfer::Sending;
         loop {
             tokio::select! {
                 biased;
-                flushed = writer.flush() => return flushed.is_ok() || self.outlives_peer(),
-                () = async { let wake = self.client.borrow().wake.clone(); wake.notified().await } => self.is_more = true,
+                flushed = writer.flush() => {
+                    return if flushed.is_ok() { Flow::Continue } else { self.on_socket_error() };
+                }
+                () = async { let wake = self.client.borrow().wake.clone(); wake.notified().await } => self.progress = Progress::More,
             }
             if self.client.borrow().close == Some(Close::Now) {
-                return false;
+                return Flow::Close;
             }
         }
     }

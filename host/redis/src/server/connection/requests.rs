@@ -6,7 +6,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use nokv_core::engine::CompressedValue;
 use nokv_core::read::fetch::{Fetch, Missed, ROUNDS_MAX};
 
-use super::{Connection, KEPT_BYTES_MAX, READ_BYTES};
+use super::{Connection, Flow, KEPT_BYTES_MAX, Progress, READ_BYTES};
 use crate::commands::Flags;
 use crate::executor::Request;
 use crate::resp::request::{Limits, ProtocolError};
@@ -43,40 +43,50 @@ enum Stop {
     Load,
 }
 
+/// How the commit of a pipeline has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Commit {
+    /// Its requests have their final replies.
+    Done,
+    /// Its requests run again, one by one.
+    RolledBack,
+}
+
 impl Connection<'_> {
-    /// Runs the complete requests in the buffer. Returns true if there may be more work.
-    pub(in crate::server) fn take_requests(&mut self) -> bool {
+    /// Runs the complete requests in the buffer.
+    pub(in crate::server) fn take_requests(&mut self) -> Progress {
         if std::mem::take(&mut self.client.borrow_mut().is_idle) {
             self.free_input(0);
         }
-        let is_more = !self.client.borrow().is_in_flight() && self.run_buffered();
+        let is_in_flight = self.client.borrow().is_in_flight();
+        let progress = if is_in_flight { Progress::Idle } else { self.run_buffered() };
         self.was_in_flight = self.client.borrow().is_in_flight();
-        is_more && !self.was_in_flight
+        if self.was_in_flight { Progress::Idle } else { progress }
     }
 
-    fn run_buffered(&mut self) -> bool {
+    fn run_buffered(&mut self) -> Progress {
         let mut server = self.shared.server.borrow_mut();
         if self.client.borrow().rest.is_some() {
             server.stream_reply(self.client);
             server.state.shed_clients();
-            return true;
+            return Progress::More;
         }
         // An invalid request is reported when it is the next one.
         let _ = self.fill_queue(&server);
-        if !self.may_start(&mut server) {
-            return false;
+        if self.resume_or_cancel(&mut server) == Flow::Close {
+            return Progress::Idle;
         }
         server.refresh_clock();
         let now = server.clock.started();
         if server.state.is_draining(now) && !self.client.borrow().request.has_left() {
-            return true;
+            return Progress::More;
         }
         let mut done = 0;
         let scope = std::mem::take(&mut self.client.borrow_mut().fetch).enter();
         let stop = loop {
             match self.dispatch_next(&mut server, done) {
                 Continue(count) => done += count,
-                Break(stop) if self.settle(&mut server) => break stop,
+                Break(stop) if self.commit_pipeline(&mut server) == Commit::Done => break stop,
                 Break(_) => {}
             }
         };
@@ -115,15 +125,15 @@ impl Connection<'_> {
             CompressedValue::withdraw_all();
         }
         drop(server);
-        if !self.holds_to_limits() {
+        if self.enforce_input_limit() == Flow::Close {
             self.client.borrow_mut().drop_now();
         }
-        stop == Stop::Yield
+        if stop == Stop::Yield { Progress::More } else { Progress::Idle }
     }
 
-    /// Returns false if the next request is cancelled.
+    /// Ends the wait of the next request. If it is cancelled, answers it and marks the client for closing.
     #[inline]
-    fn may_start(&mut self, server: &mut Server) -> bool {
+    fn resume_or_cancel(&mut self, server: &mut Server) -> Flow {
         let is_running = server.is_busy_for(self.client);
         let was_in_flight = self.was_in_flight;
         let mut client = self.client.borrow_mut();
@@ -144,10 +154,10 @@ impl Connection<'_> {
             client.note_resumed(self.queue.list.get(self.next).and_then(|next| next.entry));
         }
         if !(can_cancel && client.is_cancelled()) {
-            return true;
+            return Flow::Continue;
         }
         server.state.answer_cancelled(&mut client);
-        false
+        Flow::Close
     }
 
     /// Removes consumed requests from the query buffer once they fill more than half of it.
@@ -230,7 +240,7 @@ impl Connection<'_> {
         // The replies of earlier requests precede a protocol error.
         if self.next == self.queue.list.len()
             && self.unread() > 0
-            && self.settle(server)
+            && self.commit_pipeline(server) == Commit::Done
             && let Err(error) = self.fill_queue(server)
             && self.queue.list.is_empty()
             && self.batch.is_empty()
@@ -320,7 +330,9 @@ impl Connection<'_> {
                 return Continue(self.pipeline.len() - joined);
             }
             Err(Apart::Failed) => self.undo(server),
-            Err(Apart::Alone) if joined > 0 => drop(self.settle(server)),
+            Err(Apart::Alone) if joined > 0 => {
+                self.commit_pipeline(server);
+            }
             Err(Apart::Alone) => return self.run_alone(server, prepared),
         }
         Continue(0)
@@ -359,13 +371,13 @@ impl Connection<'_> {
         step
     }
 
-    /// Commits the pipeline; false if its requests are to run again.
-    fn settle(&mut self, server: &mut Server) -> bool {
-        let is_committed = server.commit(&mut self.pipeline, self.client);
-        if !is_committed {
-            self.undo(server);
+    /// Commits the pipeline, or rolls it back.
+    fn commit_pipeline(&mut self, server: &mut Server) -> Commit {
+        if server.commit(&mut self.pipeline, self.client) {
+            return Commit::Done;
         }
-        is_committed
+        self.undo(server);
+        Commit::RolledBack
     }
 
     /// Rolls back the pipeline. Its requests run again, one by one.

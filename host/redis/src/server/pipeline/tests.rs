@@ -7,7 +7,7 @@ use nokv_vfs_mem::MemFs;
 use proptest::prelude::*;
 
 use super::super::client::ClientRef;
-use super::super::connection::{Connection, Shared};
+use super::super::connection::{Connection, Progress, Shared};
 use super::super::syncer::Syncer;
 use super::{Apart, Pipeline};
 use crate::config::SyncPolicy;
@@ -39,7 +39,7 @@ impl Pipes {
     fn send(&self, commands: &[&str]) -> String {
         let mut link = Connection::new(&self.shared, &self.client);
         link.input = commands.iter().flat_map(|line| [line, "\r\n"]).collect::<String>().into_bytes();
-        while link.take_requests() {}
+        while link.take_requests() == Progress::More {}
         replies(&self.client)
     }
 

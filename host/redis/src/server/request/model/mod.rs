@@ -20,7 +20,7 @@ use super::cancel::CANCELLED;
 use super::stall::Stall;
 use super::{Cause, Transfer};
 use crate::server::client::{Client, ClientRef};
-use crate::server::connection::{Connection, Shared, serve_piped, serve_requests};
+use crate::server::connection::{Connection, Progress, Shared, serve_piped, serve_requests};
 use crate::server::dispatch::{Scheduler, Work};
 use crate::server::io::Lane;
 use crate::server::remote::Later;
@@ -491,7 +491,7 @@ fn after_a_stall_the_write_of_a_closed_connection_runs_before_that_of_an_open_on
             [(now + std::time::Duration::from_secs(3600), [true, false]), (now, [false; 2])]
         {
             world.shared.server.borrow_mut().state.watch.stall = Stall::Draining(end);
-            assert_eq!(links.each_mut().map(Connection::take_requests), has_more);
+            assert_eq!(links.each_mut().map(|link| link.take_requests() == Progress::More), has_more);
         }
         drop(links);
         assert_eq!(world.ask("GET k\n"), "$3\r\nnew");
