@@ -6,8 +6,8 @@ pub use crate::compat::connector;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
-    CONTENDED, Deferral, Execution, Flight, Job, Mode, Parts, Pending, Ran, Response, Scheduler, TRIES, Task,
-    Ticket, commit_failure, declared_keys, execute_all,
+    CONTENDED, Deferral, Execution, Flight, Job, Mode, Outcome, Parts, Pending, Ran, Response, Scheduler,
+    TRIES, Task, Ticket, commit_failure, declared_keys, execute_all,
 };
 pub use crate::server::remote::{
     Change, ClusterVersion, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers,

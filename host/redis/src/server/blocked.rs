@@ -148,6 +148,7 @@ impl Server {
         let answer = match self.state.check_access(client, entry, &args, false) {
             Ok(()) => self
                 .run_inline(client, Request { ready, ..Request::command(entry, &args) }, mode, true)
+                .into_answer()
                 .inspect_err(|_| client.borrow_mut().answer_later())?,
             Err(fail) => {
                 let spent = client.borrow_mut().stop_waiting().map(|blocked| blocked.spent);

@@ -12,7 +12,7 @@ use std::time::Instant;
 use nokv_redis_data::unit::Multi;
 
 use super::client::ClientRef;
-use super::dispatch::{Execution, Mode, take_multi};
+use super::dispatch::{Execution, Mode, Outcome, take_multi};
 use super::exec::Server;
 use super::state::State;
 use crate::commands::args::is;
@@ -129,13 +129,15 @@ impl Server {
         let Some(mut execution) = busy.execution.take() else { return };
         let args = borrowed(&busy.args);
         let request = Request { multi: busy.multi.as_ref(), ..Request::command(busy.entry, &args) };
-        let answer = self.run_with_retries(client, request, Mode::default(), &mut execution);
-        if self.state.scripts.paused.is_some() {
-            busy.execution = Some(execution);
-            self.state.busy = Some(busy);
-            return;
-        }
-        let answer = answer.unwrap_or(Err(WOULD_BLOCK));
+        let answer = match self.run_with_retries(client, request, Mode::default(), &mut execution) {
+            Outcome::Replied(answer) => answer,
+            Outcome::Paused => {
+                busy.execution = Some(execution);
+                self.state.busy = Some(busy);
+                return;
+            }
+            Outcome::Wait(_) => Err(WOULD_BLOCK),
+        };
         self.expire_lazily();
         self.clock.step();
         let result = (answer.as_ref().map_or(true, Reply::is_error), answer.as_ref().err());

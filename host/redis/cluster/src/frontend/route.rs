@@ -271,7 +271,7 @@ impl Task {
             client.borrow_mut().hold_pushes();
             let before = self.last_request();
             self.census.borrow_mut().is_exact = is_counted;
-            let ran = server.run_inline(client, unit.request(&args), Mode::default(), false);
+            let ran = server.run_inline(client, unit.request(&args), Mode::default(), false).into_answer();
             self.census.borrow_mut().is_exact = false;
             let Ok(answer) = ran else {
                 return server.fail(client, &unit, nokv_redis::internal::WOULD_BLOCK);
@@ -467,7 +467,7 @@ fn try_inline(server: &mut Server, client: &ClientRef, unit: &Pending) -> bool {
     let args = borrowed(&unit.unit.args);
     let mode = Mode { is_tentative: true, ..Mode::default() };
     client.borrow_mut().hold_pushes();
-    let Ok(answer) = server.run_inline(client, unit.request(&args), mode, false) else {
+    let Ok(answer) = server.run_inline(client, unit.request(&args), mode, false).into_answer() else {
         client.borrow_mut().answer_later();
         return false;
     };

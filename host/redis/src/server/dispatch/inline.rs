@@ -54,15 +54,40 @@ pub enum Deferral {
     Eviction { grows: bool },
 }
 
-/// How an attempt has ended.
-enum Outcome {
+/// How a unit has left the inline route.
+#[must_use]
+pub enum Outcome {
     /// It has committed, or failed for good.
     Replied(Answer<Reply>),
     /// Its script has paused, with the transaction open.
     Paused,
-    Conflict,
+    /// It has had no effect, and has to run again.
     Wait(Deferral),
 }
+
+impl Outcome {
+    /// For callers that do not resume scripts. A paused script has nothing to send yet, which is [`Reply::None`].
+    ///
+    /// # Errors
+    /// The unit has to wait.
+    #[inline]
+    pub fn into_answer(self) -> Result<Answer<Reply>, Deferral> {
+        match self {
+            Self::Replied(answer) => Ok(answer),
+            Self::Paused => Ok(Ok(Reply::None)),
+            Self::Wait(deferral) => Err(deferral),
+        }
+    }
+
+    /// Returns whether the unit has committed, or still may.
+    #[inline]
+    const fn keeps_changes(&self) -> bool {
+        matches!(self, Self::Replied(Ok(_)) | Self::Paused)
+    }
+}
+
+/// An attempt's commit has conflicted with another writer.
+struct Conflict;
 
 /// The session and journal produced by an attempt.
 pub struct Execution {
@@ -111,38 +136,43 @@ impl Server {
         request: Request<'_>,
         mode: Mode<'_>,
         is_retry: bool,
-    ) -> Result<Answer<Reply>, Deferral> {
+    ) -> Outcome {
         let db = client.borrow().db;
         // A database that takes no writes can still be read: expired keys are hidden.
         let _ = self.expire_due(EXPIRE_BEFORE);
         if request.entry.command.name == "watch" {
             let expire = |server: &mut Self| server.expire_watched(db, request.args);
             if would_block(&if mode.is_tentative { self.without_blocking(expire) } else { expire(self) }) {
-                return Err(Deferral::Slow);
+                return Outcome::Wait(Deferral::Slow);
             }
         }
         let mut execution = self.state.execution(&self.keys, client, !mode.is_tentative);
         let user = request.multi.map(|_| client.borrow().user.clone());
-        let answer = match mode.is_tentative {
+        let outcome = match mode.is_tentative {
             true => {
                 self.without_blocking(|server| server.run_with_retries(client, request, mode, &mut execution))
             }
             false => self.run_with_retries(client, request, mode, &mut execution),
         };
-        if let Some(user) = user.filter(|_| !matches!(answer, Ok(Ok(_)))) {
+        if let Some(user) = user
+            && !outcome.keeps_changes()
+        {
             // Roll back an `AUTH` inside a transaction that did not commit.
             client.borrow_mut().user = user;
         }
-        let answer = answer?;
-        if self.state.scripts.paused.is_some() {
-            self.state.busy = Some(Busy::new(client, request, db, Some(execution)));
-            return Ok(answer);
-        }
+        let answer = match outcome {
+            Outcome::Replied(answer) => answer,
+            Outcome::Paused => {
+                self.state.busy = Some(Busy::new(client, request, db, Some(execution)));
+                return Outcome::Paused;
+            }
+            Outcome::Wait(deferral) => return Outcome::Wait(deferral),
+        };
         self.expire_lazily();
         let spent = self.clock.step();
         let result = (answer.as_ref().map_or(true, Reply::is_error), answer.as_ref().err());
         self.conclude(client, request, &mut execution, (db, spent), result, is_retry);
-        Ok(answer)
+        Outcome::Replied(answer)
     }
 
     /// Makes reads inside `work` fail instead of waiting, if the backend can.
@@ -164,7 +194,7 @@ impl Server {
         request: Request<'_>,
         mode: Mode<'_>,
         execution: &mut Execution,
-    ) -> Result<Answer<Reply>, Deferral> {
+    ) -> Outcome {
         for attempt in 0..TRIES {
             if attempt > 0 {
                 *execution = self.state.execution(&self.keys, client, !mode.is_tentative);
@@ -173,19 +203,16 @@ impl Server {
                 self.begin();
                 self.keys.set_budget(self.state.budget(client, mode.is_tentative));
             }
-            let outcome = self.attempt(client, request, mode, execution);
-            if !matches!(outcome, Outcome::Replied(Ok(_)) | Outcome::Paused) {
+            let result = self.attempt(client, request, mode, execution);
+            if !result.as_ref().is_ok_and(Outcome::keeps_changes) {
                 self.roll_back_functions();
                 execution.session.selected = None;
             }
-            match outcome {
-                Outcome::Replied(answer) => return Ok(answer),
-                Outcome::Paused => return Ok(Ok(Reply::None)),
-                Outcome::Wait(deferral) => return Err(deferral),
-                Outcome::Conflict => {}
+            if let Ok(outcome) = result {
+                return outcome;
             }
         }
-        Ok(Err(CONTENDED))
+        Outcome::Replied(Err(CONTENDED))
     }
 
     /// Runs or resumes a unit in the open transaction, and commits.
@@ -196,43 +223,43 @@ impl Server {
         request: Request<'_>,
         mode: Mode<'_>,
         execution: &mut Execution,
-    ) -> Outcome {
+    ) -> Result<Outcome, Conflict> {
         let result = self.execute(client, request, execution, mode.is_tentative);
         let may_defer = mode.is_tentative || !self.keys.is_blocking();
         if self.state.scripts.paused.is_some() {
             // A paused script commits whenever it ends, so it cannot run beside a unit that excludes all writers.
             if mode.yields && mode.ticket.is_none() && self.state.excludes_writers() {
                 self.state.scripts.abandon();
-                return Outcome::Wait(Deferral::Turn);
+                return Ok(Outcome::Wait(Deferral::Turn));
             }
-            return Outcome::Paused;
+            return Ok(Outcome::Paused);
         }
         if (may_defer && would_block(&result)) || (mode.is_tentative && self.has_torn_reads()) {
-            return Outcome::Wait(Deferral::Slow);
+            return Ok(Outcome::Wait(Deferral::Slow));
         }
         if result.is_err() {
             // An error such as WRONGTYPE reveals stored data too.
             self.state.wait_until_durable(client, self.keys.txn().backend().seq());
-            return Outcome::Replied(result);
+            return Ok(Outcome::Replied(result));
         }
         if let Some(deferral) = self.held_by_others(mode) {
-            return Outcome::Wait(deferral);
+            return Ok(Outcome::Wait(deferral));
         }
         if !mode.is_tentative && !self.reserves_reply(client, request, mode) {
-            return Outcome::Wait(Deferral::Memory);
+            return Ok(Outcome::Wait(Deferral::Memory));
         }
         // Rebuilding a collection that does not fit one batch takes long.
         match if mode.is_tentative { self.keys.commit_as_is() } else { self.keys.commit() } {
             Ok(seq) => {
                 self.state.scripts.libraries.is_changed = false;
                 self.state.committed(&mut self.keys, client, seq);
-                Outcome::Replied(result)
+                Ok(Outcome::Replied(result))
             }
-            Err(CommitError::Conflict) => Outcome::Conflict,
+            Err(CommitError::Conflict) => Err(Conflict),
             Err(CommitError::Store(Error::WouldBlock | Error::BatchTooLarge { .. })) if may_defer => {
-                Outcome::Wait(Deferral::Slow)
+                Ok(Outcome::Wait(Deferral::Slow))
             }
-            Err(CommitError::Store(error)) => Outcome::Replied(Err(commit_failure(&self.keys, error))),
+            Err(CommitError::Store(error)) => Ok(Outcome::Replied(Err(commit_failure(&self.keys, error)))),
         }
     }
 

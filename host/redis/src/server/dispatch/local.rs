@@ -19,7 +19,9 @@ use nokv_redis_data::unit::SpaceKey;
 
 use super::owners::KEYS_MAX;
 use super::scheduler::Turn;
-use super::{CONTENDED, Deferral, Mode, Pending, Ran, Response, TRIES, Task, Ticket, commit_failure};
+use super::{
+    CONTENDED, Deferral, Mode, Outcome, Pending, Ran, Response, TRIES, Task, Ticket, commit_failure,
+};
 use crate::commands::Flags;
 use crate::executor::{borrowed, would_block};
 use crate::fail::{Answer, Fail};
@@ -206,12 +208,16 @@ impl Task {
             let args = borrowed(&unit.unit.args);
             server.state.scripts.lacks_room = unit.lacks_room;
             client.borrow_mut().hold_pushes();
-            let answer = server
-                .run_inline(client, unit.request(&args), mode, unit.is_retry)
-                .inspect_err(|_| client.borrow_mut().answer_later())?;
-            if !server.is_busy_for(client) {
-                server.write_response(client, unit, Response::Answer(answer));
-                return Ok(());
+            match server.run_inline(client, unit.request(&args), mode, unit.is_retry) {
+                Outcome::Replied(answer) => {
+                    server.write_response(client, unit, Response::Answer(answer));
+                    return Ok(());
+                }
+                Outcome::Wait(deferral) => {
+                    client.borrow_mut().answer_later();
+                    return Err(deferral);
+                }
+                Outcome::Paused => {}
             }
         }
         // The unit's script has paused. Its transaction stays open, so the unit still holds its keys and the commit

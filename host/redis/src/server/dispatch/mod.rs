@@ -34,7 +34,7 @@ use crate::resp::reply::Reply;
 use crate::server::remote::Event;
 
 pub(super) use self::cold::Loader;
-pub use self::inline::{Deferral, Execution, Mode, commit_failure};
+pub use self::inline::{Deferral, Execution, Mode, Outcome, commit_failure};
 pub(super) use self::inline::{is_large, tentative};
 pub use self::job::{Job, Ran, execute_all};
 pub use self::owners::Ticket;
@@ -130,9 +130,15 @@ impl Server {
             Ok(Admitted::Run(entry, wait)) => {
                 let multi = take_multi(client, entry.command);
                 let request = Request { multi: multi.as_ref(), prepared, ..Request::command(entry, args) };
-                match wait.filter(|_| may_defer).map_or_else(|| self.start(client, request, may_defer), Err) {
-                    Ok(answer) => answer,
-                    Err(deferral) => {
+                let outcome = match wait {
+                    Some(deferral) if may_defer => Outcome::Wait(deferral),
+                    _ => self.start(client, request, may_defer),
+                };
+                match outcome {
+                    Outcome::Replied(answer) => answer,
+                    // The connection resumes the script, which replies when it ends.
+                    Outcome::Paused => return None,
+                    Outcome::Wait(deferral) => {
                         client.borrow_mut().answer_later();
                         return Some(Deferred { entry, multi, deferral });
                     }
@@ -181,14 +187,11 @@ impl Server {
     }
 
     /// Runs an admitted command inline if it can.
-    pub(super) fn start(
-        &mut self,
-        client: &ClientRef,
-        request: Request<'_>,
-        may_defer: bool,
-    ) -> Result<Answer<Reply>, Deferral> {
-        let mode = self.first_mode(request, may_defer)?;
-        self.run_inline(client, request, mode, false)
+    pub(super) fn start(&mut self, client: &ClientRef, request: Request<'_>, may_defer: bool) -> Outcome {
+        match self.first_mode(request, may_defer) {
+            Ok(mode) => self.run_inline(client, request, mode, false),
+            Err(deferral) => Outcome::Wait(deferral),
+        }
     }
 
     /// Returns whether this request may be admitted before the client's earlier units have run. That requires that its

@@ -50,6 +50,7 @@ impl Server {
     pub fn run(&mut self, client: &ClientRef, entry: &'static Entry, args: &[&[u8]]) -> Answer<Reply> {
         let multi = take_multi(client, entry.command);
         self.start(client, Request { multi: multi.as_ref(), ..Request::command(entry, args) }, false)
+            .into_answer()
             .unwrap_or(Err(WOULD_BLOCK))
     }
 
