@@ -9,6 +9,7 @@ pub use crate::server::dispatch::{
     CONTENDED, Deferral, Execution, Flight, Job, Mode, Outcome, Parts, Pending, Ran, Response, Scheduler,
     TRIES, Task, Ticket, commit_failure, declared_keys, execute_all,
 };
+pub use crate::server::remote::routing::Routing;
 pub use crate::server::remote::{
     Change, ClusterVersion, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers,
     Subscription, Topic, peer_query,

@@ -251,7 +251,7 @@ pub fn is_allowed(call: &Call<'_>, access: DebugAccess) -> bool {
 fn reset_statistics(call: &mut Call<'_>) -> Answer<Reply> {
     call.keys.counts().expired_fields = 0;
     call.state.watch.reset_statistics();
-    call.state.syncs = Default::default();
+    call.state.resync.syncs = Default::default();
     call.state.prepared_reads = Default::default();
     call.state.scripts.cache.evicted = 0;
     let counters = &mut call.state.counters;

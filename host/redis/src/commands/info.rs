@@ -182,9 +182,9 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("total_net_output_bytes:{}", counters.bytes_out));
     line(out, format_args!("rejected_connections:{}", counters.refused));
     // The names of Redis and of Valkey.
-    line(out, format_args!("sync_full:{}", state.syncs.full));
-    line(out, format_args!("sync_partial_ok:{}", state.syncs.partial));
-    line(out, format_args!("sync_partial_err:{}", state.syncs.partial_refused));
+    line(out, format_args!("sync_full:{}", state.resync.syncs.full));
+    line(out, format_args!("sync_partial_ok:{}", state.resync.syncs.partial));
+    line(out, format_args!("sync_partial_err:{}", state.resync.syncs.partial_refused));
     line(out, format_args!("expired_subkeys:{expired_fields}"));
     line(out, format_args!("expired_fields:{expired_fields}"));
     line(out, format_args!("expired_keys:{}", counters.expired));
@@ -246,7 +246,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
             line(out, format_args!("nokv_repl_offsets_estimated:1"));
         }
         if of.link.state == LinkState::Syncing {
-            line(out, format_args!("master_sync_read_bytes:{}", state.syncs.received_bytes));
+            line(out, format_args!("master_sync_read_bytes:{}", state.resync.syncs.received_bytes));
             line(out, format_args!("master_sync_last_io_seconds_ago:{}", ago(of.link.heard)));
         }
         if !is_up {

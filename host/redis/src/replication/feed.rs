@@ -118,7 +118,8 @@ impl State {
             return Poll::Ready(Some(()));
         }
         if replica.reading.is_none() {
-            *replica.reading = self.retention.spill.as_mut().and_then(|spill| spill.read(replica.cursor));
+            *replica.reading =
+                self.resync.retention.spill.as_mut().and_then(|spill| spill.read(replica.cursor));
         }
         let Some(reading) = &mut *replica.reading else { return Poll::Ready(None) };
         let read = ready!(Pin::new(reading).poll(context));

@@ -107,7 +107,7 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
     if wants_stream {
-        call.state.lineage.note_replica();
+        call.state.resync.lineage.note_replica();
     }
     if let [_, name, from, ..] = call.args
         && wants_stream
@@ -115,7 +115,7 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
         if let Some(offset) = continued_offset(call.state, name, from) {
             return Ok(partial_sync(call, id, offset));
         }
-        call.state.syncs.partial_refused += u64::from(*name != b"?");
+        call.state.resync.syncs.partial_refused += u64::from(*name != b"?");
     }
     full_sync(call, id, wants_stream)
 }
@@ -135,8 +135,8 @@ fn partial_sync(call: &mut Call<'_>, id: u64, offset: u64) -> Reply {
     client.feed = Some(Box::default());
     let replica = state.replication.replicas.entry(id).or_insert_with(Replica::new);
     replica.attach(&client, Stage::Online, offset);
-    state.retention.note_return(&replica.name());
-    state.syncs.partial += 1;
+    state.resync.retention.note_return(&replica.name());
+    state.resync.syncs.partial += 1;
     match replica.knows_names {
         true => Reply::Status(format!("CONTINUE {}", state.replication.id).into()),
         false => Reply::Status("CONTINUE".into()),
@@ -173,10 +173,10 @@ fn full_sync(call: &mut Call<'_>, id: u64, wants_stream: bool) -> Answer<Reply> 
     let mut client = call.client.borrow_mut();
     client.feed = Some(Box::new(Feed { dump: Some(AssertUnwindSafe(pieces)), ..Feed::default() }));
     replica.attach(&client, Stage::Dumping, state.replication.offset);
-    state.retention.note_return(&replica.name());
-    state.syncs.full += 1;
+    state.resync.retention.note_return(&replica.name());
+    state.resync.syncs.full += 1;
     if wants_stream {
-        state.syncs.note_full(format!("to {}", replica.name()));
+        state.resync.syncs.note_full(format!("to {}", replica.name()));
     }
     tracing::info!(client = id, peer = client.peer, "a replica gets a dump");
     if call.args.len() == 1 {

@@ -118,6 +118,15 @@ pub struct Replication {
     pub changed: Rc<Notify>,
 }
 
+/// What decides between a partial and a full resync, and how often each has happened. It stands beside
+/// [`Replication`], whose list of fields is released API.
+#[derive(Default)]
+pub(crate) struct Resync {
+    pub(crate) lineage: role::Lineage,
+    pub(crate) retention: retention::Retention,
+    pub(crate) syncs: report::Syncs,
+}
+
 /// Generates a random replication id.
 pub fn new_id() -> String {
     let mut random = [0u8; 20];

@@ -133,7 +133,7 @@ pub async fn receive<W: Write + Send + 'static>(
     mut out: W,
 ) -> Followed<W> {
     {
-        let syncs = &mut shared.server.borrow_mut().state.syncs;
+        let syncs = &mut shared.server.borrow_mut().state.resync.syncs;
         syncs.note_full("from the master".to_owned());
         syncs.received += 1;
         syncs.received_bytes = 0;
@@ -144,7 +144,7 @@ pub async fn receive<W: Write + Send + 'static>(
     loop {
         let is_complete = end.take(&mut wire.input, &mut unwritten);
         if is_complete || unwritten.len() >= WriteBack::STEP_BYTES {
-            shared.server.borrow_mut().state.syncs.received_bytes += unwritten.len() as u64;
+            shared.server.borrow_mut().state.resync.syncs.received_bytes += unwritten.len() as u64;
             let written = write_in_background(out, std::mem::take(&mut unwritten)).await;
             out = written.map_err(|error| not_stored(dir, &error))?;
         }

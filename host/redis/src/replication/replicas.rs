@@ -295,7 +295,7 @@ impl State {
             // A dead connection may time out after its successor has come.
             let is_back = self.replicas().any(|(_, other)| other.name() == name);
             if is_server && replica.stage >= Stage::Loading && !is_back {
-                self.retention.expect_back(name, replica.restart_offset());
+                self.resync.retention.expect_back(name, replica.restart_offset());
             }
             if replica.reads_stream() {
                 self.replication.alone_since = Some(Instant::now());

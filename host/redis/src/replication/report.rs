@@ -76,8 +76,8 @@ impl State {
             replicas: self.following_replicas().count() as u64,
             lag_bytes: self.following_replicas().map(lag_bytes).max().unwrap_or(0),
             lag_seconds: self.following_replicas().map(|replica| replica.lag.seconds()).max().unwrap_or(0),
-            full_syncs: self.syncs.full + self.syncs.received,
-            backlog_disk_bytes: self.retention.disk_bytes(),
+            full_syncs: self.resync.syncs.full + self.resync.syncs.received,
+            backlog_disk_bytes: self.resync.retention.disk_bytes(),
         }
     }
 
@@ -88,7 +88,7 @@ impl State {
             let cause = format!("the replica at {} is over {LAG_SECONDS_MAX} seconds behind", replica.name());
             warning("replica_lag", cause, "check its disk, its CPU and the network")
         });
-        let link = self.retention.absent().next().map(|name| {
+        let link = self.resync.retention.absent().next().map(|name| {
             let cause = format!("the replica at {name} is disconnected");
             warning(
                 "replica_link",
@@ -96,7 +96,7 @@ impl State {
                 "start it; if it is gone for good, this ends after repl-backlog-ttl",
             )
         });
-        let syncs = self.syncs.repeating_link().map(|link| {
+        let syncs = self.resync.syncs.repeating_link().map(|link| {
             let cause = format!("{REPEATED_SYNCS} or more full syncs {link} have begun within an hour");
             warning("full_syncs", cause, "see the logs of both servers, and check their free disk space")
         });

@@ -107,35 +107,38 @@ impl State {
     pub(super) fn reset_backlog(&mut self, records: bool) {
         self.replication.backlog = records.then(|| Backlog::new(self.replication.offset));
         self.replication.is_anchored = records;
-        self.retention.spill.iter_mut().for_each(Spill::clear);
-        self.retention.absent.clear();
-        self.retention.erased_before = 0;
+        self.resync.retention.spill.iter_mut().for_each(Spill::clear);
+        self.resync.retention.absent.clear();
+        self.resync.retention.erased_before = 0;
     }
 
     /// The lowest offset from which a replica can continue.
     pub(crate) fn backlog_start(&self) -> Option<u64> {
         let in_memory = self.replication.backlog.as_ref()?.start();
-        let on_disk = self.retention.spill.as_ref().map(Spill::offsets);
+        let on_disk = self.resync.retention.spill.as_ref().map(Spill::offsets);
         Some(on_disk.filter(|offsets| offsets.end == in_memory).map_or(in_memory, |offsets| offsets.start))
     }
 
     /// Takes the stream so far off the disk. The result arrives when its files are deleted.
     pub(crate) fn erase_backlog(&mut self) -> Option<oneshot::Receiver<io::Result<()>>> {
-        self.retention.erased_before = self.replication.offset;
-        self.retention.spill.as_mut().map(Spill::erase)
+        self.resync.retention.erased_before = self.replication.offset;
+        self.resync.retention.spill.as_mut().map(Spill::erase)
     }
 
     /// Stops waiting for the absent replicas that need a full sync, or are better served by one.
     pub(super) fn expire_absent_replicas(&mut self, stored_bytes: impl Fn() -> u64) {
         let seconds = self.config.replicated.backlog_seconds;
-        self.retention.absent.retain(|_, absent| seconds == 0 || absent.since.elapsed().as_secs() <= seconds);
-        let unknown = self.retention.absent.get(UNKNOWN_REPLICAS);
+        self.resync
+            .retention
+            .absent
+            .retain(|_, absent| seconds == 0 || absent.since.elapsed().as_secs() <= seconds);
+        let unknown = self.resync.retention.absent.get(UNKNOWN_REPLICAS);
         if self.replicas().next().is_some()
             && unknown.is_some_and(|absent| absent.since.elapsed() > UNKNOWN_WAIT)
         {
-            self.retention.note_return(UNKNOWN_REPLICAS);
+            self.resync.retention.note_return(UNKNOWN_REPLICAS);
         }
-        for absent in self.retention.absent.values_mut() {
+        for absent in self.resync.retention.absent.values_mut() {
             let missed = self.replication.offset.saturating_sub(absent.offset);
             if missed > ABSENT_BYTES_MIN && missed > stored_bytes() {
                 // It is still reported as absent.
@@ -151,14 +154,14 @@ impl State {
         if size != Replicated::default().backlog_bytes {
             return connected.map(|replica| replica.cursor).fold(for_anyone, u64::min);
         }
-        let absent = self.retention.absent.values().map(|absent| absent.offset);
+        let absent = self.resync.retention.absent.values().map(|absent| absent.offset);
         connected.map(|replica| replica.restart_offset()).chain(absent).fold(for_anyone, u64::min)
     }
 
     pub(super) fn trim_backlog(&mut self) {
         self.hold_replicas_to_limits();
         let needed = self.first_needed_offset();
-        self.retention.spill.iter_mut().for_each(|spill| spill.drop_before(needed));
+        self.resync.retention.spill.iter_mut().for_each(|spill| spill.drop_before(needed));
         let Some(backlog) = &mut self.replication.backlog else { return };
         backlog.drop_before(needed);
         if backlog.len() > memory_bytes_max() {
@@ -169,15 +172,15 @@ impl State {
 
     fn move_backlog_out(&mut self) {
         let Some(backlog) = &mut self.replication.backlog else { return };
-        let bytes_max = match self.retention.spill {
+        let bytes_max = match self.resync.retention.spill {
             Some(_) => memory_bytes_max(),
             None => within_budget(DISKLESS_BYTES).max(self.config.replicated.backlog_bytes),
         };
         while backlog.len() > bytes_max
             && let Some((offset, chunk)) = backlog.pop_chunk()
         {
-            if let Some(spill) = &mut self.retention.spill
-                && offset >= self.retention.erased_before
+            if let Some(spill) = &mut self.resync.retention.spill
+                && offset >= self.resync.retention.erased_before
             {
                 spill.append(offset, chunk);
             }
@@ -186,12 +189,12 @@ impl State {
 
     /// Tries once.
     fn start_spill(&mut self) {
-        let Some(backend) = self.retention.backend.take() else { return };
+        let Some(backend) = self.resync.retention.backend.take() else { return };
         if self.config.dir.as_os_str().is_empty() {
             return;
         }
         match self.dir().and_then(|dir| Spill::start(dir, backend)) {
-            Ok(spill) => self.retention.spill = Some(spill),
+            Ok(spill) => self.resync.retention.spill = Some(spill),
             Err(error) => tracing::error!(%error, "the replication backlog is limited to memory"),
         }
     }

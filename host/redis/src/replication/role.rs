@@ -53,7 +53,7 @@ impl State {
                 // Not in the open transaction, which may yet fail.
                 position::forget(keys.txn().backend())?;
                 self.config.replicated.master = None;
-                if !self.replication.is_anchored || self.lineage.has_local_writes {
+                if !self.replication.is_anchored || self.resync.lineage.has_local_writes {
                     self.reset_backlog(false);
                 }
                 self.replication.promoted();
@@ -66,7 +66,7 @@ impl State {
                 self.unblock_for_master();
             }
         }
-        self.retention.note_new_role(self.feeds_replicas(), self.backlog_start().unwrap_or(0));
+        self.resync.retention.note_new_role(self.feeds_replicas(), self.backlog_start().unwrap_or(0));
         self.end_link();
         oom::follow_role(&self.config);
         Ok(())
@@ -87,7 +87,7 @@ impl State {
         self.replication.offset = offset;
         self.replication.db = db;
         self.replication.before = None;
-        self.lineage = Lineage::default();
+        self.resync.lineage = Lineage::default();
         self.reset_backlog(true);
     }
 
@@ -117,10 +117,11 @@ impl State {
         }
         let followed = Followed::decode(&row.value)?;
         self.return_to(&followed);
-        self.lineage.has_local_writes = !self.config.replicated.is_read_only;
+        self.resync.lineage.has_local_writes = !self.config.replicated.is_read_only;
         if !self.is_replica() {
             self.set_role(keys, Role::Master)?;
-            self.lineage.start = self.replication.is_anchored.then(|| (followed, keys.txn().backend().seq()));
+            self.resync.lineage.start =
+                self.replication.is_anchored.then(|| (followed, keys.txn().backend().seq()));
         }
         Ok(())
     }
@@ -142,7 +143,7 @@ impl Server {
     /// For a server that is no master any more. If it has written nothing since its start, it returns to the id that others
     /// know. Under Sentinel, a former master starts as a master, and only relays messages until it is demoted.
     pub(super) fn undo_unused_history(&mut self) {
-        if let Some((position, seq)) = self.state.lineage.start.take()
+        if let Some((position, seq)) = self.state.resync.lineage.start.take()
             && seq == self.keys.txn().backend().seq()
         {
             self.state.return_to(&position);

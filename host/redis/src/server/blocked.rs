@@ -197,7 +197,7 @@ impl Task {
                     continue;
                 }
                 let Some(unit) = self.server().defer_retry(&client, key) else { continue };
-                client.borrow_mut().deadline_ms = None;
+                client.borrow_mut().routing.clear_deadline();
                 // Readers consume nothing, so they run concurrently and share round trips.
                 if !unit.writes() {
                     self.scheduler.dispatch(&client, vec![unit]);

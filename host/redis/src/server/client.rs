@@ -9,6 +9,7 @@ use nokv_core::read::fetch::Fetch;
 use tokio::sync::Notify;
 
 use super::held::{Names, Watches};
+use super::remote::routing::Routing;
 use super::request::RequestState;
 use super::socket::Socket;
 use super::steps::Rest;
@@ -230,12 +231,9 @@ pub struct Client {
     /// Set if the client was unblocked while its command was in flight. Holds the reply to send, or `None` for the
     /// command's timeout reply.
     pub(crate) unblocked: Option<Option<Reply>>,
-    /// On a cluster: the retry deadline of the requests received so far. It restarts after each successful request.
+    /// On a cluster: the retry deadline, and whether units may share a transaction.
     #[doc(hidden)]
-    pub deadline_ms: Option<u64>,
-    /// On a cluster: how many of the client's next units must each run in their own transaction, without grouping.
-    #[doc(hidden)]
-    pub unshared: usize,
+    pub routing: Routing,
     /// On a cluster: the other gateways' answers, by query, for the command in flight (such as `CLIENT LIST`).
     #[doc(hidden)]
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
@@ -299,8 +297,7 @@ impl Client {
             socket: None,
             awaited_acks: None,
             unblocked: None,
-            deadline_ms: None,
-            unshared: 0,
+            routing: Routing::default(),
             request: RequestState::default(),
             fetch: Fetch::default(),
             peer_answers: BTreeMap::new(),

@@ -301,7 +301,7 @@ impl Bound {
         let configured_master = state.config.replicated.master.clone();
         if !backend.is_shared() {
             remove_leftovers(&state.config.dir, to_load.as_deref());
-            state.retention.backend = Some(backend.clone());
+            state.resync.retention.backend = Some(backend.clone());
             state.recall_master(&mut keys)?;
         }
         state.scripts.libraries.restore(backend.as_ref())?;
@@ -496,7 +496,7 @@ impl Server {
         self.state.saver.stop();
         self.state.eraser.stop();
         self.state.replication.replicas.values().for_each(Replica::stop);
-        self.state.retention.stop();
+        self.state.resync.retention.stop();
         if let Some(loading) = &self.state.loading {
             loading.stop.store(true, Ordering::Relaxed);
         }

@@ -35,7 +35,7 @@ use crate::commands::{Command, Entry, Flags, Table};
 use crate::config::Config;
 use crate::rdb::save::Saver;
 use crate::rdb::start::Progress;
-use crate::replication::Replication;
+use crate::replication::{Replication, Resync};
 use crate::resp::reply::Reply;
 use crate::scripts::Scripts;
 
@@ -121,9 +121,7 @@ pub struct State {
     pub migrations: Arc<Connections>,
     /// SAVE and BGSAVE.
     pub saver: Saver,
-    pub(crate) lineage: crate::replication::role::Lineage,
-    pub(crate) retention: crate::replication::retention::Retention,
-    pub(crate) syncs: crate::replication::report::Syncs,
+    pub(crate) resync: Resync,
     pub(crate) eraser: super::erasure::Eraser,
     /// Replicas, and the master.
     pub replication: Replication,
@@ -216,9 +214,7 @@ impl State {
             jobs: Jobs::default(),
             migrations: Arc::default(),
             saver: Saver::default(),
-            lineage: Default::default(),
-            retention: Default::default(),
-            syncs: Default::default(),
+            resync: Resync::default(),
             eraser: Default::default(),
             replication: Replication::new(),
             loading: None,

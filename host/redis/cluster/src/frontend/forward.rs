@@ -66,7 +66,7 @@ impl Task {
                     return Next::Any;
                 }
                 if !report.replies.is_empty() || matches!(report.stop, Stop::Blocks(_)) {
-                    client.borrow_mut().deadline_ms = None;
+                    client.borrow_mut().routing.clear_deadline();
                 }
                 let next =
                     self.take_report(server, client, (units, count), region, report, started.elapsed());

@@ -253,7 +253,7 @@ impl Task {
                 }
                 self.waiters.borrow_mut().note_commit(member.regions.as_ref());
                 let mut client = member.client.borrow_mut();
-                client.deadline_ms = None;
+                client.routing.clear_deadline();
                 client.hold_pushes();
             }
             server.state.publish_effects(fork.effects(), commit, None);

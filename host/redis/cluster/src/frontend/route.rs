@@ -139,7 +139,7 @@ impl Task {
             }
             let now_ms = self.router.now_ms();
             let deadline_ms =
-                *client.borrow_mut().deadline_ms.get_or_insert(now_ms + self.router.timeout_ms());
+                client.borrow_mut().routing.deadline_or_start(now_ms + self.router.timeout_ms());
             if grace.0 != units.len() {
                 grace = (units.len(), now_ms + GRACE_MS);
             }
@@ -194,7 +194,7 @@ impl Task {
                 }
             };
             let mut own = client.borrow_mut();
-            own.unshared = own.unshared.saturating_sub(before - units.len());
+            own.routing.note_finished(before - units.len());
             drop(own);
             self.server().serve_waiting();
         }
@@ -207,7 +207,7 @@ impl Task {
         if let Some(drained) = drained {
             drained.notified().await;
         }
-        client.borrow_mut().deadline_ms = None;
+        client.borrow_mut().routing.clear_deadline();
         self.host.until_attempt_reserved(client).await
     }
 
@@ -317,7 +317,8 @@ impl Frontend {
         if untracked == 0 {
             // The invalidation for a write must not overtake the reply of an earlier read.
             let alike = units.iter().take_while(|unit| unit.writes() == units[0].writes()).count();
-            let shared = if client.borrow().unshared == 0 { shareable(server, &units[..alike]) } else { 0 };
+            let shared =
+                if client.borrow().routing.may_share() { shareable(server, &units[..alike]) } else { 0 };
             return Route::Transaction { reason: Reason::Tracking, count: shared.max(1) };
         }
         let units = &units[..untracked];
@@ -340,7 +341,7 @@ impl Frontend {
             };
         }
         let shared =
-            if client.borrow().unshared == 0 && run < RUN_MIN { shareable(server, units) } else { 0 };
+            if client.borrow().routing.may_share() && run < RUN_MIN { shareable(server, units) } else { 0 };
         // Two runs take four rounds, and a transaction that writes takes five.
         let jumps = |rest: &[Pending]| match self.region_of(server, &rest[0]) {
             Ok(second) => {
@@ -482,7 +483,7 @@ fn related(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
     let is_plain =
         |unit: &Pending| unit.is_compound() && unit.writes() && !unit.ends_batch() && may_join(client, unit);
     // MONITOR shows the commands of a transaction after its first unit.
-    if !is_plain(&units[0]) || client.borrow().unshared > 0 || server.state.monitors > 0 {
+    if !is_plain(&units[0]) || !client.borrow().routing.may_share() || server.state.monitors > 0 {
         return 1;
     }
     let mut bytes = units[0].bytes;

@@ -73,7 +73,7 @@ impl Task {
         // The commands of a plain pipeline have nothing in common. Under contention their leaders are faster.
         let is_pipeline = count > 1 && !all[..count].iter().any(Pending::is_compound);
         if is_pipeline && ticket.as_ref().is_some_and(|ticket| ticket.longest_queue() >= HOT_QUEUE) {
-            client.borrow_mut().unshared = UNSHARED;
+            client.borrow_mut().routing.isolate(UNSHARED);
             return Some(Next::Any);
         }
         // A blocking command must not take what an earlier unit in the queue pushes for clients that are already blocked.
@@ -142,7 +142,7 @@ impl Task {
                 Ok(transaction) => transaction,
                 Err(Error::Conflict) if !is_late => continue,
                 Err(_) if !is_late && reads_end_ms < deadline_ms => {
-                    client.borrow_mut().unshared = count;
+                    client.borrow_mut().routing.isolate(count);
                     break;
                 }
                 Err(error) => {
@@ -196,9 +196,11 @@ impl Task {
             if client.borrow().lacks_memory() || client.borrow().is_cancelled() {
                 break;
             }
-            if count > 1 && ((attempt > 1 && contended.is_empty()) || client.borrow().unshared > 0) {
-                let unshared = &mut client.borrow_mut().unshared;
-                *unshared = if *unshared > 0 { *unshared } else { UNSHARED };
+            if count > 1 && ((attempt > 1 && contended.is_empty()) || !client.borrow().routing.may_share()) {
+                let routing = &mut client.borrow_mut().routing;
+                if routing.may_share() {
+                    routing.isolate(UNSHARED);
+                }
                 break;
             }
             lease = self.router.lease(lease, &contended, transaction.scanned(), deadline_ms).await;
@@ -256,7 +258,7 @@ impl Task {
                 return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
             }
             if ran.units.len() > 1 && ran.responses.iter().flatten().any(is_unavailable) {
-                client.borrow_mut().unshared = ran.units.len();
+                client.borrow_mut().routing.isolate(ran.units.len());
                 return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
             }
             if !would_block(&ran.responses) {
@@ -282,7 +284,7 @@ impl Task {
         if would_block(&ended.ran.responses) && !client.borrow().lacks_memory() {
             match &mut ended.ran.units[..] {
                 [unit] => unit.escalate(),
-                units => client.borrow_mut().unshared = units.len(),
+                units => client.borrow_mut().routing.isolate(units.len()),
             }
             ended.committed = Err(CommitError::Conflict);
         }
@@ -503,7 +505,7 @@ impl Frontend {
             (Ok(_), Err(fail)) => fail,
             (Ok(seq), Ok(responses)) => {
                 if !responses.iter().any(is_unavailable) {
-                    client.borrow_mut().deadline_ms = None;
+                    client.borrow_mut().routing.clear_deadline();
                 }
                 client.borrow_mut().hold_pushes();
                 server.state.rewatched = rewatched;
@@ -521,7 +523,7 @@ impl Frontend {
         };
         // One command may have made the shared transaction fail. Alone, only that one does.
         if units.len() > 1 && !matches!(failure, Fail::Store(Error::OutcomeUnknown(_))) {
-            client.borrow_mut().unshared = units.len();
+            client.borrow_mut().routing.isolate(units.len());
             return Some(units);
         }
         execution.session.selected = None;

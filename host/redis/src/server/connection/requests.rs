@@ -139,7 +139,7 @@ impl Connection<'_> {
         let mut client = self.client.borrow_mut();
         let is_empty = self.unread() == 0;
         if std::mem::take(&mut self.has_read_in_flight) || is_empty {
-            client.deadline_ms = None;
+            client.routing.clear_deadline();
         }
         // A request that was incomplete at the last reply has not waited behind it.
         if (is_empty || (was_in_flight && self.next == self.queue.list.len())) && client.blocked.is_none() {

@@ -182,7 +182,7 @@ impl State {
             self.rewatch(keys.txn().changes(), seq);
         }
         if self.is_replica() && !client.borrow().is_master && !keys.txn().changes().is_empty() {
-            self.lineage.has_local_writes = true;
+            self.resync.lineage.has_local_writes = true;
         }
         let id = client.borrow().id;
         self.publish_effects(keys.effects(), seq, Some(id));

@@ -33,6 +33,7 @@ pub use self::subscribers::{Subscribers, Subscription, Topic};
 
 pub(crate) mod contact;
 pub(crate) mod queries;
+pub(crate) mod routing;
 mod subscribers;
 mod waiters;
 
