@@ -277,7 +277,7 @@ impl<'a> Matcher<'a> {
                     return true;
                 }
                 Choice::Longer { s: from, p, end } => {
-                    let any_up_to = self.required(end + 1).filter(|_| self.pattern[p] == b'.');
+                    let any_up_to = if self.pattern[p] == b'.' { self.required(end + 1) } else { None };
                     let found = match any_up_to {
                         _ if !self.fits(from, p, end) => None,
                         Some(byte) => {

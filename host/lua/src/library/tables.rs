@@ -40,7 +40,7 @@ fn shift_at_once(
         return Err(args.bad(1, "position out of bounds"));
     }
     let is_plain = from >= 1 && !args.heap.is_readonly(table);
-    let items = args.heap.at_mut(table).sequence_mut(to as usize).filter(|_| is_plain);
+    let items = if is_plain { args.heap.at_mut(table).sequence_mut(to as usize) } else { None };
     let is_done = items.map(|items| shift(&mut items[from as usize - 1..])).is_some();
     args.heap.spend((to - from) as usize / if is_done { STEP_SLOTS } else { 1 });
     Ok(is_done)

@@ -15,7 +15,10 @@ const BLOCK_NUMBERS: u64 = 32;
 
 /// Returns the space and the number of the collection of an element or score.
 fn collection_of(table: Table, row: &[u8]) -> Option<(u8, u64)> {
-    let (space, rest) = row.split_first().filter(|_| matches!(table, Table::Elements | Table::Scores))?;
+    if !matches!(table, Table::Elements | Table::Scores) {
+        return None;
+    }
+    let (space, rest) = row.split_first()?;
     Some((*space, u64::from_be_bytes(*rest.first_chunk()?)))
 }
 

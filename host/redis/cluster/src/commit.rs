@@ -31,7 +31,8 @@ impl<N: BlockingNet> Gateway<N> {
         let mutations = self.mutations(changes, at).map_err(store_error)?;
         let commit = if !changes.ranges().iter().any(is_flush) {
             self.commit_mutations(changes, mutations, unchanged, 0)?
-        } else if let Some(spaces) = flushed_spaces(changes).filter(|_| !planted::is(Bug::FlushesMissNewKeys))
+        } else if let Some(spaces) = flushed_spaces(changes)
+            && !planted::is(Bug::FlushesMissNewKeys)
         {
             match self.commit_mutations(changes, mutations.clone(), unchanged, spaces) {
                 // The cluster's version or the token does not allow it. Nothing was written.
@@ -129,7 +130,10 @@ impl<N: BlockingNet> Gateway<N> {
             None => self.reader.wait(cluster.begin()).map_err(failed)?,
         };
         let mut earlier = Vec::new();
-        for (table, key, since) in unchanged.iter().filter(|_| !planted::is(Bug::ReadsAreNotValidated)) {
+        for (table, key, since) in unchanged.iter() {
+            if planted::is(Bug::ReadsAreNotValidated) {
+                continue;
+            }
             let key = key_of(table, key).map_err(CommitError::Store)?;
             if since < txn.start() {
                 earlier.push((key.clone(), since));
@@ -155,9 +159,10 @@ impl<N: BlockingNet> Gateway<N> {
 
     /// Makes `txn` depend on the ranges that were scanned. Returns false if one has changed before `txn` began.
     fn check_ranges(&self, txn: &mut Txn<N>) -> Result<bool> {
-        for (span, at) in
-            self.reader.scanned().into_iter().filter(|_| !planted::is(Bug::ScansAreNotValidated))
-        {
+        if planted::is(Bug::ScansAreNotValidated) {
+            return Ok(true);
+        }
+        for (span, at) in self.reader.scanned() {
             if at >= txn.start() {
                 txn.check_range_at(span, at);
             } else if self.keys_in(&span, at)? == self.keys_in(&span, txn.start())? {

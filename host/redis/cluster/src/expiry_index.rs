@@ -72,7 +72,8 @@ impl Queue {
                 self.wanted.remove(&entry.key);
                 self.bytes -= ENTRY_BYTES + entry.key.len();
             }
-            if let Some(row) = EXPIRIES.strip(&entry.key).filter(|_| exists)
+            if let Some(row) = EXPIRIES.strip(&entry.key)
+                && exists
                 && let Ok((time, _)) = split_expiry_key(row)
             {
                 let first = self.written.entry(row[0]).or_insert(time);
@@ -188,7 +189,10 @@ impl<N: Net> ExpiryIndex<N> {
     async fn search(&self) -> std::result::Result<(), ClusterError> {
         for heard in self.cluster.overview().await?.regions {
             let is_overdue = heard.report.is_some_and(|report| report.expires_at == attached::OVERDUE);
-            let mut rest = heard.region.filter(|_| is_overdue).map(|region| Span {
+            if !is_overdue {
+                continue;
+            }
+            let mut rest = heard.region.map(|region| Span {
                 start: region.start,
                 end: region.end,
                 keys_only: true,

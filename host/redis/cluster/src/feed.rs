@@ -29,7 +29,10 @@ fn spans() -> Result<[Span; 2]> {
 
 /// What a stored key counts toward `maxmemory`.
 fn weight(key: &[u8], value: Value) -> u64 {
-    let Some((space, name)) = name_of(key).filter(|_| value.version != 0 && !value.deleted) else { return 0 };
+    if value.version == 0 || value.deleted {
+        return 0;
+    }
+    let Some((space, name)) = name_of(key) else { return 0 };
     sizes::of_entry(name, &Layout::default().open(Table::Keys(space), name, value, false))
 }
 

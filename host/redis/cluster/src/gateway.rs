@@ -510,10 +510,10 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         }
         let stored = self.layout.get(table, key, |key| Ok(self.read(&[key])?.pop().flatten()))?;
         // As for a key, the commit must precede the expiry of a live field that was read.
-        if let Some(time) = stored
-            .as_ref()
-            .filter(|_| table == Table::Scores && !self.is_loader)
-            .and_then(|row| time_in(key, &row.value))
+        if let Some(row) = &stored
+            && table == Table::Scores
+            && !self.is_loader
+            && let Some(time) = time_in(key, &row.value)
         {
             let snapshot = &mut *self.snapshot.lock();
             if time > snapshot.unix_ms {
@@ -565,7 +565,8 @@ impl<N: BlockingNet> Backend for Gateway<N> {
             return Ok(PageCursor::over(self.layout.clone(), table, skip, || Ok(None)));
         }
         let caches = self.reads_ahead() && span.start < span.end;
-        self.cursor(table, Span { reverse, ..span }, skip, whole.filter(|_| caches))
+        let whole = if caches { whole } else { None };
+        self.cursor(table, Span { reverse, ..span }, skip, whole)
     }
 
     fn reads_ahead(&self) -> bool {

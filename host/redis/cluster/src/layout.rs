@@ -188,9 +188,10 @@ impl Layout {
             },
         );
         // A keys-only scan returns empty values, so only the kind byte can be decoded.
-        let kind = homed_kind(&value)
-            .filter(|_| plain.is_some() || value.value.is_empty())
-            .unwrap_or(value.meta as u8);
+        let kind = match homed_kind(&value) {
+            Some(kind) if plain.is_some() || value.value.is_empty() => kind,
+            _ => value.meta as u8,
+        };
         let Value { value, expires_at, .. } = value;
         Stored { value: nokv_db::Value::owned(plain.unwrap_or(value).into()), kind, expires_at }
     }

@@ -175,7 +175,10 @@ impl<N: BlockingNet> Router for Gateway<N> {
     }
 
     fn locate(&self, space: u8, key: &[u8]) -> Option<Location> {
-        let key = key_of(Table::Keys(space), key).ok().filter(|_| self.shared.batcher.is_enabled())?;
+        if !self.shared.batcher.is_enabled() {
+            return None;
+        }
+        let key = key_of(Table::Keys(space), key).ok()?;
         let region = self.shared.cluster().known_region(&key)?;
         // Elements that are not co-located sort after all Redis keys, with those of new collections last.
         let has_elements = self.shared.layout.colocates()

@@ -115,7 +115,7 @@ impl<N: Net> Snapshots<N> {
         deadline_ms: u64,
         meter: Option<RowMeter>,
     ) -> impl Future<Output = Result<Begun>> + use<N> {
-        let version = version.filter(|_| !planted::is(Bug::SnapshotsIgnoreSharedVersion));
+        let version = if planted::is(Bug::SnapshotsIgnoreSharedVersion) { None } else { version };
         keys.sort_unstable();
         keys.dedup();
         let (sender, receiver) = oneshot::channel();

@@ -213,7 +213,10 @@ const INVALID: Fail = Fail::of("ERR invalid cursor");
 /// `ERR invalid cursor`.
 pub fn parse(arg: &[u8]) -> Answer<u64> {
     let is_number = !arg.is_empty() && arg.iter().all(u8::is_ascii_digit);
-    let text = std::str::from_utf8(arg).ok().filter(|_| is_number);
+    if !is_number {
+        return Err(INVALID);
+    }
+    let text = std::str::from_utf8(arg).ok();
     text.and_then(|text| text.parse().ok()).ok_or(INVALID)
 }
 

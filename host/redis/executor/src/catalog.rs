@@ -121,7 +121,9 @@ impl Catalog {
     pub fn rename(&mut self, names: &[(String, String)]) {
         let places: Vec<_> = names.iter().map(|(old, _)| self.by_name.remove(old.as_bytes())).collect();
         for ((_, new), place) in names.iter().zip(places) {
-            if let Some(place) = place.filter(|_| !new.is_empty()) {
+            if let Some(place) = place
+                && !new.is_empty()
+            {
                 let new: &'static str = String::leak(new.clone());
                 self.by_name.insert(new.as_bytes(), place);
             }

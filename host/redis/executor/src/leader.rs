@@ -213,7 +213,9 @@ impl Runner {
         }
         self.report_bytes += bytes;
         report.replies.push(encoded);
-        report.selected = session.selected.filter(|_| !has_failed).or(report.selected);
+        if !has_failed {
+            report.selected = session.selected.or(report.selected);
+        }
         report.hits += session.hits;
         report.misses += session.misses;
         add_effects(report, effects);

@@ -252,9 +252,13 @@ impl<'d> Detached<'d> {
         if known.is_some() || !audience.is_complete {
             return known.map(|(.., count)| *count);
         }
+        if to != Listeners::Channels {
+            return Some(0);
+        }
         let mut matcher = Matcher::for_name(channel);
-        let patterns = audience.patterns.iter().filter(|_| to == Listeners::Channels);
-        patterns
+        audience
+            .patterns
+            .iter()
             .map(|(pattern, count)| {
                 Some(usize::from(matcher.matches_again(pattern, channel, false).ok()?) * count)
             })

@@ -147,7 +147,8 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
             )));
         }
     }
-    let default = call.state.acl.get(DEFAULT).filter(|_| done.contains(&"requirepass")).map(|user| {
+    let default = if done.contains(&"requirepass") { call.state.acl.get(DEFAULT) } else { None };
+    let default = default.map(|user| {
         let mut user = User::clone(user);
         user.set_only_password(config.password.as_deref());
         user

@@ -127,7 +127,10 @@ fn servers(call: &Call<'_>) -> (Address, Vec<Address>) {
     // Every gateway acts as a Sentinel, and all must report the same address for this one, so prefer its announced
     // address.
     let announced = topology::address_for(&call.client.borrow(), &call.state.remote_status.own);
-    let own = announced.filter(|_| !others.is_empty()).unwrap_or(own);
+    let own = match announced {
+        Some(announced) if !others.is_empty() => announced,
+        _ => own,
+    };
     others.retain(|other| !other.is_at(&own));
     (own, others)
 }
@@ -271,7 +274,10 @@ impl State {
         let address = |peer: &Peer| address_of(peer, is_tls);
         let named_own =
             named.filter(|(at, _)| at.run_id == own.run_id).map(|(at, _)| (at.host.clone(), at.port));
-        let Some(new) = oldest(own, gateways, address).or(named_own).filter(|_| is_used) else { return };
+        if !is_used {
+            return;
+        }
+        let Some(new) = oldest(own, gateways, address).or(named_own) else { return };
         let present: Vec<_> = gateways.iter().chain([own]).filter_map(address).collect();
         let deposed = oldest(own, &old, address).filter(|master| *master != new && present.contains(master));
         let (new_host, new_port) = new;

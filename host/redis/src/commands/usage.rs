@@ -55,12 +55,12 @@ fn sequence(words: &[&str], at: &mut usize) -> Vec<Argument> {
                 // In `key [key ...]`, the bracketed group repeats the preceding argument: merge the two.
                 let before = items.len().checked_sub(group.width());
                 let is_again = before.is_some_and(|before| group.is_again(&items[before..]));
-                match before.filter(|_| is_again) {
-                    Some(before) => {
+                match before {
+                    Some(before) if is_again => {
                         let again = items.split_off(before);
                         items.push(block(again, true));
                     }
-                    None => items.push(group),
+                    _ => items.push(group),
                 }
             }
             _ => {

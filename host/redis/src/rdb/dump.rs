@@ -269,12 +269,12 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
     push_length(&mut len, head.count);
     out.push(&len)?;
     // A list may have stale rows outside its ends.
-    let (lower, upper) = match head.ends.filter(|_| kind == Kind::List) {
-        Some((first, last)) => (
+    let (lower, upper) = match head.ends {
+        Some((first, last)) if kind == Kind::List => (
             [&lower[..], &first.to_be_bytes()[..]].concat(),
             [&lower[..], &last.to_be_bytes()[..], &[0][..]].concat(),
         ),
-        None => (lower.to_vec(), upper.to_vec()),
+        _ => (lower.to_vec(), upper.to_vec()),
     };
     let mut elements = match packed_elements(kind, &stored.value)? {
         Some(elements) => elements,

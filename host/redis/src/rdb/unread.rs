@@ -44,7 +44,8 @@ pub fn warning(backend: &dyn Backend, config: &Config) -> Answer<Option<String>>
     let dump = config.dir.join(&config.dump_file);
     let log = log.display();
     let shown = dump.display();
-    let what = match written(&dump).filter(|_| dump.is_file()) {
+    let dump_at = if dump.is_file() { written(&dump) } else { None };
+    let what = match dump_at {
         None => format!("{log}, and the database starts empty"),
         Some(at) if at < log_at => {
             format!("{log}; the older {shown} is loaded, and later writes are missing")

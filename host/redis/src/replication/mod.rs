@@ -207,8 +207,12 @@ impl State {
         let mut client = client.borrow_mut();
         let is_exec = command.name == "exec";
         let own = self.flags_of(command, args);
-        let queue = client.queue.iter().filter(|_| is_exec).flat_map(|queue| &queue.commands);
-        let queued = queue.filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
+        let queue = match &client.queue {
+            Some(queue) if is_exec => queue.commands.as_slice(),
+            _ => &[],
+        };
+        let queued =
+            queue.iter().filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
         let flags = queued.chain([own]);
         // The check includes commands that `MULTI` queued before the load began. A gateway allows `REPLICAOF` while
         // loading; otherwise a cluster that lost its master would stay in `LOADING` forever.
@@ -216,12 +220,12 @@ impl State {
         let needs_data = !ends_load && flags.clone().any(|flags| !flags.has(Flags::LOADING));
         let writes = flags.clone().any(|flags| flags.has(Flags::WRITE));
         let needs_master = flags.clone().any(|flags| !flags.has(Flags::STALE));
-        let why = match self.denies_writes().filter(|_| writes) {
+        let why = match self.denies_writes() {
             _ if needs_data && self.loading.is_some() => LOADING,
             _ if client.is_master => return Ok(()),
-            Some(why) => why,
-            None if needs_master && self.is_stale() => STALE,
-            None => return Ok(()),
+            Some(why) if writes => why,
+            _ if needs_master && self.is_stale() => STALE,
+            _ => return Ok(()),
         };
         if is_exec {
             client.queue = None;

@@ -79,7 +79,10 @@ pub(crate) fn describe(client: &ClientRef, entry: &Entry, args: &[&[u8]], db: u8
     }
     let (action, is_complete) = action(entry, args, db)?;
     let client = client.borrow();
-    let user = client.user.as_ref().filter(|_| !client.is_master)?.name.clone();
+    if client.is_master {
+        return None;
+    }
+    let user = client.user.as_ref()?.name.clone();
     Some(Audited { command: entry.index, user, action, is_complete, error: None, count: 1 })
 }
 
@@ -136,7 +139,8 @@ impl State {
             let stays =
                 has_run && request.multi.is_some() && !self.is_gateway() && !command.flags.has(Flags::WRITE);
             let continues = matches!(command.name, "bgsave" | "bgrewriteaof" | "sync" | "psync");
-            let outcome = match (call.error.as_deref(), line.as_deref().filter(|_| !stays)) {
+            let unit_error = if stays { None } else { line.as_deref() };
+            let outcome = match (call.error.as_deref(), unit_error) {
                 (None, Some(line)) if is_unknown => Outcome::Unknown(reason(call, line)),
                 (Some(line), _) | (None, Some(line)) => Outcome::Failed(reason(call, line)),
                 (None, None) if continues || client.blocked.is_some() => Outcome::Started,

@@ -92,10 +92,10 @@ impl Server {
         entry: &'static Entry,
         args: &[&[u8]],
     ) -> Answer<Option<Reply>> {
-        let Some((_, is_function, _)) = self.state.slow_script().filter(|_| !client.borrow().is_master)
-        else {
+        let Some((_, is_function, _)) = self.state.slow_script() else { return Ok(None) };
+        if client.borrow().is_master {
             return Ok(None);
-        };
+        }
         let command = entry.command;
         let line = busy_line(is_function);
         let loses_nothing = command.name != "shutdown" || args[1..].iter().any(|word| is(word, "nosave"));
@@ -160,7 +160,9 @@ impl Server {
 
     /// Aborts the running script of a disconnected client and discards its changes.
     pub(super) fn abandon(&mut self, client: &ClientRef) {
-        if let Some(scheduler) = self.state.scheduler.as_ref().filter(|_| client.borrow().is_in_flight()) {
+        if let Some(scheduler) = self.state.scheduler.as_ref()
+            && client.borrow().is_in_flight()
+        {
             scheduler.abort_scripts(Some(client.borrow().id));
         }
         if self.is_busy_for(client) {

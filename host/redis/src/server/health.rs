@@ -72,7 +72,7 @@ impl State {
     pub(super) fn report_conditions(&self) {
         let warning = |name, cause: &str, action| Condition::new(name, Severity::Warning, cause, action);
         let save = self.health.save_warning.get_or_init(|| self.config.save_warning());
-        let save = save.as_deref().filter(|_| !self.config.save.is_empty());
+        let save = if self.config.save.is_empty() { None } else { save.as_deref() };
         let all = [
             self.contact_condition(),
             self.replication_condition(),

@@ -148,7 +148,11 @@ impl Bound {
         let has_plain = has_plain(config, tls.is_some());
         let is_known = tls.is_some() && config.tls.clients == TlsClients::Yes;
         let hosts = listeners::hosts(config)?;
-        for Host { addresses, .. } in hosts.iter().filter(|_| has_plain || tls.is_some()) {
+        let listens_on_tcp = has_plain || tls.is_some();
+        if !listens_on_tcp {
+            return Ok(Checked { tls, hosts });
+        }
+        for Host { addresses, .. } in &hosts {
             // A host counts as local only if all its addresses are loopback.
             let open = addresses.iter().find(|at| !at.ip().is_loopback());
             if let Some(open) = open

@@ -95,7 +95,7 @@ impl Shared {
             calls: called.iter().map(|(_, counters)| counters.calls).sum(),
             busy_ns: called.iter().map(|(_, counters)| counters.nanos).sum(),
             top: called.iter().take(TOP_COMMANDS).map(times).collect(),
-            slow_from_micros: slow_from.filter(|_| config.slow_kept > 0),
+            slow_from_micros: if config.slow_kept > 0 { slow_from } else { None },
             slow: slow.commands.iter().take(SLOW_SHOWN_MAX).map(|slow| slow.shown.clone()).collect(),
         };
     }

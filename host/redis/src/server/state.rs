@@ -264,7 +264,7 @@ impl State {
     /// How long a command has to take for SLOWLOG or LATENCY to keep it.
     #[doc(hidden)]
     pub fn slow_from(&self) -> Option<Duration> {
-        let slow = u64::try_from(self.config.slow_micros).ok().filter(|_| self.config.slow_kept > 0);
+        let slow = if self.config.slow_kept > 0 { u64::try_from(self.config.slow_micros).ok() } else { None };
         let spike = (self.config.latency_ms != 0).then(|| Duration::from_millis(self.config.latency_ms));
         slow.map(Duration::from_micros).into_iter().chain(spike).min()
     }

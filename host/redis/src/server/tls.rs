@@ -33,7 +33,7 @@ impl Tls {
         if config.port == 0 {
             return Ok(None);
         }
-        let ca = config.ca_cert.iter().filter(|_| config.clients != TlsClients::No);
+        let ca = if config.clients != TlsClients::No { config.ca_cert.as_ref() } else { None };
         let mut paths: Vec<PathBuf> = config.cert.iter().chain(&config.key).chain(ca).cloned().collect();
         // A pipe can be read only once.
         if let Some(file) = paths.iter().find(|path| path.metadata().is_ok_and(|file| !file.is_file())) {
@@ -58,7 +58,7 @@ impl Tls {
         let cert = named("tls-cert-file", &config.cert)?;
         let key = named("tls-key-file", &config.key)?;
         // ORDER: read the CA file first. Its revocations must apply even if the server's own files are invalid.
-        let ca = config.ca_cert.as_deref().filter(|_| config.clients != TlsClients::No);
+        let ca = if config.clients != TlsClients::No { config.ca_cert.as_deref() } else { None };
         let ca = ca.map(|ca| pem::trusted(PemFile("tls-ca-cert-file", ca)));
         let identity = pem::server_identity(cert, key)?;
         let (clients, trusted) = if config.clients == TlsClients::No {

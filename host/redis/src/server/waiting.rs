@@ -270,7 +270,7 @@ impl Waiting {
         let keys: Vec<Key> =
             self.by_key.borrow().range((after, Unbounded)).take(max).map(|(key, _)| key.clone()).collect();
         let is_at_end = keys.last() == self.by_key.borrow().keys().next_back();
-        *self.polled.borrow_mut() = keys.last().filter(|_| !is_at_end).cloned();
+        *self.polled.borrow_mut() = if is_at_end { None } else { keys.last().cloned() };
         self.note_ready(keys);
     }
 

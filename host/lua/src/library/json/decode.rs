@@ -191,12 +191,12 @@ impl Reader<'_> {
         if !is_allowed && !matches!(rest.first(), Some(b'-' | b'0'..=b'9')) {
             return Token::Bad("invalid token");
         }
-        match parse_prefix(rest).filter(|_| is_allowed || !is_invalid) {
-            Some((number, len)) => {
+        match parse_prefix(rest) {
+            Some((number, len)) if is_allowed || !is_invalid => {
                 self.at += len;
                 Token::Number(number)
             }
-            None => Token::Bad("invalid number"),
+            _ => Token::Bad("invalid number"),
         }
     }
 
@@ -250,7 +250,10 @@ impl Reader<'_> {
         if !(0xd800..0xdc00).contains(&first) {
             return Some((char::from_u32(first)?, at + 4));
         }
-        let second = code(at + 6).filter(|_| self.text.get(at + 4..at + 6) == Some(b"\\u"))?;
+        if self.text.get(at + 4..at + 6) != Some(b"\\u") {
+            return None;
+        }
+        let second = code(at + 6)?;
         let low = second.checked_sub(0xdc00).filter(|low| *low < 0x400)?;
         Some((char::from_u32(0x1_0000 + ((first - 0xd800) << 10) + low)?, at + 10))
     }

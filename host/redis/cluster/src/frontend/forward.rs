@@ -133,7 +133,7 @@ impl Frontend {
                 }
             }
             self.note_leader(server, client, &unit, region, true);
-            execution.session.selected = report.selected.filter(|_| unit.selects);
+            execution.session.selected = if unit.selects { report.selected } else { None };
             server.respond(client, &unit, &mut execution, Response::Encoded(reply), spent / done as u32);
         }
         server.state.wake(report.written);

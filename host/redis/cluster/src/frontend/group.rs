@@ -124,7 +124,12 @@ impl Task {
         let mut group = vec![own];
         let gathered = self.gather(&mut group, may_mix);
         // A full group passes its slot on at once. Otherwise the slots would limit throughput.
-        let slot = slot.filter(|_| may_mix && !gathered.is_full);
+        let slot = if may_mix && !gathered.is_full {
+            slot
+        } else {
+            drop(slot);
+            None
+        };
         let mut work = pin!(async move {
             let mut lease = None;
             self.lead(&mut group, gathered, &mut lease).await?;

@@ -77,7 +77,10 @@ impl Detours {
 
     fn id(unit: &Pending, region: u64) -> Option<(u64, u64)> {
         use std::hash::{DefaultHasher, Hasher};
-        let script = unit.unit.args.get(1).filter(|_| unit.entry.command.flags.has(Flags::SCRIPT))?;
+        if !unit.entry.command.flags.has(Flags::SCRIPT) {
+            return None;
+        }
+        let script = unit.unit.args.get(1)?;
         let mut hasher = DefaultHasher::new();
         hasher.write(script);
         Some((hasher.finish(), region))
@@ -280,8 +283,8 @@ impl Task {
             (answer, Some(self.last_request()).filter(|last| *last != before))
         };
         // What it has changed holds at all gateways before the reply. `is_asking` holds back messages meanwhile.
-        if let Some(request) =
-            sent.filter(|_| concerns_peers(unit.entry, &args) || unit.entry.command.name == "tracking")
+        if let Some(request) = sent
+            && (concerns_peers(unit.entry, &args) || unit.entry.command.name == "tracking")
         {
             self.await_peers(request, PEER_WAIT_MS).await;
         }

@@ -123,7 +123,10 @@ impl Frontend {
 
     /// Sends the invalidations for these versions of keys ahead of the feed, unless they have been sent.
     pub(super) fn deliver_changes(&self, state: &mut State, versions: Vec<(u64, SpaceKey)>) {
-        let Some(mut log) = self.log().filter(|_| !planted::is(Bug::WatchesOvertakeInvalidations)) else {
+        if planted::is(Bug::WatchesOvertakeInvalidations) {
+            return;
+        }
+        let Some(mut log) = self.log() else {
             return;
         };
         let sent = log.delivered.max(log.flushed);

@@ -155,7 +155,7 @@ impl Task {
                 break;
             }
             lease.iter().for_each(|lease| transaction.use_lease(lease));
-            let user = client.borrow().user.clone().filter(|_| units[0].needs_server);
+            let user = if units[0].needs_server { client.borrow().user.clone() } else { None };
             let mut ended = self.attempt(client, &transaction, (units, &keys)).await?;
             if ended.committed.is_err() || ended.ran.responses.is_err() {
                 restore_login(&self.server().state, client, user.as_ref());
@@ -220,7 +220,10 @@ impl Task {
         let watch = ran.units.first().filter(|unit| is_watch(unit));
         let hides_writes = client.borrow().tracks.as_ref().is_some_and(|tracks| tracks.no_loop)
             && ran.units.iter().any(Pending::writes);
-        let Some(at) = committed.as_ref().ok().filter(|_| watch.is_some() || hides_writes) else {
+        if watch.is_none() && !hides_writes {
+            return Vec::new();
+        }
+        let Ok(at) = committed.as_ref() else {
             return Vec::new();
         };
         let mut versions = transaction.versions_read();
@@ -230,7 +233,10 @@ impl Task {
         }
         let is_delivered = watch.is_none() || self.deliver_at_peers(&versions, *at).await;
         self.deliver_changes(&mut self.server().state, versions);
-        watch.filter(|_| !is_delivered).map_or_else(Vec::new, |unit| unit.keys.to_vec())
+        if is_delivered {
+            return Vec::new();
+        }
+        watch.map_or_else(Vec::new, |unit| unit.keys.to_vec())
     }
 
     /// Begins a transaction for background work.
@@ -328,7 +334,7 @@ impl Task {
         }
         let mut fetches = 0;
         let mut blocks = false;
-        let user = client.borrow().user.clone().filter(|_| needs_server);
+        let user = if needs_server { client.borrow().user.clone() } else { None };
         loop {
             self.host.until_resumed(false).await;
             let libraries = needs_server.then(|| self.server().state.scripts.libraries.texts());
@@ -375,7 +381,9 @@ impl Task {
             let rewatched = {
                 let state = &mut self.server().state;
                 // Changed libraries are loaded again once they are committed.
-                if let Some(libraries) = libraries.filter(|_| state.scripts.libraries.is_changed) {
+                if let Some(libraries) = libraries
+                    && state.scripts.libraries.is_changed
+                {
                     state.scripts.libraries.replace_all(&libraries);
                 }
                 state.scripts.unstage();
@@ -387,7 +395,9 @@ impl Task {
                 fetches += 1;
                 let may_fetch = (fetches <= SCRIPT_FETCHES_MAX || !units[0].flags.has(Flags::SCRIPT))
                     && (fetches <= SCAN_FETCHES_MAX || !units[0].flags.has(Flags::SCANS_KEYS));
-                if let Some(fetch) = transaction.clone().fetch_missing().filter(|_| may_fetch) {
+                if let Some(fetch) = transaction.clone().fetch_missing()
+                    && may_fetch
+                {
                     fetch.await;
                     continue;
                 }

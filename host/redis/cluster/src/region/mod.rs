@@ -106,7 +106,10 @@ impl Region {
 
     fn with<T>(&self, work: impl FnOnce(&mut CoprocessorRows) -> Access<T>) -> Result<T> {
         let state = &mut *self.state.lock();
-        let result = state.rows.as_mut().filter(|_| !state.has_missed).ok_or(NeedsTransaction).and_then(work);
+        let result = match state.rows.as_mut() {
+            Some(rows) if !state.has_missed => work(rows),
+            _ => Err(NeedsTransaction),
+        };
         state.has_missed = result.is_err();
         result.map_err(|NeedsTransaction| Error::Conflict)
     }

@@ -69,7 +69,10 @@ fn row_of(table: Table, key: &[u8], stored: &Value) -> Row {
         Table::Elements | Table::Scores => None,
     };
     let homed = reference.and_then(|reference| reference.homed(stored));
-    let kind = homed_kind(stored).filter(|_| homed.is_some()).unwrap_or(stored.meta as u8);
+    let kind = match homed_kind(stored) {
+        Some(kind) if homed.is_some() => kind,
+        _ => stored.meta as u8,
+    };
     let (home, value) =
         homed.map_or((None, stored.value.clone()), |(_, home, plain)| (Some(home.to_vec()), plain));
     let is_wanted = !matches!(table, Table::Keys(_)) || has_head(kind);
@@ -145,7 +148,10 @@ impl<N: BlockingNet> Source for Snapshot<'_, N> {
         let span = Span { keys_only: matches!(table, Table::Elements | Table::Scores), ..span };
         // An index entry for a co-located expiry is only a hint.
         let separate = self.rows(span, move |key, value| {
-            Some(row_of(table, key.get(skip..).filter(|_| !attached::is_hint(key))?, value))
+            if attached::is_hint(key) {
+                return None;
+            }
+            Some(row_of(table, key.get(skip..)?, value))
         });
         if matches!(table, Table::Keys(_) | Table::System) {
             return Ok(separate);

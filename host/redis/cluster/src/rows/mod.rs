@@ -159,6 +159,9 @@ impl Expiry {
     pub fn of_colocated(key: &[u8]) -> Option<Self> {
         let time = attached::expiry(key)?;
         let (space, name) = name_of(attached::owner(key))?;
-        Self::of(&redis::expiry_key(space, time, name)).ok().filter(|_| name.len() <= redis::NAME_BYTES_MAX)
+        if name.len() > redis::NAME_BYTES_MAX {
+            return None;
+        }
+        Self::of(&redis::expiry_key(space, time, name)).ok()
     }
 }

@@ -179,7 +179,7 @@ fn increment<N: Number>(call: &mut Call<'_>, options: &Options<'_>) -> Answer<Re
     let too_large = || Fail::text(format!("ERR applied increment would {excess}"));
     let applied = new.difference(old).ok_or_else(too_large)?;
     let had_expiry = slot.expires_at() != 0;
-    let deadline = deadline.filter(|_| !(options.keeps_expiry && had_expiry));
+    let deadline = if options.keeps_expiry && had_expiry { None } else { deadline };
     if deadline.is_some_and(|at| at <= call.keys.now()) {
         if call.keys.remove(&slot)? {
             call.event(Class::GENERIC, "del", key);

@@ -238,10 +238,11 @@ fn put(
 ) -> Answer<bool> {
     let places = path.locate_within(root, work)?;
     if !places.is_empty() {
-        if replaces {
-            charge_copies(new, places.len(), work)?;
+        if !replaces {
+            return Ok(false);
         }
-        for place in places.iter().filter(|_| replaces) {
+        charge_copies(new, places.len(), work)?;
+        for place in &places {
             // `JSON.MSET` checks the depth only after all its updates, so bound the nesting that builds up until then.
             if place.len() > DEPTH_MAX {
                 return Err(TOO_DEEP);
@@ -250,7 +251,7 @@ fn put(
                 *old = new.value.clone();
             }
         }
-        return Ok(replaces);
+        return Ok(true);
     }
     let places = if adds { path.places_to_add(root)? } else { Vec::new() };
     for (place, name) in &places {

@@ -50,7 +50,10 @@ impl Call<'_> {
         // Storing the position waits for the cluster, so a tentative attempt stops here and reruns on a worker.
         self.keys.budget_ref().check_tentative(usize::MAX)?;
         // A scan that started over gets a short cursor: its client may have rounded the long one.
-        let form = Form::of(from).filter(|_| !start.is_empty()).unwrap_or(Form::Short);
+        let form = match Form::of(from) {
+            Some(form) if !start.is_empty() => form,
+            _ => Form::Short,
+        };
         let cursor = cursors.hold_as(form, &scope, from, position.clone());
         // Only log a failure, so that `SCAN` still works on a cluster that rejects writes.
         if let Err(error) = self.keys.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS)

@@ -284,7 +284,10 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
             let stored = call.keys.get_element(&hash, field)?;
             call.keys.budget().note_read(&element, stored.as_ref().map_or(0, |stored| stored.value.len()))?;
             let is_over = call.keys.is_field_over(&hash, field)?;
-            Ok(stored.filter(|_| !is_over).map(|stored| stored.value.into_vec()))
+            if is_over {
+                return Ok(None);
+            }
+            Ok(stored.map(|stored| stored.value.into_vec()))
         }
         _ => Ok(None),
     }

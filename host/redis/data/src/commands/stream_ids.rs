@@ -14,7 +14,10 @@ pub const INVALID: Fail = Fail::of("ERR Invalid stream ID specified as stream co
 
 fn number(digits: &[u8]) -> Option<u64> {
     let is_plain = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
-    std::str::from_utf8(digits).ok().filter(|_| is_plain)?.parse().ok()
+    if !is_plain {
+        return None;
+    }
+    std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// Parses `ms-seq`, `ms` (with `seq` as the default) or `ms-*` (with no sequence number).

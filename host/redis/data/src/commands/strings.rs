@@ -203,7 +203,10 @@ pub fn expiry(arg: &[u8], unit_ms: i64, is_relative: bool, now: u64, command: &s
     let wrong = || Fail::text(format!("ERR invalid expire time in '{command}' command"));
     let given = integer(arg)?;
     let base = if is_relative { now as i64 } else { 0 };
-    let at = given.checked_mul(unit_ms).and_then(|ms| ms.checked_add(base)).filter(|_| given > 0);
+    if given <= 0 {
+        return Err(wrong());
+    }
+    let at = given.checked_mul(unit_ms).and_then(|ms| ms.checked_add(base));
     at.and_then(|at| u64::try_from(at).ok()).ok_or_else(wrong)
 }
 
@@ -273,7 +276,10 @@ impl<'a> Options<'a> {
                     let old = of.expiry.replace(new);
                     old.is_some_and(|old| (old.unit_ms, old.is_relative) != (new.unit_ms, new.is_relative))
                 } else {
-                    let new = Comparison::named(word).filter(|_| form == Form::Set).ok_or(Fail::SYNTAX)?;
+                    if form != Form::Set {
+                        return Err(Fail::SYNTAX);
+                    }
+                    let new = Comparison::named(word).ok_or(Fail::SYNTAX)?;
                     of.condition.replace((new, value)).is_some_and(|(old, _)| old != new) || of.nx || of.xx
                 };
                 if conflicts {
@@ -505,7 +511,10 @@ fn append(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(found) = call.read_metadata(call.args[1])? else { return Ok(Reply::Int(0)) };
-    found.value_len().filter(|_| found.kind != Kind::Json).map(Reply::count).ok_or(Fail::WRONG_TYPE)
+    if found.kind == Kind::Json {
+        return Err(Fail::WRONG_TYPE);
+    }
+    found.value_len().map(Reply::count).ok_or(Fail::WRONG_TYPE)
 }
 
 /// The bytes from `start` to `end`, counted from the end where negative; both clamp to the string, as in Redis.

@@ -70,7 +70,10 @@ pub fn of_payload(body: super::Body<'_>) -> Option<String> {
         return None;
     }
     let module = reader.length()?;
-    type_name(of, module).filter(|_| of != super::TYPE_MODULE || super::module::kind_of(module).is_none())
+    if of == super::TYPE_MODULE && super::module::kind_of(module).is_some() {
+        return None;
+    }
+    type_name(of, module)
 }
 
 /// A key as errors and logs show it: escaped, and cut after 64 bytes.

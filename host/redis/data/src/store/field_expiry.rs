@@ -70,7 +70,10 @@ pub fn index_time(first: Option<u64>, expires_at: u64) -> Option<u64> {
 
 /// The expiry time in a row of `redis.scores`, if it is a by-field row.
 pub fn time_in(row: &[u8], value: &[u8]) -> Option<u64> {
-    time_of(value).ok().filter(|_| row.get(COLLECTION_PREFIX_BYTES) == Some(&BY_FIELD))
+    if row.get(COLLECTION_PREFIX_BYTES) != Some(&BY_FIELD) {
+        return None;
+    }
+    time_of(value).ok()
 }
 
 /// Applies `shift` to the time in a row of `redis.scores`. Returns the new key and value, or `None` if the row holds no
@@ -80,7 +83,10 @@ pub fn shift_row(row: &[u8], value: &[u8], shift: impl Fn(u64) -> u64) -> Option
         return Some((row.to_vec(), shift(time).to_le_bytes().to_vec()));
     }
     let (prefix, part) = row.split_at_checked(COLLECTION_PREFIX_BYTES)?;
-    let (time, field) = split_by_time(part).ok().filter(|_| value == BY_TIME_VALUE)?;
+    if value != BY_TIME_VALUE {
+        return None;
+    }
+    let (time, field) = split_by_time(part).ok()?;
     Some(([prefix, &by_time(shift(time), field)].concat(), value.to_vec()))
 }
 

@@ -59,7 +59,10 @@ impl Txn {
     /// Continues on the blocking backend of `live`. The preconditions stay.
     #[doc(hidden)]
     pub fn leave_snapshot(&mut self, live: &Self) {
-        let backend = live.other.as_ref().filter(|_| !live.is_blocking).unwrap_or(&live.backend);
+        let backend = match &live.other {
+            Some(other) if !live.is_blocking => other,
+            _ => &live.backend,
+        };
         self.backend = backend.clone();
         self.other = None;
         self.is_blocking = true;

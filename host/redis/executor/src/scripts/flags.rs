@@ -83,7 +83,10 @@ pub fn of_script(body: &[u8]) -> Answer<(ScriptFlags, &[u8])> {
         let Some(list) = word.strip_prefix(b"flags=") else {
             return Err(Fail::text(format!("ERR Unknown lua shebang option: {}", shown(word))));
         };
-        for name in list.split(|byte| *byte == b',').filter(|_| !list.is_empty()) {
+        if list.is_empty() {
+            continue;
+        }
+        for name in list.split(|byte| *byte == b',') {
             let flag = ScriptFlags::named(name).ok_or_else(|| {
                 Fail::text(format!("ERR Unexpected flag in script shebang: {}", shown(name)))
             })?;

@@ -232,8 +232,12 @@ impl Executor<'_> {
         }
         let Some(control) = self.site.control() else { return false };
         // On a gateway, time spent waiting for the cluster does not count toward `busy-reply-threshold`.
-        let calls = self.journal.calls.iter().filter(|_| self.keys.is_shared());
-        let spent = run.started.elapsed().saturating_sub(calls.map(|(_, calls)| calls.spent).sum());
+        let waited = if self.keys.is_shared() {
+            self.journal.calls.iter().map(|(_, calls)| calls.spent).sum()
+        } else {
+            Duration::ZERO
+        };
+        let spent = run.started.elapsed().saturating_sub(waited);
         if control.busy_after.is_some_and(|threshold| spent >= threshold) && control.slow.lock().is_none() {
             *control.command.lock() = args.iter().map(|arg| arg.to_vec()).collect();
             control.set_slow(Some((run.name.clone(), run.is_function, run.started)));

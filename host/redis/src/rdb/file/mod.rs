@@ -415,7 +415,11 @@ impl<R: Read> FileReader<R> {
                     let name = self.string(Limit::NAME)?;
                     let module =
                         if matches!(of, TYPE_MODULE_EARLY | TYPE_MODULE) { self.length()? } else { 0 };
-                    let kind = kind_of(of).or(super::module::kind_of(module)).filter(|_| metadata.is_none());
+                    let kind = if metadata.is_none() {
+                        kind_of(of).or(super::module::kind_of(module))
+                    } else {
+                        None
+                    };
                     let key = Key { db: self.db, name, expires_at, kind, of, module, metadata };
                     if kind_of(of).is_none() && !matches!(of, TYPE_MODULE | TYPE_ARRAY) {
                         let name = shown(&key.name);

@@ -229,9 +229,9 @@ impl Master {
         server.state.config.busy_after_ms = busy_after_ms;
         server.keys.follow(None);
         let Err(fail) = answer else { return Ok(()) };
-        match unsupported::after_failure(args, &fail).filter(|_| skips) {
-            Some(instead) => self.run(server, &instead, bytes),
-            None => Err(reject(server, &shown(args), &fail)),
+        match unsupported::after_failure(args, &fail) {
+            Some(instead) if skips => self.run(server, &instead, bytes),
+            _ => Err(reject(server, &shown(args), &fail)),
         }
     }
 

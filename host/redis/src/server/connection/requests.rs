@@ -191,7 +191,10 @@ impl Connection<'_> {
             Some(_) => Limits { bulk_bytes_max: server.state.config.bulk_bytes_max, ..Limits::USUAL },
         };
         let queue = &mut self.queue;
-        let hints = self.hints.filter(|_| limits != Limits::STRANGER).map(RefCell::borrow);
+        let hints = match self.hints {
+            Some(hints) if limits != Limits::STRANGER => Some(hints.borrow()),
+            _ => None,
+        };
         while queue.end < self.input.len()
             && queue.list.len() < QUEUED_MAX
             && queue.arg_count() < QUEUED_ARGS_MAX
@@ -312,13 +315,14 @@ impl Connection<'_> {
         let args = self.queue.args(request, &self.input);
         let joined = self.pipeline.len();
         let is_one_of_many = joined > 0 || self.next + 1 < self.queue.list.len();
-        let result = match request.entry.filter(|_| is_one_of_many && !request.is_unbatched) {
-            Some(entry) if entry.is_plain => server.join_command(
+        let may_join = is_one_of_many && !request.is_unbatched;
+        let result = match request.entry {
+            Some(entry) if may_join && entry.is_plain => server.join_command(
                 &mut self.pipeline,
                 client,
                 Request { prepared, ..Request::command(entry, &args) },
             ),
-            Some(_) if request.is("multi") => {
+            Some(_) if may_join && request.is("multi") => {
                 server.join_transaction(&mut self.pipeline, client, &self.queue, &self.input, self.next)
             }
             _ => Err(Apart::Alone),

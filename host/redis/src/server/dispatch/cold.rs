@@ -26,8 +26,10 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 impl Server {
     /// Finds the misses of `parts`. Returns whether there were none.
     pub(crate) fn rehearse(&mut self, client: &ClientRef, parts: &Parts<'_>) -> bool {
-        let Some(user) = client.borrow().user.clone().filter(|_| !self.is_busy() && !parts.all.is_empty())
-        else {
+        if self.is_busy() || parts.all.is_empty() {
+            return false;
+        }
+        let Some(user) = client.borrow().user.clone() else {
             return false;
         };
         let no_touch = std::mem::replace(&mut client.borrow_mut().no_touch, true);

@@ -102,7 +102,10 @@ impl Server {
         request: Request<'_>,
         may_defer: bool,
     ) -> Result<Mode<'static>, Deferral> {
-        let Some(scheduler) = self.state.scheduler.as_ref().filter(|_| may_defer) else {
+        if !may_defer {
+            return Ok(Mode::default());
+        }
+        let Some(scheduler) = self.state.scheduler.as_ref() else {
             return Ok(Mode::default());
         };
         let Request { entry, args, multi, .. } = request;
@@ -281,7 +284,10 @@ impl Server {
     /// What the open transaction must wait for before it commits.
     pub(in crate::server) fn held_by_others(&self, mode: Mode<'_>) -> Option<Deferral> {
         let writes = !self.keys.txn_ref().changes().is_empty();
-        let scheduler = self.state.scheduler.as_ref().filter(|_| mode.yields && writes)?;
+        if !mode.yields || !writes {
+            return None;
+        }
+        let scheduler = self.state.scheduler.as_ref()?;
         let is_excluded = mode.ticket.is_none()
             && (scheduler.excludes_writers() || scheduler.backpressure.parks(&self.keys));
         if !is_excluded && scheduler.owners.is_empty() && scheduler.served.is_empty() {

@@ -150,9 +150,9 @@ impl Server {
         let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));
         if !self.is_busy_for(client) {
             self.state.notify_remote(Event::RequestEnded);
-            match prepared.and_then(Prepared::take_reply).filter(|_| !reply.is_error()) {
-                Some(encoded) => client.borrow_mut().answer_encoded(encoded),
-                None => client.borrow_mut().answer(&reply),
+            match prepared.and_then(Prepared::take_reply) {
+                Some(encoded) if !reply.is_error() => client.borrow_mut().answer_encoded(encoded),
+                _ => client.borrow_mut().answer(&reply),
             }
             self.serve_waiting();
         }

@@ -77,18 +77,27 @@ impl Server {
         }
         // MONITOR shows a script before its commands, and EXEC after them.
         let peer = (state.monitors > 0 && !is_retry).then(|| client.borrow().peer.clone());
-        if let Some(peer) = peer.as_ref().filter(|_| request.multi.is_none()) {
+        if let Some(peer) = peer.as_ref()
+            && request.multi.is_none()
+        {
             state.show(peer, db, entry.command, args);
         }
         if !journal.is_empty() {
             state.publish_journal(client, journal);
         }
-        if let Some(peer) = peer.as_ref().filter(|_| request.multi.is_some()) {
+        if let Some(peer) = peer.as_ref()
+            && request.multi.is_some()
+        {
             state.show(peer, session.selected.unwrap_or(db), entry.command, args);
         }
-        let wait = session.wait.take().filter(|_| !has_failed);
+        let mut wait = session.wait.take();
+        if has_failed {
+            wait = None;
+        }
         let stays_blocked = wait.is_some() || !is_retry;
-        if let Some(wait) = wait.filter(|_| !is_retry) {
+        if let Some(wait) = wait
+            && !is_retry
+        {
             if client.borrow().close.is_none() {
                 state.common.waiting.now_ms.set(self.clock.unix_ms() as u32);
                 state.block(client, db, wait);
@@ -144,8 +153,8 @@ impl Server {
                 client.borrow_mut().answer(&reply);
             }
             Response::Encoded(bytes) => {
-                if let Some(line) =
-                    bytes.strip_prefix(b"-").filter(|_| !pending.entry.command.flags.has(Flags::SCRIPT))
+                if let Some(line) = bytes.strip_prefix(b"-")
+                    && !pending.entry.command.flags.has(Flags::SCRIPT)
                 {
                     self.state.note_error(&String::from_utf8_lossy(line));
                 }

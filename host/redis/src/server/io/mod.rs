@@ -92,7 +92,11 @@ impl Lane {
                 wakers: (to_server.clone(), from_server),
                 credit: credit.clone(),
                 table: server.state.table,
-                backend: server.keys.txn_ref().backend().nonblocking().filter(|_| !server.keys.is_shared()),
+                backend: if server.keys.is_shared() {
+                    None
+                } else {
+                    server.keys.txn_ref().backend().nonblocking()
+                },
             };
             (Self { doorbell, opened: sender }, end)
         };

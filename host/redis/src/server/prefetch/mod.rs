@@ -26,7 +26,9 @@ pub(super) fn prefetch(requests: &Requests, input: &[u8], first: usize, store: &
     if keys.len() > 1 {
         keys.chunks(KEYS_MAX).for_each(|keys| store.prefetch(db, keys));
     }
-    if let Some(key) = keys.last().filter(|_| members.len() >= MEMBERS_MIN) {
+    if let Some(key) = keys.last()
+        && members.len() >= MEMBERS_MIN
+    {
         members.chunks(KEYS_MAX).for_each(|members| store.prefetch_members(db, key, members));
     }
     end

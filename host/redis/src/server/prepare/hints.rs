@@ -26,7 +26,10 @@ pub(in crate::server) struct Hints {
 impl Hints {
     /// The view for the next input, if that should be prepared.
     pub(in crate::server) fn wanted(&self) -> Option<Arc<View>> {
-        self.view.as_ref().filter(|_| self.batches.len() < BATCHES_MAX).map(|(view, _)| view.clone())
+        if self.batches.len() >= BATCHES_MAX {
+            return None;
+        }
+        self.view.as_ref().map(|(view, _)| view.clone())
     }
 
     /// Brings the view up to date.
@@ -35,7 +38,9 @@ impl Hints {
         if own.blocked.is_some() || own.is_postponed {
             return self.give_up();
         }
-        let Some(user) = own.user.as_ref().filter(|_| own.queue.is_none() && !server.keys.is_shared()) else {
+        let may_prepare = own.queue.is_none() && !server.keys.is_shared();
+        let user = if may_prepare { own.user.as_ref() } else { None };
+        let Some(user) = user else {
             self.view = None;
             return;
         };

@@ -117,9 +117,10 @@ impl Preparer {
 
     /// Prepares some of the job's requests.
     pub(in crate::server) fn step(&mut self, job: &mut Job, now_ms: u64, credit: &Arc<Credit>) -> Progress {
-        let Some(view) = job.view.take().filter(|_| credit.room() >= ROOM_BYTES_MIN) else {
+        let Some(view) = job.view.take() else { return Progress::Done };
+        if credit.room() < ROOM_BYTES_MIN {
             return Progress::Done;
-        };
+        }
         self.now_ms = now_ms;
         self.keys.assume(view.caller.spaces, view.is_optimized);
         let scope = std::mem::take(&mut job.fetch).enter();

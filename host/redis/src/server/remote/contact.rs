@@ -84,7 +84,8 @@ impl State {
         let silence_ms = self.silence_ms();
         let contact = &mut self.remote_status.contact;
         if contact.tick(silence_ms, self.remote_status.own.is_behind) {
-            contact.leaving = self.clients.keys().copied().filter(|_| contact.is_cut_off).collect();
+            contact.leaving =
+                if contact.is_cut_off { self.clients.keys().copied().collect() } else { Default::default() };
         }
         contact.leaving.retain(|id| {
             let Some(mut client) = self.clients.get(id).map(|client| client.borrow_mut()) else {

@@ -82,9 +82,13 @@ pub(super) async fn attach(
 ) -> Answer<()> {
     let backend = shared.server.borrow_mut().keys.txn().backend().clone();
     Scheduler::install(shared, connector.is_some(), start_worker);
-    match connector.filter(|_| shared.server.borrow().state.is_gateway()) {
-        Some(connector) => connector.attach(shared.clone(), bound, Box::pin(timeout)).await?,
-        None => crate::compat::attach(shared, backend, bound, timeout).await,
+    let is_gateway = shared.server.borrow().state.is_gateway();
+    match connector {
+        Some(connector) if is_gateway => connector.attach(shared.clone(), bound, Box::pin(timeout)).await?,
+        unused => {
+            drop(unused);
+            crate::compat::attach(shared, backend, bound, timeout).await;
+        }
     }
     shared.server.borrow().state.report_conditions();
     Ok(())
@@ -350,7 +354,8 @@ impl State {
 
     /// The remote store, if [`State::is_gateway`].
     pub(crate) fn gateway(&self) -> Option<Rc<dyn Remote>> {
-        self.remote.clone().filter(|_| self.is_gateway())
+        let remote = self.remote.as_ref()?;
+        if self.is_gateway() { Some(remote.clone()) } else { None }
     }
 
     pub(crate) fn notify_remote(&mut self, event: Event<'_>) {

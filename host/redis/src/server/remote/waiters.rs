@@ -78,9 +78,10 @@ impl State {
 
     /// Returns whether a client has to let a peer's client go first. Its key is then tried again later.
     pub(crate) fn yields_to_peer(&mut self, client: &ClientRef, key: &Key) -> bool {
-        let Some(remote) = self.remote.as_ref().filter(|_| self.remote_status.peers_block()) else {
+        let Some(remote) = &self.remote else { return false };
+        if !self.remote_status.peers_block() {
             return false;
-        };
+        }
         let Some((class, since_ms)) = self.common.waiting.arrival_of(client.borrow().id) else {
             return false;
         };

@@ -263,7 +263,7 @@ impl State {
             }
             let read_at = timestamp.and_then(|_| self.tracking.keys.get(key)).map(|readers| readers.snapshot);
             let readers = self.tracking.take(key);
-            let writer = by.filter(|_| is_own(at));
+            let writer = if is_own(at) { by } else { None };
             self.invalidate_readers(&readers, key, writer);
             // A `NOLOOP` writer gets no invalidation for its own write. Keep tracking the key for it, since an
             // earlier write through another gateway may not have been seen here yet.

@@ -99,7 +99,8 @@ impl Follower {
         self.task.load_newer_state().await?;
         let is_free = watch.is_free(&seen);
         let is_own = seen.lease.as_ref().is_some_and(|lease| lease.is_of(&self.task.server().state.run_id));
-        self.show(&seen, seen.lease.as_ref().filter(|_| !is_free));
+        let held = if is_free { None } else { seen.lease.as_ref() };
+        self.show(&seen, held);
         if seen.role.is_none() || !(is_free || is_own) || Instant::now() < next_try {
             return Ok(None);
         }

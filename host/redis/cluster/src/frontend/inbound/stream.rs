@@ -179,7 +179,7 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
     let position = Followed { offset, db, history: context.history };
     let is_flush = keys.effects().is_flushed;
     // ORDER: a flush goes on after its first commit, and has no position until it ends.
-    rows.set_position(keys.txn(), Some(&position).filter(|_| !is_flush));
+    rows.set_position(keys.txn(), if is_flush { None } else { Some(&position) });
     mark_changes(&mut keys);
     let changes_state = keys.txn().changes().has_written(Table::System, GUARD);
     // A commit with an unknown outcome would discard them.
@@ -255,13 +255,12 @@ impl<'c> Runner<'c> {
                         true => Err(nokv_redis::internal::WOULD_BLOCK),
                         false => executor.execute(Request::command(entry, &args)),
                     });
-                let result =
-                    result.or_else(|fail| match unsupported::after_failure(&args, &fail).filter(|_| skips) {
-                        Some(instead) => {
-                            executor.execute(Request::command(table.resolve(&instead)?, &instead))
-                        }
-                        None => Err(unsupported::refusal(&args).unwrap_or(fail)),
-                    });
+                let result = result.or_else(|fail| match unsupported::after_failure(&args, &fail) {
+                    Some(instead) if skips => {
+                        executor.execute(Request::command(table.resolve(&instead)?, &instead))
+                    }
+                    _ => Err(unsupported::refusal(&args).unwrap_or(fail)),
+                });
                 match result {
                     Ok(_) => {}
                     Err(fail) if is_trial => missed = Some(fail),

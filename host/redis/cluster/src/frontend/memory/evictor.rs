@@ -131,7 +131,8 @@ impl Task {
             }
             progress.counters_ms = self.router.now_ms() + COUNTERS_RETRY_MS;
         }
-        let Some((at, bytes)) = progress.measured.filter(|_| began_ms < progress.rescan_ms) else {
+        let recent = if began_ms < progress.rescan_ms { progress.measured } else { None };
+        let Some((at, bytes)) = recent else {
             let replaced = async {
                 while self.is_evictor(evictor) {
                     evictor.wake.notified().await;

@@ -58,7 +58,7 @@ impl SharedState {
     pub(crate) fn own_configuration(&self, state: &State) -> (Config, Vec<Rc<User>>) {
         let own = &self.own;
         // Beside an `aclfile`, the line of the password is the definition that the cluster's row replaces.
-        let current = state.config.password.as_ref().filter(|_| own.config.acl_file.is_none());
+        let current = if own.config.acl_file.is_none() { state.config.password.as_ref() } else { None };
         let password = own.config.password.as_ref().map(|password| current.unwrap_or(password).clone());
         let mut config = Config { password, ..state.config.clone() };
         own.configure(&Rows::new(), &mut config);

@@ -54,12 +54,16 @@ impl Frontend {
     /// subscribers that have lost a channel. `was_open`: the default user needed no password before.
     pub(super) fn update_clients(&self, state: &mut State, recreated: &BTreeSet<String>, was_open: bool) {
         let is_closed_now = was_open && state.acl.at_start().is_none();
-        let unverified_from = self.shared.borrow().unverified_from.filter(|_| is_closed_now);
+        let unverified_from = if is_closed_now { self.shared.borrow().unverified_from } else { None };
         for client in state.clients.values() {
             let mut client = client.borrow_mut();
             let Some(old) = client.user.clone() else { continue };
             let lacks_password = old.name == DEFAULT && unverified_from.is_some_and(|id| client.id >= id);
-            let new = state.acl.get(&old.name).filter(|_| !lacks_password && !recreated.contains(&old.name));
+            let new = if !lacks_password && !recreated.contains(&old.name) {
+                state.acl.get(&old.name)
+            } else {
+                None
+            };
             if !new.is_some_and(|new| new.may_keep(&client)) {
                 // A unit in flight may have committed, and may be the one that made this change.
                 let close = if client.is_in_flight() { Close::AfterReplies } else { Close::Now };
@@ -74,7 +78,10 @@ impl Frontend {
 /// Rolls back an `AUTH` inside a transaction that did not commit. `user` is the client's previous user.
 pub(in crate::frontend) fn restore_login(state: &State, client: &ClientRef, user: Option<&Rc<User>>) {
     let mut client = client.borrow_mut();
-    if let Some(name) = user.filter(|_| client.close.is_none()).map(|user| &user.name) {
+    if let Some(user) = user
+        && client.close.is_none()
+    {
+        let name = &user.name;
         client.user = Some(state.acl.get(name).cloned().unwrap_or_else(|| Rc::new(User::nothing(name))));
     }
 }

@@ -130,9 +130,9 @@ fn read_snapshot(transaction: &dyn Transaction, known_guard: Option<(u64, bool)>
 async fn read_all<T>(transaction: &Arc<dyn Transaction>, read: impl Fn() -> Answer<T>) -> Answer<T> {
     loop {
         let result = read();
-        match transaction.clone().fetch_missing().filter(|_| nokv_redis::internal::would_block(&result)) {
-            Some(fetch) => fetch.await,
-            None => return result,
+        match transaction.clone().fetch_missing() {
+            Some(fetch) if nokv_redis::internal::would_block(&result) => fetch.await,
+            _ => return result,
         }
     }
 }

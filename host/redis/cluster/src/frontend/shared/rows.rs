@@ -255,7 +255,8 @@ impl Own {
         };
         match own {
             // Without its stored definition, the default user would need no password.
-            None => in_cluster().filter(|_| name == DEFAULT || self.started <= owner.visible_until),
+            None if name == DEFAULT || self.started <= owner.visible_until => in_cluster(),
+            None => None,
             Some(own) if self.follows(stored, name) => {
                 let is_off = !own.is_on && owner.honours_off(self.started);
                 in_cluster().map(|user| User { is_on: user.is_on && !is_off, ..user })

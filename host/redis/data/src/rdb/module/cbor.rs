@@ -44,7 +44,10 @@ fn big_endian<'b>(bytes: impl Iterator<Item = &'b u8>) -> u64 {
 /// The contents of the next item, which must be a string of this major type.
 fn string<'b>(reader: &mut Reader<'b>, major: u8) -> Answer<&'b [u8]> {
     let (found, _, len) = head(reader)?;
-    reader.bytes(len).filter(|_| found == major).ok_or(DAMAGED)
+    match reader.bytes(len) {
+        Some(bytes) if found == major => Ok(bytes),
+        _ => Err(DAMAGED),
+    }
 }
 
 fn item(reader: &mut Reader<'_>, text: &mut Text) -> Answer<()> {

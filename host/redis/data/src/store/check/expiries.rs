@@ -16,7 +16,7 @@ use crate::store::field_expiry::{INDEX_VALUE, index_time};
 /// The rows that a key must have in the expiry index.
 fn rows_of(key: &Key<'_>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
     let expires_at = key.row.expires_at;
-    let own = Kind::from_byte(key.row.kind).filter(|_| expires_at != 0);
+    let own = if expires_at != 0 { Kind::from_byte(key.row.kind) } else { None };
     let own = own.map(|kind| (expires_at, redis::expiry_value(kind, key.number().unwrap_or(0)).to_vec()));
     let first = key.head.and_then(|head| head.field_expiries()).map(|expiries| expiries.first_ms);
     let of_fields = index_time(first, expires_at).map(|time| (time, INDEX_VALUE.to_vec()));
@@ -92,7 +92,9 @@ pub(super) fn check(source: &dyn Source, mut buckets: Buckets, findings: &mut Fi
     for row in source.scan(Table::Expiries)? {
         let row = row?;
         buckets.remove(&row.key, &row.value);
-        if let Some((space, time, _)) = split(&row.key).filter(|_| row.value != INDEX_VALUE) {
+        if let Some((space, time, _)) = split(&row.key)
+            && row.value != INDEX_VALUE
+        {
             totals[usize::from(space)] += Totals::of_expiry(time);
         }
     }
@@ -117,7 +119,8 @@ pub(super) fn check(source: &dyn Source, mut buckets: Buckets, findings: &mut Fi
     index.for_each_leftover(source, &mut |row| {
         let remedy = Remedy::DeleteRow(Table::Expiries, row.key.clone());
         let is_valid = row.value == INDEX_VALUE || redis::split_expiry_value(&row.value).is_ok();
-        let Some((space, time, key)) = split(&row.key).filter(|_| is_valid) else {
+        let parts = if is_valid { split(&row.key) } else { None };
+        let Some((space, time, key)) = parts else {
             return findings
                 .of_data(format!("the expiry row \"{}\" is invalid", row.key.escape_ascii()), remedy);
         };

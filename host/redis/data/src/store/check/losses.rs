@@ -65,8 +65,9 @@ impl Losses {
         let ranges = self.within(KeyRef::new(*cf, prefix.as_slice()), upper).iter();
         ranges
             .map(|range| {
-                [&range.first, &range.last]
-                    .map(|key| key.user_key.strip_prefix(prefix.as_slice()).filter(|_| key.cf == *cf))
+                [&range.first, &range.last].map(|key| {
+                    if key.cf == *cf { key.user_key.strip_prefix(prefix.as_slice()) } else { None }
+                })
             })
             .collect()
     }

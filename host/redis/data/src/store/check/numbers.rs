@@ -57,7 +57,11 @@ fn for_each_collection(source: &dyn Source, visit: &mut dyn FnMut(Id, u64)) -> R
 fn for_each_score(source: &dyn Source, visit: &mut dyn FnMut(Id)) -> Result<()> {
     for row in source.scan(Table::Scores)? {
         let key = row?.key;
-        id_of(&key).filter(|_| key.len() > COLLECTION_PREFIX_BYTES).into_iter().for_each(&mut *visit);
+        if let Some(id) = id_of(&key)
+            && key.len() > COLLECTION_PREFIX_BYTES
+        {
+            visit(id);
+        }
     }
     Ok(())
 }

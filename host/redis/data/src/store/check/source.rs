@@ -80,11 +80,12 @@ impl<'t> Tables<'t> {
         exists: &'t dyn Fn(Table) -> bool,
     ) -> Result<Self> {
         let seq = backend.seq();
-        let store = backend.counter_store().filter(|_| exists(Table::System));
+        let store = if exists(Table::System) { backend.counter_store() } else { None };
         let counters = store.map(|store| store.load()).transpose()?.flatten();
         let view =
             backend.view()?.ok_or_else(|| Error::InvalidArgument("the store has no snapshots".to_owned()))?;
-        Ok(Self { view, counters: counters.filter(|_| backend.seq() == seq), now_ms, exists })
+        let counters = if counters.is_some() && backend.seq() == seq { counters } else { None };
+        Ok(Self { view, counters, now_ms, exists })
     }
 
     /// Scans a range, and strips `skip` bytes from each key.

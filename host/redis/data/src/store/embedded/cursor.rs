@@ -86,8 +86,8 @@ impl<V: Vfs, I: MemIndex> Cursor for Walk<V, I> {
     fn entry(&self) -> Result<Stored> {
         match self.iter.entry()? {
             Some(entry) => {
-                if let Some(scout) =
-                    self.scout.as_ref().filter(|_| entry.value.len() as u64 > super::READ_BYTES_MAX)
+                if let Some(scout) = self.scout.as_ref()
+                    && entry.value.len() as u64 > super::READ_BYTES_MAX
                 {
                     scout.is_wanted.set(true);
                 }

@@ -149,7 +149,10 @@ impl Keyspace {
     /// Recomputes the earliest field expiry in the head from the remaining rows, if it is stale.
     fn renew_first(&mut self, of: &mut Collection<'_>) -> Answer<()> {
         let is_stale = std::mem::take(&mut of.elements.is_first_stale);
-        let Some((first, fields)) = of.head.ends.filter(|_| is_stale) else { return Ok(()) };
+        if !is_stale {
+            return Ok(());
+        }
+        let Some((first, fields)) = of.head.ends else { return Ok(()) };
         let mut cursor = self.fields_by_time(of, 0..=u64::MAX)?;
         if !cursor.advance()? {
             // An error would fail every write to the key, including `DEL`, and stop active expiry at it.
@@ -328,10 +331,14 @@ impl Keyspace {
 
     /// Moves a hash's row in the expiry index from time `old` to `new`; `None` means no row.
     pub(super) fn move_field_row(&mut self, space: u8, key: &[u8], old: Option<u64>, new: Option<u64>) {
-        if let Some(time) = old.filter(|_| old != new) {
+        if let Some(time) = old
+            && old != new
+        {
             self.txn.delete(Table::Expiries, &redis::expiry_key(space, time, key));
         }
-        if let Some(time) = new.filter(|_| old != new) {
+        if let Some(time) = new
+            && old != new
+        {
             self.txn.set(Table::Expiries, &redis::expiry_key(space, time, key), INDEX_VALUE.to_vec());
             self.due.add(space, time, key);
         }

@@ -71,7 +71,9 @@ impl Keyspace {
         } else if !origin.committed.is_empty() {
             self.due.add_all(&fork.due);
         }
-        if let Some(unix_ms) = self.due.committed().filter(|_| !self.is_shared) {
+        if let Some(unix_ms) = self.due.committed()
+            && !self.is_shared
+        {
             self.txn.backend().keep_expired_from(unix_ms);
         }
         if origin.committed.is_empty() {

@@ -170,12 +170,12 @@ impl Collection<'_> {
     pub fn bounds(&self, table: Table) -> (Vec<u8>, Vec<u8>) {
         let is_by_ends =
             matches!((self.kind, table), (Kind::List, Table::Elements) | (Kind::SortedSet, Table::Scores));
-        match self.head.ends.filter(|_| is_by_ends) {
-            Some((first, last)) => {
+        match self.head.ends {
+            Some((first, last)) if is_by_ends => {
                 let upper = last.checked_add(1).map(|behind| self.element(&behind.to_be_bytes()));
                 (self.element(&first.to_be_bytes()), upper.unwrap_or_else(|| self.end()))
             }
-            None => (self.element(&[]), self.end()),
+            _ => (self.element(&[]), self.end()),
         }
     }
 

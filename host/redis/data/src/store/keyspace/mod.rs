@@ -198,7 +198,9 @@ impl Keyspace {
     /// Records that a forwarded command accessed a key. `used_at` is the access time, if it counts for LRU/LFU.
     #[doc(hidden)]
     pub fn used_elsewhere(&mut self, space: u8, key: &[u8], used_at: Option<u64>, writes: bool) {
-        if let Some(now) = used_at.filter(|_| writes || !self.uses.ignores_reads) {
+        if let Some(now) = used_at
+            && (writes || !self.uses.ignores_reads)
+        {
             self.uses.touch(space, key, now);
         }
         if writes {

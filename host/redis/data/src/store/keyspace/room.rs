@@ -197,7 +197,9 @@ impl Keyspace {
             seen.sort_by_key(|candidate| std::cmp::Reverse(candidate.coldness));
             seen.truncate(seen.len().div_ceil(samples.max(1)));
         }
-        if let Some(last) = seen.last().filter(|_| is_by_use) {
+        if let Some(last) = seen.last()
+            && is_by_use
+        {
             let before = if usual == 0 { last.coldness } else { usual };
             self.hand.usual = before - before / 8 + last.coldness / 8;
         }

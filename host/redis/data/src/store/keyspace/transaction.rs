@@ -66,7 +66,9 @@ impl Keyspace {
         &mut self,
         commit: fn(&mut Self) -> std::result::Result<u64, CommitError>,
     ) -> std::result::Result<u64, CommitError> {
-        if let Some(place) = self.followed.as_ref().filter(|_| !self.txn.changes().is_empty()) {
+        if let Some(place) = self.followed.as_ref()
+            && !self.txn.changes().is_empty()
+        {
             self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
         }
         let checked = self.numbers.check().and_then(|()| self.bring_home()).map_err(CommitError::Store);
@@ -74,7 +76,9 @@ impl Keyspace {
             self.txn.deltas().complete(&self.effects.counts);
         }
         // ORDER: before the commit, or a flush right behind it could drop an entry with a short expiry.
-        if let Some(unix_ms) = self.due.before_commit().filter(|_| self.origin.is_none()) {
+        if let Some(unix_ms) = self.due.before_commit()
+            && self.origin.is_none()
+        {
             self.txn.backend().keep_expired_from(unix_ms);
         }
         let ranked = self.ranks.prepare(&mut self.txn);
@@ -91,7 +95,9 @@ impl Keyspace {
                 self.builds.committed();
                 // A fork knows only its own expiries, so only the main keyspace may tell the engine which expired
                 // entries to retain.
-                if let Some(unix_ms) = self.due.committed().filter(|_| self.origin.is_none()) {
+                if let Some(unix_ms) = self.due.committed()
+                    && self.origin.is_none()
+                {
                     self.txn.backend().keep_expired_from(unix_ms);
                 }
                 Ok(seq)

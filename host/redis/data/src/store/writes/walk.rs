@@ -72,7 +72,9 @@ impl Rest {
         let mut range = range.map(|(key, put)| (key.clone(), put.clone()));
         let next = || if self.reverse { range.next_back() } else { range.next() };
         self.copied.extend(std::iter::from_fn(next).take(count));
-        if let Some((last, _)) = self.copied.back().filter(|_| self.copied.len() == count) {
+        if let Some((last, _)) = self.copied.back()
+            && self.copied.len() == count
+        {
             *(if self.reverse { &mut self.bounds.1 } else { &mut self.bounds.0 }) =
                 Bound::Excluded(last.clone());
             self.tree = Some(tree);

@@ -113,8 +113,9 @@ impl Path {
             Segment::Indexes(indexes) => indexes.len() == 1,
             _ => false,
         };
-        let Some((last, before)) = self.segments.split_last().filter(|_| self.segments.iter().all(is_single))
-        else {
+        let is_static = self.segments.iter().all(is_single);
+        let split = if is_static { self.segments.split_last() } else { None };
+        let Some((last, before)) = split else {
             return Err(Fail::of("ERR wrong static path"));
         };
         let Segment::Names(names) = last else { return Err(Fail::of("ERR array index out of range")) };

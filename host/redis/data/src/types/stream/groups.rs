@@ -441,10 +441,10 @@ pub fn lag(of: &Collection<'_>, group: &GroupRow) -> Option<i64> {
     if of.head.count == 0 || group.last.max(of.stream.highest_deleted) < of.stream.first {
         return i64::try_from(of.head.count).ok();
     }
-    let read = group
-        .read
-        .filter(|_| !has_gaps_from(of, group.last))
-        .or_else(|| of.stream.read_up_to(of.head.count, group.last))?;
+    let read = match group.read {
+        Some(read) if !has_gaps_from(of, group.last) => read,
+        _ => of.stream.read_up_to(of.head.count, group.last)?,
+    };
     Some(of.stream.added.wrapping_sub(read) as i64)
 }
 

@@ -52,8 +52,10 @@ pub(crate) fn name_of_fields(fields: &[&[u8]]) -> Name {
 
 fn decode<const N: usize>(value: &[u8]) -> Answer<[u64; N]> {
     let (numbers, rest) = value.as_chunks::<8>();
-    let numbers = <[[u8; 8]; N]>::try_from(numbers).ok().filter(|_| rest.is_empty());
-    Ok(numbers.ok_or(Malformed::new(0, "row of an idempotent producer"))?.map(u64::from_le_bytes))
+    match <[[u8; 8]; N]>::try_from(numbers) {
+        Ok(numbers) if rest.is_empty() => Ok(numbers.map(u64::from_le_bytes)),
+        _ => Err(Malformed::new(0, "row of an idempotent producer").into()),
+    }
 }
 
 fn get<const N: usize>(keys: &mut Keyspace, row: &[u8]) -> Answer<Option<[u64; N]>> {
