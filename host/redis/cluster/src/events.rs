@@ -267,7 +267,9 @@ impl<N: Net> Shared<N> {
                     // lack access to it.
                     if matches!(error, ClusterError::Invalid(_) | ClusterError::Denied { .. }) {
                         let outbox = &mut *self.outbox.lock();
-                        (outbox.posted, outbox.waiting, outbox.bytes) = Default::default();
+                        outbox.posted = Default::default();
+                        outbox.waiting = Default::default();
+                        outbox.bytes = 0;
                     }
                     self.cluster.net().sleep(PAUSE_MS).await;
                 }

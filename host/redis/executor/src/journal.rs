@@ -69,7 +69,9 @@ impl Journal {
         self.errors.clear();
         self.audited.clear();
         if std::mem::take(&mut self.bytes) > 0 {
-            (self.traces, self.slow, self.logs) = Default::default();
+            self.traces = Default::default();
+            self.slow = Default::default();
+            self.logs = Default::default();
         }
     }
 

@@ -120,7 +120,10 @@ pub(crate) async fn run(shared: Rc<Shared>) {
         };
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            () = changed.notified() => (pause, rejected) = (Pause::NONE, None),
+            () = changed.notified() => {
+                pause = Pause::NONE;
+                rejected = None;
+            }
         }
     }
 }

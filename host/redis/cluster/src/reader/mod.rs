@@ -65,7 +65,11 @@ impl Cache {
 
     fn forget_if_full(&mut self) {
         if self.bytes > CACHE_BYTES_MAX {
-            (self.rows, self.pages, self.ranges, self.bytes, self.trial) = Default::default();
+            self.rows = Default::default();
+            self.pages = Default::default();
+            self.ranges = Default::default();
+            self.bytes = 0;
+            self.trial = Default::default();
         }
     }
 }

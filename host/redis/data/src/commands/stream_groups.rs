@@ -162,7 +162,8 @@ fn create(call: &mut Call<'_>) -> Answer<Reply> {
 /// Looks up the stream and the group that an `XGROUP` subcommand names. Returns an error if either is missing.
 macro_rules! existing {
     ($call:expr) => {{
-        let (key, name) = ($call.args[2], $call.args[3]);
+        let key = $call.args[2];
+        let name = $call.args[3];
         let of = $call.keys.collection($call.db, key, Kind::Stream)?.ok_or(NO_STREAM)?;
         let group = groups::find($call.keys, &of, name)?.ok_or_else(|| no_such_group(key, name))?;
         (of, group)

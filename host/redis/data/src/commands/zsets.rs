@@ -282,7 +282,9 @@ pub(super) fn put_scored(call: &mut Call<'_>, options: Options, members: Vec<(f6
         let done = add(call, &mut of, options, score, member)?;
         added += i64::from(matches!(done, Added::New(_)));
         changed += i64::from(matches!(done, Added::Changed(_)));
-        if let (true, Added::New(score) | Added::Changed(score) | Added::Same(score)) = (options.incr, done) {
+        if options.incr
+            && let Added::New(score) | Added::Changed(score) | Added::Same(score) = done
+        {
             result = Reply::Double(score);
         }
     }

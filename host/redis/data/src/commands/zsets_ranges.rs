@@ -197,7 +197,8 @@ impl<'c> Query<'c> {
             match (*word, after) {
                 (word, _) if !stores && is(word, "withscores") => with_scores = true,
                 (word, [offset, count, after @ ..]) if is(word, "limit") => {
-                    (skip, limit) = (integer(offset)?, integer(count)?);
+                    skip = integer(offset)?;
+                    limit = integer(count)?;
                     rest = after;
                 }
                 (word, _) if form.is_none() && is(word, "rev") => reverse = true,

@@ -183,7 +183,8 @@ impl Master {
         server.keys.follow(None);
         if !is_committed {
             server.undo(pipeline, &self.client);
-            (*at, *unbatched_until) = (*taken, *at);
+            *unbatched_until = *at;
+            *at = *taken;
             return Ok(());
         }
         // If the commit's outcome is unknown, every reply is that error.

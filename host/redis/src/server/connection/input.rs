@@ -171,7 +171,8 @@ impl Connection<'_> {
     #[inline]
     pub(super) fn free_input(&mut self, kept_max: usize) {
         if self.input.is_empty() && self.input.capacity() + self.queue.memory() > kept_max {
-            (self.input, self.queue) = Default::default();
+            self.input = Vec::new();
+            self.queue = Default::default();
         }
     }
 

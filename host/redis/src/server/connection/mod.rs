@@ -457,7 +457,8 @@ impl<'s> Connection<'s> {
                 biased;
                 written = writer.write(out, sent) => {
                     let Ok(bytes @ 1..) = written else { return self.on_socket_error() };
-                    (sent, blocked) = (sent + bytes, None);
+                    sent += bytes;
+                    blocked = None;
                     let mut client = self.client.borrow_mut();
                     client.request.note_moved(bytes);
                     client.request.memory.spent_bytes += bytes;

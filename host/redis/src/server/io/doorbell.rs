@@ -19,7 +19,8 @@ pub(super) struct Doorbell {
 impl Doorbell {
     /// Has the task woken after this thread has run its tasks that are ready now.
     pub(super) fn ring(&self, task: Option<Waker>) {
-        let (Some(task), mut pending) = (task, self.pending.borrow_mut()) else { return };
+        let Some(task) = task else { return };
+        let mut pending = self.pending.borrow_mut();
         if pending.is_empty() {
             self.rung.notify_one();
         }

@@ -143,9 +143,8 @@ impl Preparer {
             let Input { bytes, batch, .. } = &mut job.input;
             let db = view.caller.db;
             let request = &batch.requests.list[at];
-            let (Some(entry), args) = (request.entry, &*batch.requests.args(request, bytes)) else {
-                continue;
-            };
+            let Some(entry) = request.entry else { continue };
+            let args = &*batch.requests.args(request, bytes);
             let flags = entry.command.flags;
             let is_of_server = self.table.data(entry).is_none() && !flags.has(Flags::SCRIPT);
             if is_of_server || flags.has(Flags::BLOCKING) || entry.command.name == "select" {

@@ -94,9 +94,8 @@ impl State {
 
     /// The runtime learns only in its next turns which sockets were closed during the pause. Writes wait until then.
     fn recheck_after_pause(&self, now_ms: u64) {
-        let (Some(scheduler), turns) = (&self.scheduler, 2 + self.clients.len() / EVENTS_PER_TURN) else {
-            return;
-        };
+        let Some(scheduler) = &self.scheduler else { return };
+        let turns = 2 + self.clients.len() / EVENTS_PER_TURN;
         scheduler.spawn(|task| async move {
             for _ in 0..turns {
                 tokio::task::yield_now().await;

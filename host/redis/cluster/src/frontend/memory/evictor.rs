@@ -141,7 +141,10 @@ impl Task {
             tokio::select! {
                 biased;
                 () = replaced => {}
-                measured = self.router.measure() => (progress.measured, progress.feed) = (Some(measured?), None),
+                measured = self.router.measure() => {
+                    progress.measured = Some(measured?);
+                    progress.feed = None;
+                }
             }
             progress.rescan_ms =
                 self.router.now_ms() + RESCAN_MS.max((self.router.now_ms() - began_ms) * RESCAN_FACTOR);

@@ -267,9 +267,9 @@ impl Task {
         }
         // These units may free space.
         *is_full = false;
-        let (Some(memory), mut more, now_ms) = (self.cluster_memory(), 0, self.router.now_ms()) else {
-            return Ok(units.len());
-        };
+        let Some(memory) = self.cluster_memory() else { return Ok(units.len()) };
+        let mut more = 0;
+        let now_ms = self.router.now_ms();
         let fit = units.iter().take_while(|unit| {
             let fits = !may_grow(unit) || !(memory.size.is_full || memory.must_wait(more, now_ms));
             more += if may_grow(unit) { unit.bytes as u64 } else { 0 };

@@ -202,7 +202,8 @@ impl SharedState {
         };
         users.iter().try_for_each(|user| self.check_user(user))?;
         let mut gone: BTreeSet<String> = call.state.acl.all().map(|user| user.name.clone()).collect();
-        let (Some(stored), now) = (&self.staged, call.keys.txn().since()) else { return Ok(Ok(())) };
+        let now = call.keys.txn().since();
+        let Some(stored) = &self.staged else { return Ok(Ok(())) };
         // Other gateways may have users that this one lacks.
         gone.extend(rows::user_names(stored).map(str::to_owned));
         gone.remove(DEFAULT);

@@ -23,7 +23,8 @@ impl Frontend {
         if is_new {
             client.borrow_mut().user = None;
         }
-        let (client, flight) = (client.clone(), Flight::start(client, &[]));
+        let client = client.clone();
+        let flight = Flight::start(&client, &[]);
         self.spawn(|task| async move {
             let is_current = task.update_shared_state(FRESH_WAIT_MS).await;
             if is_new {
