@@ -29,7 +29,7 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 /// A length: in the tag itself, or after it in 1, 2 or 4 bytes (a tag of 0 has no such form).
-fn head(into: &mut Vec<u8>, len: usize, (small, small_max): (u8, usize), tags: [u8; 3]) {
+fn head(into: &mut Vec<u8>, len: usize, small: u8, small_max: usize, tags: [u8; 3]) {
     if len <= small_max {
         into.push(small | len as u8);
     } else if len <= 0xff && tags[0] != 0 {
@@ -49,7 +49,7 @@ fn write(value: Value, depth: usize, out: &mut Output<'_>) -> Result<(), Error> 
         Value::Text(text) => {
             let bytes = out.heap.bytes(text);
             out.reserve(bytes.len())?;
-            head(&mut out.bytes, bytes.len(), (0xa0, 31), [0xd9, 0xda, 0xdb]);
+            head(&mut out.bytes, bytes.len(), 0xa0, 31, [0xd9, 0xda, 0xdb]);
             out.bytes.extend_from_slice(bytes);
         }
         Value::Bool(is) => out.bytes.push(if is { 0xc3 } else { 0xc2 }),
@@ -98,10 +98,10 @@ fn write_table(table: TableId, depth: usize, out: &mut Output<'_>) -> Result<(),
     let is_index =
         |key| matches!(key, Value::Number(at) if at >= 1.0 && at.trunc() == at && at <= len as f64);
     if entries().all(|(key, _)| is_index(key)) {
-        head(&mut out.bytes, len, (0x90, 15), [0, 0xdc, 0xdd]);
+        head(&mut out.bytes, len, 0x90, 15, [0, 0xdc, 0xdd]);
         return (1..=len).try_for_each(|at| write(heap.get(table, Value::Number(at as f64)), depth + 1, out));
     }
-    head(&mut out.bytes, len, (0x80, 15), [0, 0xde, 0xdf]);
+    head(&mut out.bytes, len, 0x80, 15, [0, 0xde, 0xdf]);
     for (key, value) in entries() {
         write(key, depth + 1, out)?;
         write(value, depth + 1, out)?;

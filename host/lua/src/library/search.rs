@@ -124,7 +124,7 @@ pub(super) fn replace_plain(args: &mut Args<'_>) -> Result<(), Error> {
     let by = args.text(2).map_err(|_| args.bad(2, "string/function/table expected"))?;
     let mut matcher = Matcher::new(&text, &pattern, Syntax::Pattern);
     let mut progress = Progress::resume(args, 0);
-    let ended = replace(args, &mut matcher, &mut progress, (&text, &by, limit));
+    let ended = replace(args, &mut matcher, &mut progress, &text, &by, limit);
     args.heap.spend(matcher.steps / MATCHER_STEPS);
     if ended?.is_pending() {
         args.heap.unfinished = Some(progress);
@@ -140,7 +140,9 @@ fn replace(
     args: &Args<'_>,
     matcher: &mut Matcher<'_>,
     Progress { search, result, copied, count }: &mut Progress,
-    (text, by, limit): (&[u8], &[u8], i32),
+    text: &[u8],
+    by: &[u8],
+    limit: i32,
 ) -> Result<Poll<()>, Error> {
     while *count < limit {
         let Poll::Ready(found) = matcher.run(search)? else { return Ok(Poll::Pending) };

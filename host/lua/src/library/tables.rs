@@ -33,7 +33,8 @@ fn set(args: &mut Args<'_>, table: TableId, at: i64, value: Value) -> Result<(),
 fn shift_at_once(
     args: &mut Args<'_>,
     table: TableId,
-    (from, to): (i64, i64),
+    from: i64,
+    to: i64,
     shift: impl FnOnce(&mut [Value]),
 ) -> Result<bool, Error> {
     if to - from > HOLES_MAX + args.heap.slots(table) as i64 {
@@ -109,7 +110,7 @@ fn insert(args: &mut Args<'_>) -> Result<(), Error> {
     };
     if at < end {
         set(args, table, end, get(args, table, end - 1))?;
-        if !shift_at_once(args, table, (at, end - 1), |items| items.rotate_right(1))? {
+        if !shift_at_once(args, table, at, end - 1, |items| items.rotate_right(1))? {
             (at..end - 1).rev().try_for_each(|from| set(args, table, from + 1, get(args, table, from)))?;
         }
     }
@@ -124,7 +125,7 @@ fn remove(args: &mut Args<'_>) -> Result<(), Error> {
         return Ok(());
     }
     args.give(get(args, table, at));
-    if !shift_at_once(args, table, (at, len), |items| items.rotate_left(1))? {
+    if !shift_at_once(args, table, at, len, |items| items.rotate_left(1))? {
         (at..len).try_for_each(|to| set(args, table, to, get(args, table, to + 1)))?;
     }
     set(args, table, len, Value::Nil)

@@ -93,7 +93,7 @@ impl Evaluator for Commands {
         // Catch panics: a bug in one command must not crash this store, and then every store at which the request is
         // retried.
         let ran = catch_unwind(AssertUnwindSafe(|| {
-            run_batches(&mut runner, (program, takes_field_expiry, takes_packed), start, rows)
+            run_batches(&mut runner, program, takes_field_expiry, takes_packed, start, rows)
         }))
         .ok()?;
         RUNNER.set(Some(runner));
@@ -103,7 +103,9 @@ impl Evaluator for Commands {
 
 fn run_batches(
     runner: &mut Runner,
-    (program, takes_field_expiry, takes_packed): (RedisProgram, bool, bool),
+    program: RedisProgram,
+    takes_field_expiry: bool,
+    takes_packed: bool,
     start: u64,
     rows: CoprocessorRows,
 ) -> Option<(CoprocessorRows, Bytes)> {

@@ -344,7 +344,7 @@ impl<N: BlockingNet> Gateway<N> {
             let _pin = &pin;
             let Some(span) = &rest else { return Ok(None) };
             let mut page = match &whole {
-                Some(whole) => reader.scan_collection(at, (span, whole), limit, ahead)?,
+                Some(whole) => reader.scan_collection(at, span, whole, limit, ahead)?,
                 None if is_cleanup => shared.scan_due(&reader, at, span, limit)?,
                 None => reader.scan(at, span, limit)?,
             };

@@ -101,7 +101,7 @@ impl Runner {
                 break;
             }
             keys.begin(now);
-            if let Err(stop) = self.run_unit(keys, (batch, user.as_deref()), unit, &mut report) {
+            if let Err(stop) = self.run_unit(keys, batch, user.as_deref(), unit, &mut report) {
                 if planted::is(Bug::DeclinedWritesAreKept) {
                     drop((keys.txn().backend().begin(), keys.commit_as_is()));
                 }
@@ -117,7 +117,8 @@ impl Runner {
     fn run_unit(
         &mut self,
         keys: &mut Keyspace,
-        (batch, user): (&UnitBatch, Option<&dyn Permissions>),
+        batch: &UnitBatch,
+        user: Option<&dyn Permissions>,
         unit: &Unit,
         report: &mut UnitReport,
     ) -> Result<(), Stop> {

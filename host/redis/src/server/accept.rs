@@ -67,7 +67,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<
         match refusal {
             // A TLS client could not read plaintext.
             Some(refusal) => drop(tls.is_none().then(|| stream.try_write(refusal))),
-            None => drop(start(&shared, stream.into(), (peer.to_string(), local), tls.as_ref())),
+            None => drop(start(&shared, stream.into(), peer.to_string(), local, tls.as_ref())),
         }
     }
 }
@@ -76,7 +76,8 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<
 pub(super) fn start(
     shared: &Rc<Shared>,
     mut socket: Socket,
-    (peer, local): (String, String),
+    peer: String,
+    local: String,
     tls: Option<&Tls>,
 ) -> Option<ClientRef> {
     let thread = shared.threads.borrow().pick();

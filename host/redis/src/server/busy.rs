@@ -12,7 +12,7 @@ use std::time::Instant;
 use nokv_redis_data::unit::Multi;
 
 use super::client::ClientRef;
-use super::dispatch::{Execution, Mode, Outcome, take_multi};
+use super::dispatch::{Conclusion, Execution, Mode, Outcome, take_multi};
 use super::exec::Server;
 use super::state::State;
 use crate::commands::args::is;
@@ -140,8 +140,8 @@ impl Server {
         };
         self.expire_lazily();
         self.clock.step();
-        let result = (answer.as_ref().map_or(true, Reply::is_error), answer.as_ref().err());
-        self.conclude(client, request, &mut execution, (busy.db, busy.started.elapsed()), result, false);
+        let conclusion = Conclusion::of(&answer, busy.db, busy.started.elapsed());
+        self.conclude(client, request, &mut execution, conclusion, false);
         let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
         client.borrow_mut().answer(&reply);
         self.state.resume_tasks();

@@ -28,7 +28,7 @@ impl PubSub {
         channel: &[u8],
         message: &[u8],
     ) -> usize {
-        self.publish_by(clients, (to, channel, message), |client, reply| client.borrow_mut().push(reply))
+        self.publish_by(clients, to, channel, message, |client, reply| client.borrow_mut().push(reply))
     }
 
     /// As [`PubSub::publish`], through `push`. A subscriber whose pattern is too expensive for this channel
@@ -36,7 +36,9 @@ impl PubSub {
     pub(super) fn publish_by(
         &self,
         clients: &BTreeMap<u64, ClientRef>,
-        (to, channel, message): (Listeners, &[u8], &[u8]),
+        to: Listeners,
+        channel: &[u8],
+        message: &[u8],
         push: impl Fn(&ClientRef, &Reply),
     ) -> usize {
         let mut delivered = 0;

@@ -78,7 +78,7 @@ impl UnixSocket {
                 let _ = stream.try_write(refusal);
                 continue;
             }
-            if let Some(client) = accept::start(&shared, stream.into(), (name.clone(), name.clone()), None) {
+            if let Some(client) = accept::start(&shared, stream.into(), name.clone(), name.clone(), None) {
                 client.borrow_mut().is_unix = true;
             }
         }

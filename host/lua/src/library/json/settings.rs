@@ -49,9 +49,9 @@ pub(super) fn configure(args: &mut Args<'_>, settings: &[Setting]) -> Result<(),
     }
     for (at, &setting) in settings.iter().enumerate() {
         match setting {
-            Setting::EncodeDepth | Setting::DecodeDepth => number(args, at, setting, (1, i32::MAX)),
-            Setting::Digits => number(args, at, setting, (1, 14)),
-            Setting::SparseRatio | Setting::SparseSafe => number(args, at, setting, (0, i32::MAX)),
+            Setting::EncodeDepth | Setting::DecodeDepth => number(args, at, setting, 1, i32::MAX),
+            Setting::Digits => number(args, at, setting, 1, 14),
+            Setting::SparseRatio | Setting::SparseSafe => number(args, at, setting, 0, i32::MAX),
             Setting::EncodesInvalid => choice(args, at, setting, &["off", "on", "null"]),
             _ => choice(args, at, setting, &["off", "on"]),
         }?;
@@ -59,7 +59,7 @@ pub(super) fn configure(args: &mut Args<'_>, settings: &[Setting]) -> Result<(),
     Ok(())
 }
 
-fn number(args: &mut Args<'_>, at: usize, setting: Setting, (min, max): (i32, i32)) -> Result<(), Error> {
+fn number(args: &mut Args<'_>, at: usize, setting: Setting, min: i32, max: i32) -> Result<(), Error> {
     let number = args.int_or(at, args.heap.json.get(setting) as i32)?;
     if !(min..=max).contains(&number) {
         return Err(args.bad(at, &format!("expected integer between {min} and {max}")));

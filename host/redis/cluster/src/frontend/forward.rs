@@ -19,12 +19,19 @@ use super::route::Next;
 use super::{Frontend, Task};
 use crate::services::Target;
 
+/// A client's unanswered units, of which the first `count` went to a leader.
+struct Sent<'u> {
+    units: &'u mut Vec<Pending>,
+    count: usize,
+}
+
 impl Task {
     /// Sends the first `count` units, and removes those that have replies.
     pub(super) async fn forward(
         &self,
         client: &ClientRef,
-        (units, count): (&mut Vec<Pending>, usize),
+        units: &mut Vec<Pending>,
+        count: usize,
         region: u64,
         deadline_ms: u64,
     ) -> Next {
@@ -35,7 +42,7 @@ impl Task {
         if sets_expiry {
             self.backlog.add(units[..count].iter().filter(|unit| unit.writes()).count());
         }
-        let next = self.conclude_batch(client, (units, count), (region, deadline_ms), result, started);
+        let next = self.conclude_batch(client, Sent { units, count }, region, deadline_ms, result, started);
         if sets_expiry && self.backlog.slows_writers() {
             Box::pin(self.yield_to_expiry()).await;
         } else if sets_expiry && self.router.late_regions().slows_writers(region) {
@@ -47,8 +54,9 @@ impl Task {
     fn conclude_batch(
         &self,
         client: &ClientRef,
-        (units, count): (&mut Vec<Pending>, usize),
-        (region, deadline_ms): (u64, u64),
+        Sent { units, count }: Sent<'_>,
+        region: u64,
+        deadline_ms: u64,
         result: Result<UnitReport, Error>,
         started: Instant,
     ) -> Next {
@@ -68,8 +76,14 @@ impl Task {
                 if !report.replies.is_empty() || matches!(report.stop, Stop::Blocks(_)) {
                     client.borrow_mut().routing.clear_deadline();
                 }
-                let next =
-                    self.take_report(server, client, (units, count), region, report, started.elapsed());
+                let next = self.take_report(
+                    server,
+                    client,
+                    Sent { units, count },
+                    region,
+                    report,
+                    started.elapsed(),
+                );
                 // Others may fill every request, or lock the keys again and again.
                 if is_stuck && self.router.now_ms() >= deadline_ms { Next::Transaction } else { next }
             }
@@ -96,7 +110,7 @@ impl Frontend {
         &self,
         server: &mut Server,
         client: &ClientRef,
-        (units, count): (&mut Vec<Pending>, usize),
+        Sent { units, count }: Sent<'_>,
         region: u64,
         mut report: UnitReport,
         spent: Duration,

@@ -208,7 +208,7 @@ impl Task {
             let (mut fork, jobs, outcome) = worker.run(work).await?;
             self.server().keys.absorb(&mut fork);
             let is_conflict = matches!(outcome, Ok((_, Err(CommitError::Conflict))));
-            self.finish_group(group, (&mut fork, &gathered), jobs, outcome.ok());
+            self.finish_group(group, &mut fork, &gathered, jobs, outcome.ok());
             if !is_conflict {
                 break;
             }
@@ -228,7 +228,8 @@ impl Task {
     fn finish_group(
         &self,
         group: &mut Vec<Waiter>,
-        (fork, gathered): (&mut Keyspace, &Gathered),
+        fork: &mut Keyspace,
+        gathered: &Gathered,
         jobs: Vec<Job>,
         outcome: Option<(Responses, Result<u64, CommitError>)>,
     ) {

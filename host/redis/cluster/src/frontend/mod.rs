@@ -198,7 +198,7 @@ impl Connector for Unattached {
         now: u64,
         loaded: &mut Loaded,
     ) -> Outcome<()> {
-        inbound::import::import(&self.0, (input, reopen), now, loaded)
+        inbound::import::import(&self.0, input, reopen, now, loaded)
     }
 }
 

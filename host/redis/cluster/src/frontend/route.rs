@@ -188,10 +188,10 @@ impl Task {
             let before = units.len();
             next = match route {
                 Route::Leader { region, .. } => {
-                    self.forward(client, (&mut units, count), region, deadline_ms).await
+                    self.forward(client, &mut units, count, region, deadline_ms).await
                 }
                 Route::Transaction { reason, .. } => {
-                    let next = Box::pin(self.transact(client, (&mut units, count), deadline_ms)).await?;
+                    let next = Box::pin(self.transact(client, &mut units, count, deadline_ms)).await?;
                     self.slow_routes.add(reason, before - units.len());
                     if client.borrow().lacks_memory() { Next::Transaction } else { next }
                 }

@@ -63,7 +63,8 @@ impl Task {
     pub(super) async fn transact(
         &self,
         client: &ClientRef,
-        (all, count): (&mut Vec<Pending>, usize),
+        all: &mut Vec<Pending>,
+        count: usize,
         deadline_ms: u64,
     ) -> Option<Next> {
         let started = Instant::now();
@@ -156,7 +157,7 @@ impl Task {
             }
             lease.iter().for_each(|lease| transaction.use_lease(lease));
             let user = if units[0].needs_server { client.borrow().user.clone() } else { None };
-            let mut ended = self.attempt(client, &transaction, (units, &keys)).await?;
+            let mut ended = self.attempt(client, &transaction, units, &keys).await?;
             if ended.committed.is_err() || ended.ran.responses.is_err() {
                 restore_login(&self.server().state, client, user.as_ref());
             } else if !ended.ran.responses.iter().flatten().any(is_unavailable) {
@@ -252,7 +253,8 @@ impl Task {
         &self,
         client: &ClientRef,
         transaction: &Arc<dyn Transaction>,
-        (units, keys): (Vec<Pending>, &[SpaceKey]),
+        units: Vec<Pending>,
+        keys: &[SpaceKey],
     ) -> Option<Ended> {
         let fork = self.server().keys.fork(transaction.clone(), keys.to_vec(), 0);
         let first = &units[0];

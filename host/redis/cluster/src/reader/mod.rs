@@ -237,7 +237,8 @@ impl<N: BlockingNet> Reader<N> {
     pub(crate) fn scan_collection(
         &self,
         at: u64,
-        (span, whole): (&Span, &Span),
+        span: &Span,
+        whole: &Span,
         limit: u32,
         ahead: usize,
     ) -> Result<Page> {

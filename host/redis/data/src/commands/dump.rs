@@ -202,7 +202,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
         }
         return Ok(Reply::Ok);
     }
-    store(call, key, (kind, body), expires_at)?;
+    store(call, key, kind, body, expires_at)?;
     let space = call.keys.space(call.db);
     if let Some(seconds) = options.idle_seconds {
         call.keys.uses().set_idle(space, key, seconds, now);
@@ -215,12 +215,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// Streams a payload's elements into a key, which must not exist.
-fn store(
-    call: &mut Call<'_>,
-    key: &[u8],
-    (kind, body): (Kind, rdb::Body<'_>),
-    expires_at: u64,
-) -> Answer<()> {
+fn store(call: &mut Call<'_>, key: &[u8], kind: Kind, body: rdb::Body<'_>, expires_at: u64) -> Answer<()> {
     let keys = &mut *call.keys;
     let db = call.db;
     if kind.is_single() {

@@ -181,7 +181,8 @@ impl<'c> Query<'c> {
         &mut self,
         call: &mut Call<'_>,
         mut rest: &[&'c [u8]],
-        (form, of): (Form, Option<&Collection<'_>>),
+        form: Form,
+        of: Option<&Collection<'_>>,
     ) -> Answer<()> {
         let searches = !matches!(form, Form::Radius { .. });
         let mut from_member = false;
@@ -334,7 +335,7 @@ fn radius<'c>(
     options: &[&'c [u8]],
 ) -> Answer<Reply> {
     let form = Form::Radius { stores: call.command.flags.has(Flags::WRITE) };
-    query.read(call, options, (form, of.as_ref()))?;
+    query.read(call, options, form, of.as_ref())?;
     answer(call, of, &query, form)
 }
 
@@ -354,7 +355,7 @@ fn search(call: &mut Call<'_>, source: usize, form: Form) -> Answer<Reply> {
         check_name(args[1])?;
         query.store = Some(args[1]);
     }
-    query.read(call, &args[source + 1..], (form, of.as_ref()))?;
+    query.read(call, &args[source + 1..], form, of.as_ref())?;
     answer(call, of, &query, form)
 }
 

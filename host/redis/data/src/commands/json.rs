@@ -228,12 +228,18 @@ pub(super) fn missing(path: &Path) -> Fail {
     Fail::text(format!("ERR Path '{start}{}' does not exist", path.text.trim_end_matches('.')))
 }
 
+/// Whether [`put`] may add missing values, and replace existing ones.
+struct PutMode {
+    adds: bool,
+    replaces: bool,
+}
+
 /// Replaces a path's matches or, without any, adds the member that it names. Returns whether anything was set.
 fn put(
     root: &mut Value,
     path: &Path,
     new: &Given,
-    (adds, replaces): (bool, bool),
+    PutMode { adds, replaces }: PutMode,
     work: &mut Work<'_>,
 ) -> Answer<bool> {
     let places = path.locate_within(root, work)?;
@@ -301,7 +307,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         None if !path.is_root() => return Err(ONLY_ROOT),
         None => new.value,
         Some(mut root) => {
-            if !put(&mut root, &path, &new, (adds, replaces), &mut work_on(call, &slot))? {
+            if !put(&mut root, &path, &new, PutMode { adds, replaces }, &mut work_on(call, &slot))? {
                 return Ok(Reply::Nil);
             }
             root
@@ -333,7 +339,7 @@ fn mset(call: &mut Call<'_>) -> Answer<Reply> {
         let sent: usize = changes.iter().map(|(nth, ..)| threes[*nth][2].len()).sum();
         let mut work = Work::new(call.keys.budget(), text_len(&slot) + sent);
         for (nth, path, new) in &changes {
-            has_changed[*nth] = put(&mut root, path, new, (true, true), &mut work)?;
+            has_changed[*nth] = put(&mut root, path, new, PutMode { adds: true, replaces: true }, &mut work)?;
         }
         if changes.iter().any(|(nth, ..)| has_changed[*nth]) {
             let text = text_to_store(call, &slot, &root)?;
@@ -372,7 +378,9 @@ fn merge(call: &mut Call<'_>) -> Answer<Reply> {
             json::merge(old, patch.value.clone());
         }
     }
-    if places.is_empty() && !put(&mut root, &path, &patch, (true, false), &mut work)? {
+    if places.is_empty()
+        && !put(&mut root, &path, &patch, PutMode { adds: true, replaces: false }, &mut work)?
+    {
         return Ok(Reply::Nil);
     }
     save(call, slot, &root, "json.merge")?;

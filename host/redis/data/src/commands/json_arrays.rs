@@ -107,7 +107,7 @@ fn clamp_index(index: i64, len: usize) -> usize {
 fn arrappend(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
     let mut more = Added::parse(call, &call.args[3..])?;
-    each(call, &path, (ARRAY, "json.arrappend"), |value, work| {
+    each(call, &path, ARRAY, "json.arrappend", |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         items.extend(more.copy(work)?);
         Ok(Some((Reply::count(items.len()), true)))
@@ -118,7 +118,7 @@ fn arrinsert(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
     let index = integer(call.args[3])?;
     let mut more = Added::parse(call, &call.args[4..])?;
-    each(call, &path, (ARRAY, "json.arrinsert"), |value, work| {
+    each(call, &path, ARRAY, "json.arrinsert", |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         if index.unsigned_abs() > items.len() as u64 {
             return Err(Fail::of("ERR index out of bounds"));
@@ -139,7 +139,7 @@ fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
         [start, stop] => (integer(start)?, integer(stop)?),
         _ => return Err(Fail::arity(call.command.name)),
     };
-    look(call, (call.args[1], &path), (ARRAY, Absent { key: [None, None], path: None }), |value, work| {
+    look(call, call.args[1], &path, ARRAY, Absent { key: [None, None], path: None }, |value, work| {
         let Some(items) = value.as_array() else { return Ok(None) };
         let start = clamp_index(start, items.len()).min(items.len().saturating_sub(1));
         // A `stop` of 0 means the end of the array.
@@ -156,7 +156,7 @@ fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn arrlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), (ARRAY, Absent::USUAL), |value, _| {
+    look(call, call.args[1], &path, ARRAY, Absent::USUAL, |value, _| {
         Ok(value.as_array().map(|items| Reply::count(items.len())))
     })
 }
@@ -168,7 +168,7 @@ fn arrpop(call: &mut Call<'_>) -> Answer<Reply> {
         [index] => integer(index)?,
         _ => return Err(Fail::arity(call.command.name)),
     };
-    each(call, &path, (ARRAY, "json.arrpop"), |value, work| {
+    each(call, &path, ARRAY, "json.arrpop", |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let Some(last) = items.len().checked_sub(1) else { return Ok(Some((Reply::Nil, false))) };
         let at = clamp_index(index, items.len()).min(last);
@@ -183,7 +183,7 @@ fn arrtrim(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
     let start = integer(call.args[3])?;
     let stop = integer(call.args[4])?;
-    each(call, &path, (ARRAY, "json.arrtrim"), |value, work| {
+    each(call, &path, ARRAY, "json.arrtrim", |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let len = items.len();
         items.truncate(clamp_index(stop, len) + 1);

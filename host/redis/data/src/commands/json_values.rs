@@ -139,7 +139,8 @@ fn unexpected(path: &Path, found: Option<&Value>, expected: &str) -> Fail {
 pub(super) fn each(
     call: &mut Call<'_>,
     path: &Path,
-    (expected, event): (&str, &'static str),
+    expected: &str,
+    event: &'static str,
     mut change: impl FnMut(&mut Value, &mut Work<'_>) -> Answer<Option<(Reply, bool)>>,
 ) -> Answer<Reply> {
     let (slot, root) = to_change(call, call.args[1])?;
@@ -190,8 +191,10 @@ impl Absent {
 /// As [`each`].
 pub(super) fn look(
     call: &mut Call<'_>,
-    (key, path): (&[u8], &Path),
-    (expected, absent): (&str, Absent),
+    key: &[u8],
+    path: &Path,
+    expected: &str,
+    absent: Absent,
     look: impl Fn(&Value, &mut Work<'_>) -> Answer<Option<Reply>>,
 ) -> Answer<Reply> {
     let Some((root, len)) = document(call, key)? else {
@@ -226,7 +229,7 @@ fn calculate(
         return Err(Fail::of("ERR expected a number"));
     };
     let mut results = Vec::new();
-    let reply = each(call, &path, ("a number", event), |value, work| {
+    let reply = each(call, &path, "a number", event, |value, work| {
         work.budget.work(size_of::<Value>())?;
         let Value::Number(number) = value else {
             results.push(Value::Null);
@@ -254,7 +257,7 @@ fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
     // Each match gets a copy of the string. Its stored size is that of the argument, escapes included.
     let copy_bytes = more.len();
     let Value::String(more) = value(call, more)?.value else { return Err(Fail::of("ERR expected a string")) };
-    each(call, &path, ("a string", "json.strappend"), |value, work| {
+    each(call, &path, "a string", "json.strappend", |value, work| {
         let Value::String(text) = value else { return Ok(None) };
         work.budget.work_item(copy_bytes)?;
         text.push_str(&more);
@@ -264,14 +267,14 @@ fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), ("a string", Absent::USUAL), |value, _| {
+    look(call, call.args[1], &path, "a string", Absent::USUAL, |value, _| {
         Ok(value.as_str().map(|text| Reply::count(text.len())))
     })
 }
 
 fn toggle(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    each(call, &path, ("a boolean", "json.toggle"), |value, _| {
+    each(call, &path, "a boolean", "json.toggle", |value, _| {
         let Value::Bool(truth) = value else { return Ok(None) };
         *truth = !*truth;
         let reply = match (path.is_old, *truth) {
@@ -287,7 +290,7 @@ fn clear(call: &mut Call<'_>) -> Answer<Reply> {
     let mut path = path(call.args.get(2))?;
     path.is_old = false;
     let mut cleared = 0;
-    each(call, &path, ("a container", "json.clear"), |value, _| {
+    each(call, &path, "a container", "json.clear", |value, _| {
         let has_changed = match value {
             Value::Array(items) => !std::mem::take(items).is_empty(),
             Value::Object(members) => !std::mem::take(members).is_empty(),
@@ -306,14 +309,14 @@ fn clear(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn objkeys(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), ("an object", Absent::OBJECT), |value, _| {
+    look(call, call.args[1], &path, "an object", Absent::OBJECT, |value, _| {
         Ok(value.as_object().map(|members| Reply::Array(members.keys().map(Reply::bulk).collect())))
     })
 }
 
 fn objlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), ("an object", Absent::OBJECT), |value, _| {
+    look(call, call.args[1], &path, "an object", Absent::OBJECT, |value, _| {
         Ok(value.as_object().map(|members| Reply::count(members.len())))
     })
 }
@@ -342,13 +345,13 @@ fn as_reply(value: &Value) -> Reply {
 fn resp(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
     let absent = Absent { key: [Some(Reply::Nil), Some(Reply::Nil)], path: None };
-    look(call, (call.args[1], &path), ("a value", absent), |value, _| Ok(Some(as_reply(value))))
+    look(call, call.args[1], &path, "a value", absent, |value, _| Ok(Some(as_reply(value))))
 }
 
 fn memory(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(3))?;
     let absent = Absent { key: [Some(Reply::Int(0)), Some(Reply::Array(Vec::new()))], path: None };
-    look(call, (call.args[2], &path), ("a value", absent), |value, work| {
+    look(call, call.args[2], &path, "a value", absent, |value, work| {
         work.spend_on(value)?;
         let mut text = Vec::new();
         json::print(value, &Style::default(), &mut text);

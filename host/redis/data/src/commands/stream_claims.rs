@@ -61,7 +61,7 @@ struct Options {
 
 impl Options {
     /// Parses the options. `last` is the latest delivery time that is accepted unchanged.
-    fn read(mut args: &[&[u8]], (now, offset_ms): (u64, i64), last: u64) -> Answer<Self> {
+    fn read(mut args: &[&[u8]], now: u64, offset_ms: i64, last: u64) -> Answer<Self> {
         let mut of = Self::default();
         // A future or negative time is replaced by the current time.
         let time = |ms: i64| u64::try_from(ms).ok().filter(|ms| *ms <= last);
@@ -108,7 +108,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     // A master's times come from its own clock, which may be ahead.
     let last = if call.session.is_master { u64::MAX } else { now };
     let offset_ms = call.keys.clock_offset_ms();
-    let options = Options::read(&args[5 + wanted.len()..], (now, offset_ms), last)?;
+    let options = Options::read(&args[5 + wanted.len()..], now, offset_ms, last)?;
     super::args::check_name(args[3])?;
     group.row.last = group.row.last.max(options.last);
     let mut consumer = consumer_of(call, &of, &mut group, args[3])?;

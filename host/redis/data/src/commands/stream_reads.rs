@@ -239,8 +239,8 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
 
         let consumers = group.row.consumers;
         let entries = match after {
-            Some(after) => Some(history(call, (of, group, consumer), *after, request.count)?),
-            None => news(call, (of, group, consumer), &request, &mut claimable_in)?,
+            Some(after) => Some(history(call, of, group, consumer, *after, request.count)?),
+            None => news(call, of, group, consumer, &request, &mut claimable_in)?,
         };
         if group.row.consumers > consumers {
             call.replicate_as(|| vec![words(&[b"XGROUP", b"CREATECONSUMER", of.key, &group.name, consumer])]);
@@ -300,7 +300,9 @@ pub(super) fn save(
 /// Redelivers a consumer's pending entries with ids above `after`.
 fn history(
     call: &mut Call<'_>,
-    (of, group, name): (&Collection<'_>, &mut Group, &[u8]),
+    of: &Collection<'_>,
+    group: &mut Group,
+    name: &[u8],
     after: Id,
     count: u64,
 ) -> Answer<Vec<Reply>> {
@@ -333,8 +335,10 @@ fn history(
 /// `claimable_in` to the milliseconds until the next entry reaches that idle time.
 fn idle_entries(
     call: &mut Call<'_>,
-    (of, group): (&Collection<'_>, &Group),
-    (idle, count): (u64, u64),
+    of: &Collection<'_>,
+    group: &Group,
+    idle: u64,
+    count: u64,
     claimable_in: &mut Option<u64>,
 ) -> Answer<Vec<Id>> {
     let now = call.keys.now();
@@ -361,7 +365,9 @@ fn idle_entries(
 /// Delivers idle entries if `CLAIM` is set, then new entries. Returns `None` if there are none.
 fn news(
     call: &mut Call<'_>,
-    (of, group, name): (&Collection<'_>, &mut Group, &[u8]),
+    of: &Collection<'_>,
+    group: &mut Group,
+    name: &[u8],
     request: &Request<'_, '_>,
     claimable_in: &mut Option<u64>,
 ) -> Answer<Option<Vec<Reply>>> {
@@ -380,7 +386,7 @@ fn news(
     // Entries to add to the group's pending list, with their delivery counts.
     let mut given = Vec::new();
     if let Some(idle) = request.claim {
-        for id in idle_entries(call, (of, group), (idle, count), claimable_in)? {
+        for id in idle_entries(call, of, group, idle, count, claimable_in)? {
             let pending = groups::pending(call.keys, of, group, id)?;
             let Some((pending, fields)) = pending.zip(stream::get(call.keys, of, id)?) else { continue };
             let idle = now.saturating_sub(pending.delivered);

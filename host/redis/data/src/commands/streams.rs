@@ -322,14 +322,14 @@ fn xlen(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn xrange(call: &mut Call<'_>) -> Answer<Reply> {
-    range(call, (call.args[2], call.args[3]), false)
+    range(call, call.args[2], call.args[3], false)
 }
 
 fn xrevrange(call: &mut Call<'_>) -> Answer<Reply> {
-    range(call, (call.args[3], call.args[2]), true)
+    range(call, call.args[3], call.args[2], true)
 }
 
-fn range(call: &mut Call<'_>, (first, last): (&[u8], &[u8]), reverse: bool) -> Answer<Reply> {
+fn range(call: &mut Call<'_>, first: &[u8], last: &[u8], reverse: bool) -> Answer<Reply> {
     let range = (ids::range_start(first)?, ids::range_end(last)?);
     let mut count = None;
     let mut rest = &call.args[4..];

@@ -250,7 +250,7 @@ impl Txn {
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
         let stored = self.backend.scan(table, lower, upper, reverse)?;
-        Ok(self.with_own_writes(stored, (table, lower, upper), reverse))
+        Ok(self.with_own_writes(stored, table, lower, upper, reverse))
     }
 
     /// As a forward [`Txn::scan`], but the backend may omit values.
@@ -261,13 +261,13 @@ impl Txn {
         upper: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor>> {
         let stored = self.backend.scan_keys(table, lower, upper)?;
-        Ok(self.with_own_writes(stored, (table, lower, upper), false))
+        Ok(self.with_own_writes(stored, table, lower, upper, false))
     }
 
     /// As [`Txn::scan_keys`], over a whole table from its last key.
     pub(crate) fn scan_keys_backward(&self, table: Table) -> Result<Box<dyn Cursor>> {
         let stored = self.backend.scan_keys_backward(table)?;
-        Ok(self.with_own_writes(stored, (table, &[], None), true))
+        Ok(self.with_own_writes(stored, table, &[], None, true))
     }
 
     /// As [`Backend::count_keys`], with the transaction's own writes so far.
@@ -298,14 +298,16 @@ impl Txn {
     fn with_own_writes(
         &self,
         stored: Box<dyn Cursor>,
-        (table, lower, upper): (Table, &[u8], Option<&[u8]>),
+        table: Table,
+        lower: &[u8],
+        upper: Option<&[u8]>,
         reverse: bool,
     ) -> Box<dyn Cursor> {
         if !self.changes.concern(table) {
             return stored;
         }
         let own = self.changes.walk(table, lower, upper, reverse);
-        self.merged(stored, own, (table, lower, upper), reverse)
+        self.merged(stored, own, table, lower, upper, reverse)
     }
 
     /// Deletes `lower..upper` and returns a cursor over its previous contents, including uncommitted writes.
@@ -315,7 +317,7 @@ impl Txn {
     pub fn take_range(&mut self, table: Table, lower: &[u8], upper: &[u8]) -> Result<Box<dyn Cursor>> {
         let stored = self.backend.scan(table, lower, Some(upper), false)?;
         let own = Walk::over(self.changes.drain(table, lower, upper));
-        let cursor = self.merged(stored, own, (table, lower, Some(upper)), false);
+        let cursor = self.merged(stored, own, table, lower, Some(upper), false);
         self.changes.delete_range(table, lower, Some(upper));
         Ok(cursor)
     }
@@ -325,7 +327,9 @@ impl Txn {
         &self,
         stored: Box<dyn Cursor>,
         own: Walk,
-        (table, lower, upper): (Table, &[u8], Option<&[u8]>),
+        table: Table,
+        lower: &[u8],
+        upper: Option<&[u8]>,
         reverse: bool,
     ) -> Box<dyn Cursor> {
         let hidden = self.changes.ranges_in(table, lower, upper).to_vec();

@@ -44,7 +44,7 @@ pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answ
         if let Some((below, distance)) = spacing(&left, &right, slots)
             && (is_all || distance >= room)
         {
-            return spread(keys, of, &left, &right, (below, distance));
+            return spread(keys, of, &left, &right, below, distance);
         }
         if is_all {
             return Err(NO_ROOM);
@@ -94,7 +94,8 @@ fn spread(
     of: &mut Collection<'_>,
     left: &Half,
     right: &Half,
-    (below, distance): (u64, u64),
+    below: u64,
+    distance: u64,
 ) -> Answer<u64> {
     if distance == 0 {
         return Err(NO_ROOM);

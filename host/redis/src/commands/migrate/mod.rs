@@ -122,13 +122,14 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     if parcel.keys.is_empty() {
         return Ok(Reply::Status("NOKEY".into()));
     }
-    let source = (call.db, call.keys.space(call.db));
+    let source_db = call.db;
+    let space = call.keys.space(call.db);
     let since = call.keys.txn().since();
     let connections = call.state.migrations.clone();
     call.work(move || {
         let (sent, result) = send(&parcel, &connections);
         Box::new(move |server| {
-            let kept = if options.copies { Vec::new() } else { server.drop_migrated(source, sent, since)? };
+            let kept = if options.copies { Vec::new() } else { server.drop_migrated(source_db, space, sent, since)? };
             result?;
             match kept.first() {
                 None => Ok(Reply::Ok),
@@ -246,12 +247,7 @@ fn reply(from: &mut impl BufRead) -> Answer<()> {
 impl Server {
     /// Deletes migrated keys. Returns those that were kept, because they or the server's role changed
     /// meanwhile.
-    fn drop_migrated(
-        &mut self,
-        (db, space): (u8, u8),
-        keys: Vec<Vec<u8>>,
-        since: u64,
-    ) -> Answer<Vec<Vec<u8>>> {
+    fn drop_migrated(&mut self, db: u8, space: u8, keys: Vec<Vec<u8>>, since: u64) -> Answer<Vec<Vec<u8>>> {
         // The server became a replica or began loading meanwhile, so it must not delete the keys.
         if self.state.loading.is_some()
             || (self.state.is_replica() && self.state.config.replicated.is_read_only)
@@ -308,7 +304,7 @@ mod tests {
             let space = bench.server.keys.space(0);
             let since = bench.server.keys.txn().since();
             assert_eq!(bench.run(meanwhile), "+OK");
-            let kept = bench.server.drop_migrated((0, space), vec![b"k".to_vec()], since).expect("a store");
+            let kept = bench.server.drop_migrated(0, space, vec![b"k".to_vec()], since).expect("a store");
             assert_eq!((kept.len(), bench.run("EXISTS k").as_str()), (1, ":1"), "{meanwhile}");
         }
     }

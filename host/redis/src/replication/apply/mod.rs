@@ -108,7 +108,9 @@ impl Master {
                         server,
                         &mut pipeline,
                         bytes,
-                        (&mut of.taken, &mut at, &mut unbatched_until),
+                        &mut of.taken,
+                        &mut at,
+                        &mut unbatched_until,
                     );
                     if at < unbatched_until {
                         parser.clear();
@@ -146,7 +148,9 @@ impl Master {
                         server,
                         &mut pipeline,
                         bytes,
-                        (&mut of.taken, &mut at, &mut unbatched_until),
+                        &mut of.taken,
+                        &mut at,
+                        &mut unbatched_until,
                     );
                 }
                 Err(Apart::Alone) => {
@@ -174,7 +178,9 @@ impl Master {
         server: &mut Server,
         pipeline: &mut Pipeline,
         bytes: &[u8],
-        (taken, at, unbatched_until): (&mut usize, &mut usize, &mut usize),
+        taken: &mut usize,
+        at: &mut usize,
+        unbatched_until: &mut usize,
     ) -> Result<(), String> {
         let offset = server.state.replication.offset + (*at - *taken) as u64;
         let db = self.client.borrow().db;

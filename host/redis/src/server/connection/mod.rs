@@ -139,7 +139,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 /// As [`serve`], for a stream on an I/O thread.
 pub(super) async fn serve_piped(shared: Rc<Shared>, client: ClientRef, piped: Piped) {
     client.borrow_mut().request.is_piped = true;
-    serve_halves(&shared, &client, (&piped, &piped), Some(&piped.hints)).await;
+    serve_halves(&shared, &client, &piped, &piped, Some(&piped.hints)).await;
     shared.server.borrow_mut().forget(&client);
 }
 
@@ -149,13 +149,15 @@ pub(super) async fn serve_requests(
     client: &ClientRef,
     stream: impl AsyncRead + AsyncWrite,
 ) {
-    serve_halves(shared, client, tokio::io::split(stream), None).await;
+    let (reader, writer) = tokio::io::split(stream);
+    serve_halves(shared, client, reader, writer, None).await;
 }
 
 async fn serve_halves(
     shared: &Rc<Shared>,
     client: &ClientRef,
-    (mut reader, mut writer): (impl AsyncRead + Unpin, impl Output),
+    mut reader: impl AsyncRead + Unpin,
+    mut writer: impl Output,
     hints: Option<&RefCell<Hints>>,
 ) {
     let mut connection = Connection { hints, ..Connection::new(shared, client) };

@@ -6,7 +6,7 @@ use nokv_core::Error;
 use nokv_redis_data::commands::Session;
 use nokv_redis_data::unit::SpaceKey;
 
-use super::{CONTENDED, TRIES, Ticket};
+use super::{CONTENDED, Conclusion, TRIES, Ticket};
 use crate::budget::{Budget, MemorySource};
 use crate::commands::adapter::ServerHost;
 use crate::commands::{Entry, Flags};
@@ -173,8 +173,8 @@ impl Server {
         };
         self.expire_lazily();
         let spent = self.clock.step();
-        let result = (answer.as_ref().map_or(true, Reply::is_error), answer.as_ref().err());
-        self.conclude(client, request, &mut execution, (db, spent), result, is_retry);
+        let conclusion = Conclusion::of(&answer, db, spent);
+        self.conclude(client, request, &mut execution, conclusion, is_retry);
         Outcome::Replied(answer)
     }
 

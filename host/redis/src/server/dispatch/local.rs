@@ -285,7 +285,7 @@ impl Task {
         }
         attempts.writes |= has_changes;
         self.until_resumed(false).await;
-        let is_valid = self.server().validate(client, &mut ran, (ticket, at), attempts);
+        let is_valid = self.server().validate(client, &mut ran, ticket, at, attempts);
         let is_large = ran.keys.txn().memory() > INLINE_COMMIT_BYTES;
         let committed = match &ran.responses {
             _ if !is_valid => Err(CommitError::Conflict),
@@ -366,7 +366,8 @@ impl Server {
         &mut self,
         client: &ClientRef,
         ran: &mut Ran,
-        (ticket, at): (&Ticket, AtSnapshot),
+        ticket: &Ticket,
+        at: AtSnapshot,
         attempts: &mut Attempts,
     ) -> bool {
         if client.borrow().lacks_memory() {

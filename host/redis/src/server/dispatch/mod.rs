@@ -40,6 +40,7 @@ pub use self::job::{Job, Ran, execute_all};
 pub use self::owners::Ticket;
 pub use self::parts::Parts;
 pub use self::pending::{Pending, declared_keys};
+pub(super) use self::publish::Conclusion;
 pub use self::publish::Response;
 pub use self::scheduler::Work;
 pub use self::scheduler::{Flight, Scheduler, Task};

@@ -56,16 +56,33 @@ impl Response {
     }
 }
 
+/// How the last attempt of a unit has ended.
+pub(crate) struct Conclusion<'f> {
+    /// The database in which the unit began.
+    db: u8,
+    spent: Duration,
+    /// Its reply is an error.
+    has_failed: bool,
+    /// Set if it did not commit.
+    failure: Option<&'f Fail>,
+}
+
+impl<'f> Conclusion<'f> {
+    #[inline]
+    pub(crate) fn of(answer: &'f Answer<Reply>, db: u8, spent: Duration) -> Self {
+        let has_failed = answer.as_ref().map_or(true, Reply::is_error);
+        Self { db, spent, has_failed, failure: answer.as_ref().err() }
+    }
+}
+
 impl Server {
     /// After the last attempt of a unit: applies its session, and shows it in `MONITOR`, the audit log and the statistics.
-    /// `db` is the database in which it began. An error reply sets `has_failed`; a unit with a `failure` did not commit.
     pub(crate) fn conclude(
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
         Execution { session, journal }: &mut Execution,
-        (db, mut spent): (u8, Duration),
-        (has_failed, failure): (bool, Option<&Fail>),
+        Conclusion { db, mut spent, has_failed, failure }: Conclusion<'_>,
         is_retry: bool,
     ) {
         let state = &mut self.state;
@@ -139,8 +156,9 @@ impl Server {
     ) {
         let args = borrowed(&pending.unit.args);
         let db = client.borrow().db;
-        let result = (response.has_failed(), response.failure());
-        self.conclude(client, pending.request(&args), execution, (db, spent), result, pending.is_retry);
+        let conclusion =
+            Conclusion { db, spent, has_failed: response.has_failed(), failure: response.failure() };
+        self.conclude(client, pending.request(&args), execution, conclusion, pending.is_retry);
         self.write_response(client, pending, response);
     }
 

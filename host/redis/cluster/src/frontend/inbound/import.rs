@@ -33,7 +33,8 @@ const OUTAGE_MS: u64 = 300_000;
 /// what was stored.
 pub(crate) fn import<R: Read>(
     cluster: &Arc<dyn Router>,
-    (input, mut reopen): (impl Read, impl FnMut() -> Answer<R>),
+    input: impl Read,
+    mut reopen: impl FnMut() -> Answer<R>,
     now: u64,
     loaded: &mut Loaded,
 ) -> Outcome<()> {
@@ -59,7 +60,7 @@ pub(crate) fn import<R: Read>(
     let stored = std::thread::scope(|scope| {
         scope.spawn(|| renew(cluster, &plain, &lease, &is_done));
         let _done = SetOnDrop(&is_done);
-        snapshot::store(&fenced, (input, reopen), (now, Expired::LeftOut), loaded, &retry)
+        snapshot::store(&fenced, input, reopen, now, Expired::LeftOut, loaded, &retry)
     });
     // A failed import does not wait for the cluster again.
     let retry = if stored.is_ok() { retry } else { Retry::new(|_| false) };

@@ -131,8 +131,10 @@ impl<R: Read> ReadAhead<R> {
 /// Stores the keys of a dump, as [`load_from`] does. `reopen` gives another reader of the same bytes.
 pub(super) fn store<R: Read>(
     loader: &Arc<dyn Loader>,
-    (input, mut reopen): (impl Read, impl FnMut() -> Answer<R>),
-    (now, expired): (u64, Expired),
+    input: impl Read,
+    mut reopen: impl FnMut() -> Answer<R>,
+    now: u64,
+    expired: Expired,
     loaded: &mut Loaded,
     retry: &Retry,
 ) -> Outcome<()> {
@@ -191,7 +193,7 @@ pub(super) fn replace_all(
     retry.run(|| announce_position(loader, None))?;
     retry.run(|| flush(loader))?;
     let mut loaded = Loaded::default();
-    store(loader, (open(), || Ok(open())), (0, Expired::Kept), &mut loaded, retry).map_err(failed)?;
+    store(loader, open(), || Ok(open()), 0, Expired::Kept, &mut loaded, retry).map_err(failed)?;
     let position = Followed { db: loaded.stream_db, ..position };
     retry.run(|| announce_position(loader, Some(&position)))?;
     tracing::info!(target: LOG_TARGET, keys = loaded.keys, "the master's snapshot is stored in the cluster");

@@ -214,7 +214,7 @@ impl Task {
         if keys.is_empty() {
             return Ok(None);
         }
-        match self.evict_keys(keys, (version, eviction.policy), excess).await {
+        match self.evict_keys(keys, version, eviction.policy, excess).await {
             Ok((0, _)) => progress.misses = progress.misses.saturating_add(1),
             Ok((keys, bytes)) => {
                 progress.misses = 0;
@@ -234,7 +234,8 @@ impl Task {
     async fn evict_keys(
         &self,
         victims: Vec<SpaceKey>,
-        (version, policy): (u64, Policy),
+        version: u64,
+        policy: Policy,
         excess: u64,
     ) -> Answer<Evicted> {
         let transaction = self.router.begin(victims.clone(), Some(version), self.deadline(), None).await?;

@@ -73,7 +73,8 @@ impl Frontend {
     pub(super) fn answer_for_caches(
         &self,
         state: &mut State,
-        (from, request): (u64, u64),
+        from: u64,
+        request: u64,
         words: &[&[u8]],
     ) -> Option<String> {
         match *words {

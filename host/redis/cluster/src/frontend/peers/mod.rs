@@ -292,7 +292,7 @@ impl Frontend {
         drop(guard);
         let mut text = query.map_or_else(String::new, |(words, acts)| {
             let words = borrowed(&words);
-            self.answer_for_caches(state, (from, request), &words)
+            self.answer_for_caches(state, from, request, &words)
                 .unwrap_or_else(|| state.answer_peer(&words, acts))
         });
         if let Some(fitting) = text.as_bytes().get(..ANSWER_BYTES_MAX) {

@@ -151,7 +151,7 @@ impl SharedState {
         // A file that says `off` takes the user away only while it says so.
         let is_created_off = is_in_file && old.is_none() && new.as_ref().is_some_and(|new| !new.is_on);
         let before = if is_created_off { new.as_ref() } else { old.as_deref() };
-        owner.note_change((own.map(|(user, _)| user), before), new.as_ref(), now);
+        owner.note_change(own.map(|(user, _)| user), before, new.as_ref(), now);
         for (definition, until) in replaced {
             self.store_row(call, rows::adopted_key(&definition), Some(Vec::new()));
             if let Some(dropped) = owner.replace(definition, until) {

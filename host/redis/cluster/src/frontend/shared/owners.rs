@@ -134,7 +134,8 @@ impl Ownership {
     /// Records that a command has changed the user from `old` to `new`. `in_file` is its definition in the gateway's files.
     pub(super) fn note_change(
         &mut self,
-        (in_file, old): (Option<&User>, Option<&User>),
+        in_file: Option<&User>,
+        old: Option<&User>,
         new: Option<&User>,
         now: u64,
     ) {
@@ -169,7 +170,7 @@ mod tests {
         let user = User::everything("u");
         let mut owner = Ownership::default();
         owner.replace([7; 32], 5);
-        owner.note_change((None, Some(&user)), Some(&User { takes_any_password: false, ..user.clone() }), 9);
+        owner.note_change(None, Some(&user), Some(&User { takes_any_password: false, ..user.clone() }), 9);
         let row = owner.encode();
         assert_eq!(row, [&[255; 8][..], &[0; 9], &[1], &[7; 32], &5_u64.to_be_bytes(), &[0; 32]].concat());
         assert_eq!(Ownership::decode(&row), owner);
@@ -185,7 +186,7 @@ mod tests {
         let mut owner = Ownership::default();
         let in_file = with(0);
         for number in 0..1000 {
-            owner.note_change((Some(&in_file), Some(&with(number))), Some(&with(number + 1)), 1);
+            owner.note_change(Some(&in_file), Some(&with(number)), Some(&with(number + 1)), 1);
         }
         assert_eq!(owner.revoked.len(), REVOKED_MAX);
         assert!(owner.restrict(in_file).expect("a user").passwords.is_empty());

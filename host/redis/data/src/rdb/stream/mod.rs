@@ -175,7 +175,7 @@ impl Pieces {
         };
         let number = self.next_group;
         self.next_group += 1;
-        read_group(reader, self.of, (&name, Group { number, last, read, ..Group::default() }), take)
+        read_group(reader, self.of, &name, Group { number, last, read, ..Group::default() }, take)
     }
 
     /// Reads the state of idempotent producers that follows the groups, if the type has it.
@@ -240,7 +240,8 @@ fn sorted_id(reader: &mut Reader<'_>) -> Answer<Id> {
 fn read_group(
     reader: &mut Reader<'_>,
     of: u8,
-    (name, mut group): (&[u8], Group),
+    name: &[u8],
+    mut group: Group,
     take: &mut impl FnMut(Element<'_>) -> Answer<()>,
 ) -> Answer<()> {
     let mut pending = BTreeMap::new();

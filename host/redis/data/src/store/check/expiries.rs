@@ -111,7 +111,7 @@ pub(super) fn check(source: &dyn Source, mut buckets: Buckets, findings: &mut Fi
                 None => "its expiry has no row in the expiry index",
             };
             let remedy = Remedy::PutRow(Table::Expiries, row, value);
-            findings.add(Severity::Fault, (Some(key.space), Some(&key.row.key)), what.to_owned(), remedy)?;
+            findings.add(Severity::Fault, Some(key.space), Some(&key.row.key), what.to_owned(), remedy)?;
         }
         Ok(())
     })?;
@@ -128,7 +128,7 @@ pub(super) fn check(source: &dyn Source, mut buckets: Buckets, findings: &mut Fi
         let is_legal = source.is_cluster() || space == 0 || time <= source.now_ms();
         let severity = if is_legal { Severity::Garbage } else { Severity::Fault };
         let what = "the expiry index has a row for it, but it is missing or has another expiry";
-        findings.add(severity, (Some(space), Some(key)), what.to_owned(), remedy)
+        findings.add(severity, Some(space), Some(key), what.to_owned(), remedy)
     })?;
     index.has_leftovers = has_leftovers;
     Ok(index)

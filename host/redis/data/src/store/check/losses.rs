@@ -84,12 +84,12 @@ impl Losses {
                     let to = last.map_or_else(|| "the last".to_owned(), quoted);
                     (None, format!("the keys from {from} to {to} may be missing or older"))
                 };
-                findings.add(Severity::Suspect, (Some(space), key), what, Remedy::Nothing)?;
+                findings.add(Severity::Suspect, Some(space), key, what, Remedy::Nothing)?;
             }
         }
         if !self.of_table(Table::System).is_empty() {
             let what = "functions, and the order of the databases after SWAPDB, may be missing or older";
-            findings.add(Severity::Suspect, (None, None), what.to_owned(), Remedy::Nothing)?;
+            findings.add(Severity::Suspect, None, None, what.to_owned(), Remedy::Nothing)?;
         }
         Ok(())
     }

@@ -123,7 +123,7 @@ pub(in crate::store) fn check_after(
                 findings.summary.has_counters = false;
             } else if totals.keys != counters.keys || (are_all_exact && totals != *counters) {
                 let what = format!("the counters are {counters:?}, but the keys add up to {totals:?}");
-                findings.add(Severity::Fault, (Some(space), None), what, Remedy::Recount)?;
+                findings.add(Severity::Fault, Some(space), None, what, Remedy::Recount)?;
             }
         }
     }
@@ -168,7 +168,8 @@ impl Findings<'_> {
     fn add(
         &mut self,
         severity: Severity,
-        (space, key): (Option<u8>, Option<&[u8]>),
+        space: Option<u8>,
+        key: Option<&[u8]>,
         what: String,
         remedy: Remedy,
     ) -> Result<()> {
@@ -182,11 +183,11 @@ impl Findings<'_> {
     fn broken(&mut self, key: &Key<'_>, what: String) -> Result<()> {
         let rows = key.head.and_then(|head| head.rows());
         let remedy = Remedy::DeleteKey { space: key.space, rows };
-        self.add(Severity::Fault, (Some(key.space), Some(&key.row.key)), what, remedy)
+        self.add(Severity::Fault, Some(key.space), Some(&key.row.key), what, remedy)
     }
 
     /// A fault that belongs to no database.
     fn of_data(&mut self, what: String, remedy: Remedy) -> Result<()> {
-        self.add(Severity::Fault, (None, None), what, remedy)
+        self.add(Severity::Fault, None, None, what, remedy)
     }
 }

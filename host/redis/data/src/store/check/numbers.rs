@@ -157,7 +157,7 @@ impl Claims {
                     .of_data(format!("the record \"{}\" is invalid", name.escape_ascii()), remedy);
             };
             let what = format!("collection {number} is being built or deleted");
-            findings.add(Severity::Garbage, (Some(space), None), what, remedy)
+            findings.add(Severity::Garbage, Some(space), None, what, remedy)
         })?;
         let mut from = (!self.buckets.is_balanced()).then_some((0, 0));
         while let Some(first) = from {
@@ -215,7 +215,7 @@ fn report(source: &dyn Source, window: &BTreeMap<Id, Owners>, findings: &mut Fin
         let severity = if source.is_cluster() || space == 0 { Severity::Garbage } else { Severity::Fault };
         let what = format!("{} rows of collection {collection} belong to no key", owners.rows);
         let remedy = Remedy::DeleteRows { space, rows: OwnedRows { collection, weight: 0 } };
-        findings.add(severity, (Some(space), None), what, remedy)?;
+        findings.add(severity, Some(space), None, what, remedy)?;
     }
     if window.values().all(|owners| owners.heads.saturating_add(owners.is_doomed.into()) <= 1) {
         return Ok(());
@@ -229,7 +229,7 @@ fn report(source: &dyn Source, window: &BTreeMap<Id, Owners>, findings: &mut Fin
             // A repair deletes the record or the expiry row, as it does all garbage.
             Some(Owners { is_doomed: true, .. }) => {
                 let what = format!("its rows, those of collection {number}, are marked for deletion");
-                findings.add(Severity::Fault, (Some(key.space), Some(&key.row.key)), what, Remedy::Nothing)
+                findings.add(Severity::Fault, Some(key.space), Some(&key.row.key), what, Remedy::Nothing)
             }
             _ => Ok(()),
         }

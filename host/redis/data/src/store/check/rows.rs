@@ -73,7 +73,7 @@ pub(super) fn check(
         Err(Stop::Fault(what)) => findings.broken(key, format!("{} {what}", head.description())),
         Ok(()) if head.rows().is_some_and(|rows| is_touched(rows.bounds(key.space))) => {
             let what = format!("{} is complete, but parts of it may be older", head.description());
-            findings.add(Severity::Suspect, (Some(key.space), Some(&key.row.key)), what, Remedy::Nothing)
+            findings.add(Severity::Suspect, Some(key.space), Some(&key.row.key), what, Remedy::Nothing)
         }
         Ok(()) => Ok(()),
     }
