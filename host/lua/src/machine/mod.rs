@@ -83,6 +83,14 @@ struct Parent {
     then: Then,
 }
 
+/// A call of the function in register `at` with `count` arguments.
+#[derive(Debug, Clone, Copy)]
+struct NativeCall {
+    at: usize,
+    count: usize,
+    then: Then,
+}
+
 /// An interpreter: memory, libraries, and one program that runs.
 #[derive(Debug)]
 pub struct Lua {
@@ -95,8 +103,8 @@ pub struct Lua {
     current: Option<ThreadId>,
     parents: Vec<Parent>,
     done: Option<Vec<Value>>,
-    /// The register, the number of arguments and the continuation of a native call that has to be repeated.
-    unfinished: Option<(usize, usize, Then)>,
+    /// A native call that has to be repeated.
+    unfinished: Option<NativeCall>,
     /// Calls and turns of loops until a pause.
     steps: u32,
     nested_specials: u32,
@@ -233,7 +241,7 @@ impl Lua {
                 return Ok(Step::Paused);
             }
             result = match self.unfinished.take() {
-                Some((at, count, then)) => self.call(host, at, count, then),
+                Some(NativeCall { at, count, then }) => self.call(host, at, count, then),
                 None => self.go_on(host),
             };
         }
@@ -350,7 +358,7 @@ impl Lua {
         }
         if self.heap.unfinished.is_some() {
             self.thread.top = at + count + 1;
-            self.unfinished = Some((at, count, then));
+            self.unfinished = Some(NativeCall { at, count, then });
             return Ok(());
         }
         self.deliver(host, then, at + 1 + count, given)

@@ -52,6 +52,13 @@ pub struct Usage {
     output: usize,
 }
 
+/// A source of memory, and the bytes that it covers so far.
+#[derive(Debug, Clone)]
+struct Backing {
+    source: Arc<dyn MemorySource>,
+    covered: usize,
+}
+
 /// Tracks the resource usage of one request against its limits.
 #[derive(Debug, Clone)]
 pub struct Budget {
@@ -72,8 +79,8 @@ pub struct Budget {
     is_tentative: bool,
     /// See [`Budget::spend`].
     effort_left: Option<usize>,
-    /// See [`Budget::drawing_on`], and the bytes that it covers.
-    source: Option<(Arc<dyn MemorySource>, usize)>,
+    /// See [`Budget::drawing_on`].
+    source: Option<Backing>,
 }
 
 impl Budget {
@@ -108,7 +115,7 @@ impl Budget {
     #[doc(hidden)]
     #[must_use]
     pub fn drawing_on(self, source: Arc<dyn MemorySource>) -> Self {
-        Self { source: Some((source, 0)), ..self }
+        Self { source: Some(Backing { source, covered: 0 }), ..self }
     }
 
     /// Makes the source cover the charges, and the copy of the reply in the client's buffer. The arguments are the
@@ -116,7 +123,9 @@ impl Budget {
     #[doc(hidden)]
     pub fn draw(&mut self) -> Answer<()> {
         let bytes = self.total().saturating_sub(self.input).saturating_add(self.used.output);
-        if let Some((source, covered)) = self.source.as_mut().filter(|(_, covered)| bytes > *covered) {
+        if let Some(Backing { source, covered }) = &mut self.source
+            && bytes > *covered
+        {
             // A little ahead, because the source takes a lock.
             *covered = bytes.saturating_add(bytes / 16);
             if !source.cover(*covered) {

@@ -106,11 +106,17 @@ pub(super) const COMMANDS: &[Command] = &[Command {
     ..Command::NEW
 }];
 
+/// A master, as it was reported to a client with or without TLS.
+struct ReportedMaster {
+    address: Address,
+    is_tls: bool,
+}
+
 /// The state of the server's emulation of Redis Sentinel.
 #[derive(Default)]
 pub(crate) struct Sentinel {
     /// The master that this server last reported, and whether the client that asked used TLS.
-    named: Option<(Address, bool)>,
+    named: Option<ReportedMaster>,
     /// The other gateways, as last heard.
     pub(super) gateways: Vec<Peer>,
     /// Unpublished `+switch-master` messages, each with the ticks that it still waits.
@@ -162,7 +168,8 @@ fn master(call: &mut Call<'_>) -> Option<Address> {
         return Some(Address { run_id: String::new(), host, port });
     }
     let master = elected(call);
-    call.state.sentinel.named = Some((master.clone(), call.client.borrow().is_tls));
+    call.state.sentinel.named =
+        Some(ReportedMaster { address: master.clone(), is_tls: call.client.borrow().is_tls });
     if master.run_id != call.state.run_id {
         // A gateway of 0.3.0 that is cut off disconnects its clients only if it was named.
         call.state.notify_remote(Event::Order(&[&b"named"[..], master.run_id.as_bytes()]));
@@ -270,10 +277,12 @@ impl State {
         // Publish only if Sentinel is in use here, so that subscribers to `*` get no unexpected messages.
         let is_used = self.sentinel.named.is_some() || self.pubsub.channels.contains_key(SWITCH_CHANNEL);
         let named = self.sentinel.named.as_ref();
-        let is_tls = named.is_some_and(|(_, is_tls)| *is_tls);
+        let is_tls = named.is_some_and(|named| named.is_tls);
         let address = |peer: &Peer| address_of(peer, is_tls);
-        let named_own =
-            named.filter(|(at, _)| at.run_id == own.run_id).map(|(at, _)| (at.host.clone(), at.port));
+        let named_own = named
+            .map(|named| &named.address)
+            .filter(|at| at.run_id == own.run_id)
+            .map(|at| (at.host.clone(), at.port));
         if !is_used {
             return;
         }

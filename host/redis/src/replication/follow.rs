@@ -207,13 +207,18 @@ pub async fn handshake(
     Ok((wire, None))
 }
 
+/// An offset awaiting a sync, and the seq that must be durable for it.
+struct PendingSync {
+    offset: u64,
+    seq: u64,
+}
+
 /// How much of the stream is durable here.
 #[derive(Default)]
 struct Synced {
     /// The durable replication offset.
     offset: u64,
-    /// An offset awaiting a sync, and the seq that must be durable for it.
-    next: Option<(u64, u64)>,
+    next: Option<PendingSync>,
 }
 
 impl Synced {
@@ -223,13 +228,13 @@ impl Synced {
         let seq = server.keys.txn().backend().seq();
         let Some(sync) = &server.state.sync else { return (offset, self.offset) };
         let durable = sync.durable().seq;
-        if let Some((until, _)) = self.next.take_if(|(_, seq)| *seq <= durable) {
+        if let Some(PendingSync { offset: until, .. }) = self.next.take_if(|next| next.seq <= durable) {
             self.offset = until;
         }
         if seq <= durable {
             self.offset = offset;
         } else {
-            self.next.get_or_insert((offset, seq));
+            self.next.get_or_insert(PendingSync { offset, seq });
             // No client reply triggers a sync for replicated writes, so request one here.
             if is_asked || server.state.config.sync == SyncPolicy::Always {
                 sync.now();

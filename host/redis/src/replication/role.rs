@@ -30,13 +30,19 @@ pub(crate) enum Role {
     Replica((String, u16)),
 }
 
+/// A replication position, and the store's seq at it.
+struct StartPoint {
+    position: Followed,
+    seq: u64,
+}
+
 /// What the replication id and offset do not say about the data.
 #[derive(Default)]
 pub(crate) struct Lineage {
     /// Clients may have written to this replica since its last full sync. Nobody may continue from it as a master.
     pub has_local_writes: bool,
     /// The position that this master has started from, and the store's seq then, until a replica learns the new id.
-    start: Option<(Followed, u64)>,
+    start: Option<StartPoint>,
 }
 
 impl Lineage {
@@ -120,8 +126,10 @@ impl State {
         self.resync.lineage.has_local_writes = !self.config.replicated.is_read_only;
         if !self.is_replica() {
             self.set_role(keys, Role::Master)?;
-            self.resync.lineage.start =
-                self.replication.is_anchored.then(|| (followed, keys.txn().backend().seq()));
+            self.resync.lineage.start = self
+                .replication
+                .is_anchored
+                .then(|| StartPoint { position: followed, seq: keys.txn().backend().seq() });
         }
         Ok(())
     }
@@ -143,7 +151,7 @@ impl Server {
     /// For a server that is no master any more. If it has written nothing since its start, it returns to the id that others
     /// know. Under Sentinel, a former master starts as a master, and only relays messages until it is demoted.
     pub(super) fn undo_unused_history(&mut self) {
-        if let Some((position, seq)) = self.state.resync.lineage.start.take()
+        if let Some(StartPoint { position, seq }) = self.state.resync.lineage.start.take()
             && seq == self.keys.txn().backend().seq()
         {
             self.state.return_to(&position);

@@ -53,19 +53,26 @@ pub struct Counters {
     pub rate_out: Rate,
 }
 
+/// A counter's value at one time.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    at: Instant,
+    count: u64,
+}
+
 /// A per-second rate, averaged over the last 16 samples.
 #[derive(Debug, Default)]
 pub struct Rate {
     samples: [f64; 16],
     at: usize,
-    last: Option<(Instant, u64)>,
+    last: Option<Reading>,
 }
 
 impl Rate {
     /// Samples the counter, at most once per 50 ms.
     pub fn look(&mut self, count: u64) {
         let now = Instant::now();
-        if let Some((then, before)) = self.last {
+        if let Some(Reading { at: then, count: before }) = self.last {
             let seconds = now.duration_since(then).as_secs_f64();
             if seconds < 0.05 {
                 return;
@@ -73,7 +80,7 @@ impl Rate {
             self.samples[self.at % 16] = count.saturating_sub(before) as f64 / seconds;
             self.at += 1;
         }
-        self.last = Some((now, count));
+        self.last = Some(Reading { at: now, count });
     }
 
     /// The mean.

@@ -9,10 +9,16 @@ use crate::commands::Call;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 
+/// The thread of an erasure, and the flag that stops it.
+struct ErasureRun {
+    thread: JoinHandle<Answer<()>>,
+    stop: Arc<AtomicBool>,
+}
+
 /// The state of `BGREWRITEAOF`.
 #[derive(Default)]
 pub(crate) struct Eraser {
-    running: Option<(JoinHandle<Answer<()>>, Arc<AtomicBool>)>,
+    running: Option<ErasureRun>,
     /// Another run is to start. A running one does not cover what was deleted after its start.
     is_wanted: bool,
     pub(crate) has_failed: bool,
@@ -33,7 +39,7 @@ impl Eraser {
     /// Cancels the run, and joins its thread.
     pub(crate) fn stop(&mut self) {
         self.is_wanted = false;
-        if let Some((thread, stop)) = self.running.take() {
+        if let Some(ErasureRun { thread, stop }) = self.running.take() {
             stop.store(true, Ordering::Relaxed);
             drop(thread.join());
         }
@@ -62,7 +68,7 @@ impl Server {
     /// Completes a finished run, and starts a wanted one.
     pub(crate) fn look_at_eraser(&mut self) {
         let eraser = &mut self.state.eraser;
-        if let Some((thread, _)) = eraser.running.take_if(|(thread, _)| thread.is_finished()) {
+        if let Some(ErasureRun { thread, .. }) = eraser.running.take_if(|run| run.thread.is_finished()) {
             eraser.note_end(thread.join().unwrap_or(Err(Fail::of("ERR the thread ended early"))));
         }
         if eraser.running.is_none()
@@ -98,7 +104,8 @@ impl Server {
             Ok(backend.erase(&|| stopped.load(Ordering::Relaxed))?)
         };
         let thread = std::thread::Builder::new().name("nokv-redis-erase".to_owned()).spawn(run);
-        self.state.eraser.running = Some((thread.map_err(|error| Fail::text(format!("ERR {error}")))?, stop));
+        let thread = thread.map_err(|error| Fail::text(format!("ERR {error}")))?;
+        self.state.eraser.running = Some(ErasureRun { thread, stop });
         Ok(())
     }
 }

@@ -25,6 +25,13 @@ const REPORT_KEYS: u64 = 32;
 
 type Counts = [KeyCount; SPACES];
 
+/// A count of the keys that has reached its end.
+#[derive(Clone, Copy)]
+struct CompletedCount {
+    number: u64,
+    started_ms: u64,
+}
+
 /// The last counts.
 #[derive(Default)]
 pub(crate) struct Census {
@@ -34,7 +41,7 @@ pub(crate) struct Census {
     /// The number of counts that have begun.
     begun: u64,
     /// The number and the start time of the last complete count.
-    last: Option<(u64, u64)>,
+    last: Option<CompletedCount>,
     /// The counts are good enough until this time.
     until_ms: u64,
     /// They were invalidated since the latest count began.
@@ -63,7 +70,7 @@ impl Census {
 
     /// The time since the last complete count began.
     pub(super) fn age_ms(&self, now_ms: u64) -> Option<u64> {
-        self.last.map(|(_, started_ms)| now_ms.saturating_sub(started_ms))
+        self.last.map(|last| now_ms.saturating_sub(last.started_ms))
     }
 }
 
@@ -110,7 +117,7 @@ impl Task {
         if let Some(refresh) = refresh {
             refresh.run_briefly(self, wait_ms, Self::take_census).await;
         }
-        self.census.borrow().last.is_some_and(|(number, _)| number > begun)
+        self.census.borrow().last.is_some_and(|last| last.number > begun)
     }
 
     async fn take_census(self) -> Answer<()> {
@@ -129,7 +136,7 @@ impl Task {
             self.catch_up(self.deadline()).await?;
             let census = &mut *self.census.borrow_mut();
             census.counts = totals.map(|totals| KeyCount::of(&totals, nokv_client::unix_ms(at)));
-            census.last = Some((number, started_ms));
+            census.last = Some(CompletedCount { number, started_ms });
             return Ok(());
         }
         let deadline_ms = self.deadline();
@@ -143,7 +150,7 @@ impl Task {
         let is_small = counts.iter().map(|count| count.keys).sum::<u64>() <= SMALL;
         let census = &mut *self.census.borrow_mut();
         census.counts = counts;
-        census.last = Some((number, started_ms));
+        census.last = Some(CompletedCount { number, started_ms });
         census.until_ms = if is_small || census.is_outdated {
             0
         } else {

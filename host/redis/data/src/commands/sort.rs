@@ -39,10 +39,17 @@ pub const COMMANDS: &[Command] = &[
 /// Length of the score that precedes the member in a score index key.
 const SCORE_BYTES: usize = 8;
 
+/// The arguments of `LIMIT`.
+#[derive(Clone, Copy)]
+struct Limit {
+    start: i64,
+    count: i64,
+}
+
 struct Options<'a> {
     by: Option<&'a [u8]>,
     get: Vec<&'a [u8]>,
-    limit: Option<(i64, i64)>,
+    limit: Option<Limit>,
     is_descending: bool,
     is_alpha: bool,
     store: Option<&'a [u8]>,
@@ -74,7 +81,7 @@ impl<'a> Options<'a> {
                     after
                 }
                 [word, start, count, after @ ..] if is(word, "limit") => {
-                    of.limit = Some((integer(start)?, integer(count)?));
+                    of.limit = Some(Limit { start: integer(start)?, count: integer(count)? });
                     after
                 }
                 [word, key, after @ ..] if may_store && is(word, "store") => {
@@ -97,7 +104,7 @@ impl<'a> Options<'a> {
 
     /// The range of `len` elements that `LIMIT` selects.
     fn part(&self, len: usize) -> std::ops::Range<usize> {
-        let (start, count) = self.limit.unwrap_or((0, -1));
+        let Limit { start, count } = self.limit.unwrap_or(Limit { start: 0, count: -1 });
         let start = usize::try_from(start.max(0)).unwrap_or(usize::MAX).min(len);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         start..start.saturating_add(count).min(len)

@@ -42,10 +42,17 @@ pub struct Library {
     pub functions: BTreeMap<String, Function>,
 }
 
+/// The interpreter of all libraries. `lua` is `None` while a function runs in it.
+#[derive(Debug)]
+struct Interpreter {
+    lua: Option<Box<Lua>>,
+    globals: Globals,
+}
+
 /// All libraries.
 #[derive(Debug, Default)]
 pub struct Libraries {
-    lua: Option<(Option<Box<Lua>>, Globals)>,
+    lua: Option<Interpreter>,
     by_name: BTreeMap<String, Library>,
     /// Shared copies of the sources, for sending to workers and leaders.
     texts: BTreeMap<String, Arc<[u8]>>,
@@ -136,7 +143,7 @@ impl Libraries {
 
     /// Memory usage in bytes: the interpreter, and the library sources.
     pub fn usage(&self) -> (usize, usize) {
-        let lua = self.lua.as_ref().and_then(|(lua, _)| lua.as_ref());
+        let lua = self.lua.as_ref().and_then(|interpreter| interpreter.lua.as_ref());
         let texts = self.by_name.values().map(|library| library.code.len()).sum();
         (lua.map_or(0, |lua| lua.heap.bytes_used()), texts)
     }
@@ -146,7 +153,10 @@ impl Libraries {
         // Each source is held twice.
         let is_over = |(heap, texts): (usize, usize)| heap + 2 * texts > bytes_max;
         is_over(self.usage()) && {
-            self.lua.iter_mut().flat_map(|(lua, _)| lua).for_each(|lua| lua.collect_now());
+            self.lua
+                .iter_mut()
+                .flat_map(|interpreter| &mut interpreter.lua)
+                .for_each(|lua| lua.collect_now());
             is_over(self.usage())
         }
     }
@@ -173,7 +183,7 @@ impl Libraries {
     /// A function by its name.
     pub fn find(&self, name: &[u8]) -> Option<(Value, ScriptFlags)> {
         let function = self.lookup(name)?;
-        let lua = self.lua.as_ref().and_then(|(lua, _)| lua.as_ref())?;
+        let lua = self.lua.as_ref().and_then(|interpreter| interpreter.lua.as_ref())?;
         Some((lua.heap.kept(&function.callback), function.flags))
     }
 
@@ -184,12 +194,12 @@ impl Libraries {
 
     /// Takes the interpreter to run a function.
     pub(super) fn take(&mut self) -> Option<Box<Lua>> {
-        self.lua.as_mut().and_then(|(lua, _)| lua.take())
+        self.lua.as_mut().and_then(|interpreter| interpreter.lua.take())
     }
 
     pub(super) fn put_back(&mut self, lua: Box<Lua>) {
-        if let Some((place, _)) = &mut self.lua {
-            *place = Some(lua);
+        if let Some(interpreter) = &mut self.lua {
+            interpreter.lua = Some(lua);
         }
     }
 
@@ -226,7 +236,7 @@ impl Libraries {
     }
 
     fn release(&mut self, functions: BTreeMap<String, Function>) {
-        if let Some((Some(lua), _)) = &mut self.lua {
+        if let Some(Interpreter { lua: Some(lua), .. }) = &mut self.lua {
             functions.into_values().for_each(|function| lua.heap.release(function.callback));
         }
     }
@@ -259,9 +269,9 @@ impl Libraries {
 
     /// Runs a library, which registers its functions.
     fn register(&mut self, source: &[u8]) -> Answer<BTreeMap<String, Function>> {
-        let (lua, globals) = self.lua.get_or_insert_with(|| {
+        let Interpreter { lua, globals } = self.lua.get_or_insert_with(|| {
             let (lua, globals) = api::for_functions(super::SCRIPT_BYTES_MAX);
-            (Some(Box::new(lua)), globals)
+            Interpreter { lua: Some(Box::new(lua)), globals }
         });
         let Some(lua) = lua else { return Err(Fail::of("ERR another script is running")) };
         let program = lua.load(source, "user_function").map_err(|error| {

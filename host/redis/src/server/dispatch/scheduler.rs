@@ -143,7 +143,11 @@ impl Scheduler {
     /// Waits for a free worker.
     pub async fn worker(&self, runs_script: bool) -> Option<Worker<'_>> {
         let script = if runs_script { Some(self.script_workers.acquire().await.ok()?) } else { None };
-        Some(Worker { scheduler: self, _permits: (script, Some(self.workers.acquire().await.ok()?)) })
+        Some(Worker {
+            scheduler: self,
+            _script_permit: script,
+            _worker_permit: Some(self.workers.acquire().await.ok()?),
+        })
     }
 
     /// Waits until another attempt of unknown size may start. The future that this returns holds its permit.
@@ -159,7 +163,7 @@ impl Scheduler {
     /// A worker outside the pool, for the holder of the commit lock or the first parked writer. Waiting for a pooled worker
     /// would stall all writers.
     pub(super) const fn committer(&self) -> Worker<'_> {
-        Worker { scheduler: self, _permits: (None, None) }
+        Worker { scheduler: self, _script_permit: None, _worker_permit: None }
     }
 
     /// Frees a large value on another thread.
@@ -227,7 +231,8 @@ impl Drop for Turn<'_> {
 /// A permit for one worker.
 pub struct Worker<'s> {
     scheduler: &'s Scheduler,
-    _permits: (Option<SemaphorePermit<'s>>, Option<SemaphorePermit<'s>>),
+    _script_permit: Option<SemaphorePermit<'s>>,
+    _worker_permit: Option<SemaphorePermit<'s>>,
 }
 
 impl Worker<'_> {

@@ -68,7 +68,8 @@ pub(super) struct Lane {
 /// What an I/O thread starts with.
 pub(super) struct LaneEnd {
     opened: UnboundedReceiver<Opened>,
-    wakers: (UnboundedSender<Wakers>, UnboundedReceiver<Wakers>),
+    to_server: UnboundedSender<Wakers>,
+    from_server: UnboundedReceiver<Wakers>,
     credit: Arc<Credit>,
     table: &'static Table,
     /// `None` on a gateway.
@@ -89,7 +90,8 @@ impl Lane {
             shared.spawn(doorbell.clone().deliver(to_thread));
             let end = LaneEnd {
                 opened,
-                wakers: (to_server.clone(), from_server),
+                to_server: to_server.clone(),
+                from_server,
                 credit: credit.clone(),
                 table: server.state.table,
                 backend: if server.keys.is_shared() {
@@ -118,8 +120,8 @@ impl LaneEnd {
     pub(super) async fn run(mut self, spawn: impl Fn(Later<()>)) {
         let preparer = self.backend.map(|backend| Preparer::new(self.table, backend));
         let pump = Rc::new(Pump::new(self.credit, preparer));
-        spawn(Box::pin(pump.doorbell.clone().deliver(self.wakers.0)));
-        spawn(Box::pin(doorbell::answer(self.wakers.1)));
+        spawn(Box::pin(pump.doorbell.clone().deliver(self.to_server)));
+        spawn(Box::pin(doorbell::answer(self.from_server)));
         while let Some((pipe, stream)) = self.opened.recv().await {
             spawn(Box::pin(pump.clone().serve(pipe, stream)));
         }

@@ -55,7 +55,8 @@ pub struct Pipeline {
     /// Where their replies begin in the client's buffer.
     replies_from: usize,
     /// The hit and miss counters to restore on rollback.
-    reads_before: (u64, u64),
+    hits_before: u64,
+    misses_before: u64,
 }
 
 impl Pipeline {
@@ -186,7 +187,8 @@ impl Server {
         if is_ordinary {
             client.active = self.clock.last();
             pipeline.replies_from = client.out.len();
-            pipeline.reads_before = (state.counters.hits, state.counters.misses);
+            pipeline.hits_before = state.counters.hits;
+            pipeline.misses_before = state.counters.misses;
             if client.is_master { self.begin() } else { self.without_blocking(Self::begin) }
         }
         is_ordinary
@@ -299,7 +301,8 @@ impl Server {
     pub fn undo(&mut self, pipeline: &mut Pipeline, client: &ClientRef) {
         pipeline.ran.clear();
         client.borrow_mut().out.truncate(pipeline.replies_from);
-        (self.state.counters.hits, self.state.counters.misses) = pipeline.reads_before;
+        self.state.counters.hits = pipeline.hits_before;
+        self.state.counters.misses = pipeline.misses_before;
     }
 }
 

@@ -13,12 +13,17 @@ use crate::server::parsed::{Parsed, Requests};
 /// A connection with this many unused batches is held up, and further results would go stale.
 const BATCHES_MAX: usize = 2;
 
+/// A view, and the user that it was made for.
+struct UserView {
+    view: Arc<View>,
+    user: Rc<User>,
+}
+
 #[derive(Default)]
 pub(in crate::server) struct Hints {
     /// None is empty.
     batches: VecDeque<Batch>,
-    /// With the user that it was made for.
-    view: Option<(Arc<View>, Rc<User>)>,
+    view: Option<UserView>,
     /// The position in the input at which the query buffer starts.
     origin: u64,
 }
@@ -29,7 +34,7 @@ impl Hints {
         if self.batches.len() >= BATCHES_MAX {
             return None;
         }
-        self.view.as_ref().map(|(view, _)| view.clone())
+        self.view.as_ref().map(|current| current.view.clone())
     }
 
     /// Brings the view up to date.
@@ -45,17 +50,15 @@ impl Hints {
             return;
         };
         let settings = server.state.data_settings();
-        if !self
-            .view
-            .as_ref()
-            .is_some_and(|(view, of)| Rc::ptr_eq(of, user) && view.holds(server, &own, &settings))
-        {
+        if !self.view.as_ref().is_some_and(|current| {
+            Rc::ptr_eq(&current.user, user) && current.view.holds(server, &own, &settings)
+        }) {
             let view = View {
                 caller: server.caller(client, &[]),
                 is_optimized: server.keys.may_be_optimized(),
                 user: (!user.is_unrestricted()).then(|| User { passwords: Vec::new(), ..(**user).clone() }),
             };
-            self.view = Some((Arc::new(view), user.clone()));
+            self.view = Some(UserView { view: Arc::new(view), user: user.clone() });
         }
     }
 

@@ -15,8 +15,8 @@ use nokv_redis::store::backend::CommitError;
 use nokv_redis_data::unit::SpaceKey;
 use tokio::sync::Notify;
 
-use super::Size;
 use super::victims::{Poll, Victims};
+use super::{MaxMemory, Size};
 use crate::frontend::Task;
 use crate::frontend::signals::Signal;
 use crate::services::KeyFeed;
@@ -60,11 +60,17 @@ impl Evictor {
     }
 }
 
+/// The size of the data at a timestamp.
+#[derive(Clone, Copy)]
+struct Measurement {
+    at: u64,
+    bytes: u64,
+}
+
 /// The state of the task.
 #[derive(Default)]
 struct Progress {
-    /// A timestamp, and the size at it.
-    measured: Option<(u64, u64)>,
+    measured: Option<Measurement>,
     rescan_ms: u64,
     /// The counters were not available, and are not asked for until this time.
     counters_ms: u64,
@@ -92,8 +98,10 @@ impl Task {
             self.router.sleep(ELECTION_MS).await;
         }
         let mut progress = Progress {
-            measured: self
-                .with_memory(|memory| Some((memory.size.at, memory.size.bytes)).filter(|(at, _)| *at != 0)),
+            measured: self.with_memory(|memory| {
+                let Size { at, bytes, .. } = memory.size;
+                (at != 0).then_some(Measurement { at, bytes })
+            }),
             rescan_ms: self.router.now_ms() + RESCAN_MS,
             keys_max: FIRST_KEYS,
             ..Progress::default()
@@ -132,7 +140,7 @@ impl Task {
             progress.counters_ms = self.router.now_ms() + COUNTERS_RETRY_MS;
         }
         let recent = if began_ms < progress.rescan_ms { progress.measured } else { None };
-        let Some((at, bytes)) = recent else {
+        let Some(Measurement { at, bytes }) = recent else {
             let replaced = async {
                 while self.is_evictor(evictor) {
                     evictor.wake.notified().await;
@@ -142,7 +150,8 @@ impl Task {
                 biased;
                 () = replaced => {}
                 measured = self.router.measure() => {
-                    progress.measured = Some(measured?);
+                    let (at, bytes) = measured?;
+                    progress.measured = Some(Measurement { at, bytes });
                     progress.feed = None;
                 }
             }
@@ -165,7 +174,7 @@ impl Task {
         })?;
         let at = changes.until;
         let bytes = bytes.saturating_add_signed(changes.growth);
-        progress.measured = Some((at, bytes));
+        progress.measured = Some(Measurement { at, bytes });
         progress.feed = Some(feed);
         Ok(Some((at, bytes, !changes.is_caught_up)))
     }
@@ -178,7 +187,7 @@ impl Task {
             return Ok(true);
         }
 
-        let (limit, policy) = self.with_memory(|memory| memory.settings);
+        let MaxMemory { limit, policy } = self.with_memory(|memory| memory.settings);
         let excess = bytes.saturating_sub(limit - (limit / SLACK_PARTS).min(SLACK_BYTES_MAX));
         progress.is_evicting = bytes > limit || (progress.is_evicting && excess > 0);
         let mut size = Size { evictor: evictor.id, at, bytes, limit, is_behind, ..Size::default() };

@@ -72,11 +72,18 @@ impl Size {
     }
 }
 
+/// The eviction settings. A `limit` of 0 bytes means none.
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+struct MaxMemory {
+    limit: u64,
+    policy: Policy,
+}
+
 /// What a gateway knows of the size.
 #[derive(Default)]
 pub(super) struct Memory {
     /// `maxmemory` and its policy, as last seen.
-    settings: (u64, Policy),
+    settings: MaxMemory,
     /// They have changed since the last current size.
     is_outdated: bool,
     size: Size,
@@ -128,7 +135,7 @@ const fn may_grow(unit: &Pending) -> bool {
 impl Frontend {
     /// What this gateway knows of the size, while `maxmemory` is set.
     fn cluster_memory(&self) -> Option<RefMut<'_, Memory>> {
-        Some(self.memory.borrow_mut()).filter(|memory| memory.settings.0 != 0)
+        Some(self.memory.borrow_mut()).filter(|memory| memory.settings.limit != 0)
     }
 
     /// The size of the cluster's data, if it is known.
@@ -173,13 +180,13 @@ impl Frontend {
         let memory = &mut *self.memory.borrow_mut();
         let now_ms = self.router.now_ms();
         memory.other_gateways = remote_status.peers().len() as u64;
-        let settings = (config.eviction.bytes_max, config.eviction.policy);
+        let settings = MaxMemory { limit: config.eviction.bytes_max, policy: config.eviction.policy };
         if std::mem::replace(&mut memory.settings, settings) != settings {
             memory.is_outdated = true;
             memory.progress_ms = now_ms;
             memory.evictor.iter().for_each(|evictor| evictor.wake.notify_one());
         }
-        if settings.0 == 0 {
+        if settings.limit == 0 {
             memory.size = Size::default();
             memory.signal_ms = None;
             memory.evictor = None;

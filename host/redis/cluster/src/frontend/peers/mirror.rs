@@ -9,24 +9,31 @@ pub(super) fn bytes_of((_, name): &Subscription) -> usize {
     128 + 2 * name.len()
 }
 
+/// An inclusive range of request numbers.
+#[derive(Default)]
+struct RequestRange {
+    first: u64,
+    last: u64,
+}
+
 #[derive(Default)]
 pub(super) struct Mirror {
     /// Each count, with the request that set it.
     counts: BTreeMap<Subscription, (u32, u64)>,
     pub(super) bytes: usize,
     /// The first and last of the requests that have arrived without a gap.
-    received: (u64, u64),
+    received: RequestRange,
     /// No change of the counts was missed.
     pub(super) is_complete: bool,
 }
 
 impl Mirror {
     pub(super) const fn note_request(&mut self, request: u64) {
-        if request != self.received.1.wrapping_add(1) {
-            self.received.0 = request;
+        if request != self.received.last.wrapping_add(1) {
+            self.received.first = request;
             self.is_complete = false;
         }
-        self.received.1 = request;
+        self.received.last = request;
     }
 
     pub(super) fn get(&self, name: &Subscription) -> Option<u32> {
@@ -45,13 +52,13 @@ impl Mirror {
         sums.update(&name, old, count);
         if count > 0 {
             self.bytes += bytes;
-            self.counts.insert(name, (count, self.received.1));
+            self.counts.insert(name, (count, self.received.last));
         }
     }
 
     /// Removes the counts that no request from `since` on has set.
     pub(super) fn sweep(&mut self, sums: &mut Subscribers, since: u64) {
-        self.is_complete = self.received.0 <= since;
+        self.is_complete = self.received.first <= since;
         self.counts.retain(|name, (count, request)| {
             if *request < since {
                 sums.update(name, *count, 0);

@@ -55,6 +55,13 @@ struct Link {
     tracks_since: u64,
 }
 
+/// The time of a repair, and the last request before it.
+#[derive(Default)]
+struct LastRepair {
+    at_ms: u64,
+    last_request: u64,
+}
+
 #[derive(Default)]
 pub(super) struct Peers {
     /// This gateway's number; 0 until it has joined.
@@ -68,8 +75,7 @@ pub(super) struct Peers {
     progress: Rc<Notify>,
     /// A peer has asked for all counts.
     must_resend: bool,
-    /// The time of the last repair, and the last request before it.
-    repaired: (u64, u64),
+    repaired: LastRepair,
     caches: Caches,
 }
 
@@ -222,14 +228,14 @@ impl Frontend {
     pub(super) fn repair_peers(&self, state: &State) {
         let mut peers = self.peers.borrow_mut();
         let now_ms = self.router.now_ms();
-        if now_ms < peers.repaired.0 + REPAIR_MS || state.remote_status.peers.is_none() {
+        if now_ms < peers.repaired.at_ms + REPAIR_MS || state.remote_status.peers.is_none() {
             return;
         }
-        let is_unanswered = peers.links.values().any(|link| link.answered < peers.repaired.1);
+        let is_unanswered = peers.links.values().any(|link| link.answered < peers.repaired.last_request);
         let incomplete = peers.links.iter().filter(|(_, link)| !link.mirror.is_complete);
         let incomplete: Vec<u64> = incomplete.map(|(number, _)| *number).collect();
         let must_resend = std::mem::take(&mut peers.must_resend);
-        peers.repaired = (now_ms, peers.last_request);
+        peers.repaired = LastRepair { at_ms: now_ms, last_request: peers.last_request };
         drop(peers);
         incomplete.into_iter().for_each(|to| self.send_to_peers(0, Body::Resend { to }));
         if must_resend {

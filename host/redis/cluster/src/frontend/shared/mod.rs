@@ -100,13 +100,19 @@ impl SharedState {
     }
 }
 
+/// The function libraries and the other shared rows.
+struct StoredState {
+    libraries: Vec<Arc<[u8]>>,
+    rows: Rows,
+}
+
 /// The state at one snapshot.
 struct Snapshot {
     guard: u64,
     is_restoring: bool,
     spaces: [u8; SPACES],
     /// The libraries and the other rows; `None` if the guard has not changed.
-    changed: Option<(Vec<Arc<[u8]>>, Rows)>,
+    changed: Option<StoredState>,
 }
 
 /// `known_guard` also says whether a restore was unfinished.
@@ -123,7 +129,12 @@ fn read_snapshot(transaction: &dyn Transaction, known_guard: Option<(u64, bool)>
     }
     // Both scans are tried before one fails, so that they share their rounds.
     let rows = rows::collect(transaction.scan(Table::System, rows::PREFIX, Some(rows::END), false)?);
-    Ok(Snapshot { guard, is_restoring, spaces, changed: Some((stored_texts(transaction)?, rows?)) })
+    Ok(Snapshot {
+        guard,
+        is_restoring,
+        spaces,
+        changed: Some(StoredState { libraries: stored_texts(transaction)?, rows: rows? }),
+    })
 }
 
 /// Repeats `read` until the transaction has fetched all rows that it needs.
@@ -244,7 +255,7 @@ impl Task {
         while self.with_shared_state(|shared| shared.own.unclaimed(&shared.rows).next().is_some()) {
             let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
             let snapshot = read_all(&transaction, || read_snapshot(&*transaction, None)).await?;
-            let stored = snapshot.changed.map(|(_, rows)| rows).unwrap_or_default();
+            let stored = snapshot.changed.map(|stored| stored.rows).unwrap_or_default();
             let mut keys = self.server().keys.fork(transaction.clone(), Vec::new(), 0);
             let now = keys.txn().since();
             for name in self.shared.borrow().own.unclaimed(&stored) {
@@ -329,7 +340,7 @@ impl Frontend {
         let Snapshot { guard, is_restoring, spaces, changed } = snapshot;
         server.state.remote_status.version = version;
         self.shared.borrow_mut().guard = Some(guard);
-        if let Some((libraries, rows)) = changed {
+        if let Some(StoredState { libraries, rows }) = changed {
             server.state.scripts.libraries.replace_all(&libraries);
             let was_loading = server.state.loading.is_some();
             self.shared.borrow_mut().is_restoring = is_restoring;

@@ -38,12 +38,18 @@ pub(super) struct Ledger {
     lanes: Mutex<Vec<Lane>>,
 }
 
+/// The totals and the gap when a recount began.
+struct RecountStart {
+    baseline: Baseline,
+    gap: u64,
+}
+
 #[derive(Default)]
 struct Spaces {
     rows: [Row; SPACES],
     /// The ticket of the latest recount and, while it runs, the totals and the gap at its start.
     ticket: u64,
-    recount: Option<(Baseline, u64)>,
+    recount: Option<RecountStart>,
     /// Reused by each commit.
     staged: Vec<Row>,
     buffer: Vec<u8>,
@@ -128,7 +134,7 @@ impl Spaces {
         let written = write(batch)?;
         for (delta, row) in deltas.spaces.iter().zip(&self.staged) {
             self.rows[usize::from(delta.space)] = *row;
-            self.recount.iter_mut().for_each(|(baseline, _)| baseline.note(delta));
+            self.recount.iter_mut().for_each(|start| start.baseline.note(delta));
         }
         Ok(written)
     }
@@ -168,7 +174,8 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         let gap = self.gap();
         open();
         let mut spaces = self.ledger.spaces.lock();
-        spaces.recount = Some((Baseline::new(spaces.rows.map(|row| row.totals)), gap));
+        spaces.recount =
+            Some(RecountStart { baseline: Baseline::new(spaces.rows.map(|row| row.totals)), gap });
         spaces.ticket += 1;
         (*is_loaded && !self.db.options().read_only).then_some(spaces.ticket)
     }
@@ -180,7 +187,8 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
         }
         let _shared = self.ledger.gate.read();
         let spaces = &mut *self.ledger.spaces.lock();
-        let Some((baseline, mut gap)) = spaces.recount.take_if(|_| ticket == spaces.ticket) else {
+        let Some(RecountStart { baseline, mut gap }) = spaces.recount.take_if(|_| ticket == spaces.ticket)
+        else {
             return Ok(());
         };
         let mut rows = spaces.rows;

@@ -173,12 +173,19 @@ impl Contents {
     }
 }
 
+/// Changes to the cache that a rollback undoes.
+#[derive(Debug, Default)]
+struct Staged {
+    loaded: Vec<Arc<[u8]>>,
+    flushed: Option<Contents>,
+}
+
 /// The scripts of `EVAL` and `SCRIPT LOAD`, and their interpreter.
 #[derive(Debug)]
 pub struct ScriptCache {
     contents: Contents,
     /// The scripts that the running attempt of a cluster transaction has loaded, and those that it has flushed.
-    staged: (Vec<Arc<[u8]>>, Option<Contents>),
+    staged: Staged,
     /// The limit for the texts of `SCRIPT LOAD`. Compiled code gets another half of it, and the texts of `EVAL` a quarter.
     pub(super) bytes_max: usize,
     /// The interpreter's heap size when the script started. This is cached code, and is not charged to the
@@ -361,19 +368,19 @@ impl ScriptCache {
         let name = self.contents.name_of(body);
         if self.contents.touch(&name).is_none() {
             let text = self.add_loaded(name, body)?;
-            self.staged.0.extend(self.staged.1.is_none().then_some(text));
+            self.staged.loaded.extend(self.staged.flushed.is_none().then_some(text));
         }
         Ok(name)
     }
 
     /// Empties the cache tentatively; [`ScriptCache::unstage`] restores it.
     pub fn stage_flush(&mut self) {
-        self.staged.1.get_or_insert(std::mem::take(&mut self.contents));
+        self.staged.flushed.get_or_insert(std::mem::take(&mut self.contents));
     }
 
     /// Rolls back an attempt's staged loads and flush.
     pub fn unstage(&mut self) {
-        let (loaded, flushed) = std::mem::take(&mut self.staged);
+        let Staged { loaded, flushed } = std::mem::take(&mut self.staged);
         if let Some(contents) = flushed {
             self.contents = contents;
         }
