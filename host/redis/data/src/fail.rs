@@ -6,6 +6,9 @@ use nokv_core::Error;
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::NAME_BYTES_MAX;
 
+/// The start of the line of a storage failure.
+const STORAGE: &str = "ERR storage: ";
+
 /// A command error.
 #[derive(Debug, Clone)]
 pub enum Fail {
@@ -58,6 +61,23 @@ impl Fail {
         matches!(self, Self::Said(_) | Self::Store(Error::KeyTooLarge(_) | Error::ValueTooLarge(_)))
     }
 
+    /// Returns whether the reply has the protocol's code for a request that may succeed when it is repeated.
+    #[doc(hidden)]
+    pub fn is_try_again(&self) -> bool {
+        matches!(self, Self::Said(line) if line.starts_with("TRYAGAIN"))
+    }
+
+    /// The description of the damage, if the error is about corrupt stored data.
+    #[doc(hidden)]
+    pub fn corruption(&self) -> Option<String> {
+        match self {
+            Self::Said(_) | Self::Store(Error::Corrupt { .. }) => {
+                self.line().strip_prefix(STORAGE).map(str::to_owned)
+            }
+            Self::Store(_) => None,
+        }
+    }
+
     /// The line that the client reads, without the leading `-`.
     pub fn line(&self) -> Cow<'_, str> {
         let text = match self {
@@ -83,7 +103,7 @@ impl Fail {
                     format!("MISCONF the outcome of this write is unknown: {cause}")
                 }
                 Error::Closed => "ERR the server is shutting down".to_owned(),
-                other => format!("ERR storage: {other}"),
+                other => format!("{STORAGE}{other}"),
             },
         };
         Cow::Owned(text.replace(['\r', '\n'], " "))
@@ -99,6 +119,6 @@ impl From<Error> for Fail {
 /// Reports a corrupt stored value.
 impl From<Malformed> for Fail {
     fn from(malformed: Malformed) -> Self {
-        Self::text(format!("ERR storage: a stored value of the Redis front is damaged: {malformed}"))
+        Self::text(format!("{STORAGE}a stored value of the Redis front is damaged: {malformed}"))
     }
 }

@@ -5,7 +5,7 @@ use super::scripts::{kill, run};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::glob::Matcher;
 use crate::rdb;
-use crate::scripts::libraries::{Library, row_of};
+use crate::scripts::libraries::{Library, is_name_taken, row_of};
 use crate::scripts::run::busy_line;
 use crate::store::backend::{Table, Unchanged};
 
@@ -231,9 +231,8 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     let names = names.map_err(|fail| {
         libraries.replace_all(&before);
         libraries.is_changed = was_changed;
-        let line = fail.line();
         // Redis omits the quotes in this message.
-        if line.ends_with("already exists") { Fail::text(line.replace('\'', "")) } else { fail }
+        if is_name_taken(&fail) { Fail::text(fail.line().replace('\'', "")) } else { fail }
     })?;
     for name in removed {
         store(call, &name, None);

@@ -8,7 +8,6 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nokv_core::Error;
 use nokv_core::formats::redis::stream::State;
 use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES, chunked};
 
@@ -182,13 +181,8 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
 
 /// Adds the key to the error for its damaged value.
 fn of_key(db: usize, key: &[u8], fail: Fail) -> Fail {
-    let line = fail.line();
-    match (&fail, line.strip_prefix("ERR storage: ")) {
-        (Fail::Said(_) | Fail::Store(Error::Corrupt { .. }), Some(what)) => {
-            Fail::text(format!("ERR storage: key {} of database {db}: {what}", key.escape_ascii()))
-        }
-        _ => fail.clone(),
-    }
+    let Some(what) = fail.corruption() else { return fail };
+    Fail::text(format!("ERR storage: key {} of database {db}: {what}", key.escape_ascii()))
 }
 
 /// The `TYPE_*` constant that a key is written as.

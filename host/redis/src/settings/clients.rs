@@ -1,6 +1,6 @@
 //! The settings of listeners, connections and their limits.
 
-use super::values::{memory, number, optional, print_output, set_output, shown};
+use super::values::{memory, number, optional, parse_memory, print_output, set_output, shown, within};
 use super::{Setting, also, at_start, live, shared};
 use crate::resp::request::Limits;
 
@@ -78,14 +78,8 @@ pub(super) const SETTINGS: &[Setting] = &[
                 }
                 c.clients_percent = Some(percent as u8);
             } else {
-                let wrong = |what: String| {
-                    if what.contains("memory value") {
-                        "argument must be a memory or percent value".into()
-                    } else {
-                        what
-                    }
-                };
-                c.clients_bytes_max = memory(v, 0, usize::MAX as u64 / 2).map_err(wrong)? as usize;
+                let bytes = parse_memory(v).ok_or("argument must be a memory or percent value")?;
+                c.clients_bytes_max = within(bytes, 0, usize::MAX as u64 / 2)? as usize;
                 c.clients_percent = None;
             }
             c.noted.insert(crate::config::CLIENTS_LIMIT, crate::config::CHOSEN.to_owned());

@@ -92,6 +92,12 @@ pub(super) fn number(text: &str, min: i64, max: i64) -> Result<i64, String> {
 /// # Errors
 /// The size is malformed or out of range.
 pub fn memory(text: &str, min: u64, max: u64) -> Result<u64, String> {
+    let bytes = parse_memory(text).ok_or("argument must be a memory value")?;
+    within(bytes, min, max)
+}
+
+/// The size that `text` spells, as for [`memory`]; `None` if it is malformed.
+pub(super) fn parse_memory(text: &str) -> Option<u64> {
     let lower = text.to_ascii_lowercase();
     let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit: u64 = match &lower[digits.len()..] {
@@ -104,14 +110,16 @@ pub fn memory(text: &str, min: u64, max: u64) -> Result<u64, String> {
         "gb" | "gi" | "gib" => 1 << 30,
         "t" => 1_000_000_000_000,
         "tb" | "ti" | "tib" => 1 << 40,
-        _ => return Err("argument must be a memory value".to_owned()),
+        _ => return None,
     };
-    let bytes = if digits.contains('.') && unit.is_power_of_two() {
+    if digits.contains('.') && unit.is_power_of_two() {
         nokv_db::internal::parse_size(text).ok()
     } else {
         digits.parse::<u64>().ok().and_then(|n| n.checked_mul(unit))
-    };
-    let bytes = bytes.ok_or_else(|| "argument must be a memory value".to_owned())?;
+    }
+}
+
+pub(super) fn within(bytes: u64, min: u64, max: u64) -> Result<u64, String> {
     if (min..=max).contains(&bytes) {
         return Ok(bytes);
     }

@@ -20,6 +20,14 @@ use crate::store::backend::{Backend, Table};
 const LOAD_TIME: Duration = Duration::from_millis(500);
 /// Interpreter steps between timeout checks.
 const STEPS: u32 = 20_000;
+/// The end of the errors for a library or function whose name is in use.
+const NAME_TAKEN: &str = "already exists";
+
+/// Returns whether [`Libraries::load`] has failed because a name is in use.
+#[doc(hidden)]
+pub fn is_name_taken(fail: &Fail) -> bool {
+    fail.line().ends_with(NAME_TAKEN)
+}
 
 /// A function of a library.
 #[derive(Debug)]
@@ -211,14 +219,14 @@ impl Libraries {
     pub fn load(&mut self, code: &[u8], replaces: bool) -> Answer<String> {
         let (name, source) = flags::of_library(code)?;
         if !replaces && self.by_name.contains_key(&name) {
-            return Err(Fail::text(format!("ERR Library '{name}' already exists")));
+            return Err(Fail::text(format!("ERR Library '{name}' {NAME_TAKEN}")));
         }
         let functions = self.register(source)?;
         let others = self.by_name.iter().filter(|(other, _)| **other != name);
         let mut others = others.flat_map(|(_, library)| &library.functions);
         let taken = others.find_map(|(taken, _)| functions.get(taken)).map(|function| &function.name);
         let refusal = match taken {
-            Some(taken) => Some(Fail::text(format!("ERR Function {taken} already exists"))),
+            Some(taken) => Some(Fail::text(format!("ERR Function {taken} {NAME_TAKEN}"))),
             None if functions.is_empty() => Some(Fail::of("ERR No functions registered")),
             None => None,
         };

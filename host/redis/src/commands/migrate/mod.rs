@@ -181,8 +181,8 @@ fn restore<S: Read + Write>(
         match reply(line) {
             Ok(()) => sent.push(key.clone()),
             // The remaining keys may still succeed.
-            Err(fail @ Fail::Said(_)) if !fail.line().starts_with("IOERR") => result = Err(fail),
-            Err(fail) => return Err(fail),
+            Err(ReplyError::Refused(fail)) => result = Err(fail),
+            Err(ReplyError::Broken(fail)) => return Err(fail),
         }
     }
     Ok(result)
@@ -211,10 +211,10 @@ fn greeted<S: Read + Write>(parcel: &Parcel, mut line: BufReader<S>) -> Answer<B
     };
     line.get_mut().write_all(&parcel.greeting).map_err(not_written)?;
     for _ in 0..parcel.greetings {
-        if let Err(fail) = reply(&mut line) {
-            let is_lost = fail.line().starts_with("IOERR");
-            return Err(if is_lost { Fail::text(format!("{} ({advice})", fail.line())) } else { fail });
-        }
+        reply(&mut line).map_err(|error| match error {
+            ReplyError::Refused(fail) => fail,
+            ReplyError::Broken(fail) => Fail::text(format!("{} ({advice})", fail.line())),
+        })?;
     }
     Ok(line)
 }
@@ -223,24 +223,33 @@ fn not_written(_: std::io::Error) -> Fail {
     Fail::of("IOERR error or timeout writing to target instance")
 }
 
+/// Why the target has not confirmed a command.
+enum ReplyError {
+    /// It has replied with an error. The connection is still usable.
+    Refused(Fail),
+    /// No valid reply has arrived.
+    Broken(Fail),
+}
+
 /// Reads a reply of one line.
-fn reply(from: &mut impl BufRead) -> Answer<()> {
+fn reply(from: &mut impl BufRead) -> Result<(), ReplyError> {
     let mut line = Vec::new();
     let read = Read::take(from, LINE_BYTES_MAX).read_until(b'\n', &mut line);
     if read.is_err() || !line.ends_with(b"\n") {
-        return Err(Fail::of("IOERR error or timeout reading from target instance"));
+        return Err(ReplyError::Broken(Fail::of("IOERR error or timeout reading from target instance")));
     }
     match line.trim_ascii() {
         [b'-', error @ ..] => {
             let error = String::from_utf8_lossy(error);
             let is_format = error.contains("payload version") || error.contains("Bad data format");
             let hint = if is_format { TARGET_HINT } else { "" };
-            Err(Fail::text(format!("ERR Target instance replied with error: {error}{hint}")))
+            let line = format!("ERR Target instance replied with error: {error}{hint}");
+            Err(ReplyError::Refused(Fail::text(line)))
         }
         [b'+', ..] => Ok(()),
         // The reply is neither a status nor an error, so the target is not a Redis server and has not stored the
         // key.
-        _ => Err(Fail::of("IOERR the target instance did not reply as a Redis server")),
+        _ => Err(ReplyError::Broken(Fail::of("IOERR the target instance did not reply as a Redis server"))),
     }
 }
 
@@ -289,10 +298,12 @@ mod tests {
     #[test]
     fn only_a_status_reply_confirms_a_key() {
         assert!(reply(&mut &b"+OK\r\n"[..]).is_ok());
-        let fail = reply(&mut &b"HTTP/1.1 400 Bad Request\r\n"[..]).expect_err("no Redis server");
+        let Err(ReplyError::Broken(fail)) = reply(&mut &b"HTTP/1.1 400 Bad Request\r\n"[..]) else {
+            panic!("the target is no Redis server")
+        };
         assert!(fail.line().starts_with("IOERR"), "{}", fail.line());
         let refused = reply(&mut &b"-ERR DUMP payload version or checksum are wrong\r\n"[..]);
-        assert!(refused.expect_err("a refusal").line().contains("nokv-rdb-target"));
+        assert!(matches!(refused, Err(ReplyError::Refused(fail)) if fail.line().contains("nokv-rdb-target")));
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(super) fn is_transient(fail: &Fail) -> bool {
         Fail::Store(error) => {
             matches!(error, Error::Unavailable(_) | Error::OutcomeUnknown(_) | Error::Conflict)
         }
-        Fail::Said(text) => text.starts_with("TRYAGAIN"),
+        Fail::Said(_) => fail.is_try_again(),
     }
 }
 
