@@ -13,6 +13,24 @@ use super::super::unsupported;
 use super::{FileReader, Limit, Outcome};
 
 impl<R: Read> FileReader<R> {
+    /// Skips the opcode-tagged parts of a module value.
+    pub(super) fn skip_module(&mut self) -> Outcome<()> {
+        loop {
+            let at = self.offset;
+            match self.length()? {
+                0 => return Ok(()),
+                1 | 2 => drop(self.length()?),
+                3 => drop(self.array::<4>()?),
+                4 => drop(self.array::<8>()?),
+                5 => {
+                    self.raw.clear();
+                    self.copy_string()?;
+                }
+                _ => return Err(self.damaged(at, "a module's value is damaged")),
+            }
+        }
+    }
+
     pub(super) fn skip_array(&mut self) -> Outcome<()> {
         const DAMAGED: &str = "an array is damaged";
         let at = self.offset;
