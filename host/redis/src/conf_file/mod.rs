@@ -79,7 +79,7 @@ impl ConfError {
 /// [`ConfError`].
 pub fn load(path: &Path, config: &mut Config) -> Result<(), ConfError> {
     load_first(path, config)?;
-    settle(config);
+    resolve_paths(config);
     Ok(())
 }
 
@@ -107,7 +107,7 @@ pub fn read(text: impl AsRef<[u8]>, config: &mut Config) -> Result<(), ConfError
     let mut reader = Reader::new(config)?;
     reader.text(text.as_ref());
     reader.finish()?;
-    settle(config);
+    resolve_paths(config);
     Ok(())
 }
 
@@ -212,7 +212,7 @@ fn unknown(name: &str) -> String {
 
 /// Resolves relative paths against `dir`, as if it were the working directory. They become absolute, so
 /// `CONFIG REWRITE` can write them unchanged.
-fn settle(config: &mut Config) {
+fn resolve_paths(config: &mut Config) {
     if config.dir.as_os_str().is_empty() {
         return;
     }

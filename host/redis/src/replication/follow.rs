@@ -223,7 +223,7 @@ struct Synced {
 
 impl Synced {
     /// Returns the applied and the durable offset. `is_asked`: the master sent `GETACK`.
-    fn look(&mut self, server: &mut Server, is_asked: bool) -> (u64, u64) {
+    fn poll_offsets(&mut self, server: &mut Server, is_asked: bool) -> (u64, u64) {
         let offset = server.state.replication.offset;
         let seq = server.keys.txn().backend().seq();
         let Some(sync) = &server.state.sync else { return (offset, self.offset) };
@@ -306,7 +306,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
         let is_asked = std::mem::take(&mut master.wants_ack);
         if is_asked || acked.is_none_or(|last| last.elapsed() >= ACK_EVERY) {
             acked = Some(Instant::now());
-            let (offset, durable) = synced.look(&mut shared.server.borrow_mut(), is_asked);
+            let (offset, durable) = synced.poll_offsets(&mut shared.server.borrow_mut(), is_asked);
             let offset = offset.to_string();
             let durable = durable.to_string();
             wire.send(&[b"REPLCONF", b"ACK", offset.as_bytes(), b"FACK", durable.as_bytes()]).await?;

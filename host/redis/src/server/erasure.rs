@@ -66,7 +66,7 @@ pub(crate) fn bgrewriteaof(call: &mut Call<'_>) -> Reply {
 
 impl Server {
     /// Completes a finished run, and starts a wanted one.
-    pub(crate) fn look_at_eraser(&mut self) {
+    pub(crate) fn poll_erasure(&mut self) {
         let eraser = &mut self.state.eraser;
         if let Some(ErasureRun { thread, .. }) = eraser.running.take_if(|run| run.thread.is_finished()) {
             eraser.note_end(thread.join().unwrap_or(Err(Fail::of("ERR the thread ended early"))));

@@ -45,7 +45,7 @@ pub(super) const WORKER_STACK_BYTES: usize = 8 << 20;
 /// How long startup waits to discover the other gateways.
 const BEFORE_SERVING: Duration = Duration::from_secs(2);
 /// How long clients may take to read their last replies when the server ends.
-const GOODBYE: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether the server needs a plaintext TCP listener.
 const fn has_plain(config: &Config, has_tls: bool) -> bool {
@@ -264,7 +264,7 @@ impl Bound {
         let runtime = runtime.enable_io().enable_time().build()?;
         let result = LocalSet::new().block_on(&runtime, self.serve(backend, connector, stop));
         // A worker may be waiting for a region that is down.
-        runtime.shutdown_timeout(GOODBYE);
+        runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         result
     }
 
@@ -374,7 +374,7 @@ impl Bound {
         let clients: Vec<_> = shared.server.borrow().state.clients.values().cloned().collect();
         clients.iter().for_each(|client| client.borrow_mut().end(Close::AfterReplies));
         // Give clients time to read their pending replies.
-        let until = Instant::now() + GOODBYE;
+        let until = Instant::now() + SHUTDOWN_TIMEOUT;
         while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -489,7 +489,7 @@ impl Server {
         // Completing a save or a job needs its own transaction, so wait until no script is paused.
         if !self.is_busy() {
             self.look_at_saver();
-            self.look_at_eraser();
+            self.poll_erasure();
             self.look_at_jobs();
         }
     }

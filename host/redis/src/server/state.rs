@@ -40,7 +40,7 @@ use crate::resp::reply::Reply;
 use crate::scripts::Scripts;
 
 /// How long a closing client may take to read its pending replies.
-const LAST_REPLIES: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The error sent to remote clients in protected mode.
 const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode: the default user needs no password, so only this \
     machine may connect. Give it one (CONFIG SET requirepass, from this machine), or start the server with protected-mode \
@@ -375,7 +375,7 @@ impl State {
             if is_idle && !client.is_in_flight() && client.held_up_by(false).is_none() && !client.is_fed() {
                 client.end(Close::AfterReplies);
             }
-            if client.closing.is_some_and(|since| since.elapsed() > LAST_REPLIES) {
+            if client.closing.is_some_and(|since| since.elapsed() > CLOSE_TIMEOUT) {
                 client.drop_now();
             }
             self.trim_client(&mut client);

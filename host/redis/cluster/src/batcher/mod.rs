@@ -129,7 +129,7 @@ fn malformed() -> Error {
 }
 
 /// Lets the tasks of this thread run that are ready now.
-async fn let_others_run() {
+async fn yield_to_ready_tasks() {
     let mut has_yielded = false;
     poll_fn(|context| {
         if std::mem::replace(&mut has_yielded, true) {
@@ -205,7 +205,7 @@ impl<N: Net> Batcher<N> {
         let flush = is_first.then(|| Flush(self.clone()));
         Box::pin(async move {
             if let Some(_flush) = flush {
-                let_others_run().await;
+                yield_to_ready_tasks().await;
             }
             units::read_report(receiver.await.unwrap_or(Err(Error::Closed))?, db).ok_or_else(malformed)
         })

@@ -121,7 +121,7 @@ impl Task {
         let mut grace = (0, 0);
         let mut is_full = false;
         while !units.is_empty() && client.borrow().close.is_none() {
-            client.borrow_mut().wait_for(Some(units[0].entry));
+            client.borrow_mut().set_expected_reply(Some(units[0].entry));
             let wants_memory = client.borrow_mut().end_attempt();
             let drained = self.server().state.drain(&mut client.borrow_mut());
             let must_wait = drained.is_some() || wants_memory;

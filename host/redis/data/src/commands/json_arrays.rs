@@ -2,7 +2,7 @@
 
 use super::args::integer;
 use super::json::{GROWS, JSON, path, value};
-use super::json_values::{Absent, each, look};
+use super::json_values::{Absent, each, read_each};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
 use crate::types::json::{self, Value, Work};
 
@@ -139,7 +139,7 @@ fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
         [start, stop] => (integer(start)?, integer(stop)?),
         _ => return Err(Fail::arity(call.command.name)),
     };
-    look(call, call.args[1], &path, ARRAY, Absent { key: [None, None], path: None }, |value, work| {
+    read_each(call, call.args[1], &path, ARRAY, Absent { key: [None, None], path: None }, |value, work| {
         let Some(items) = value.as_array() else { return Ok(None) };
         let start = clamp_index(start, items.len()).min(items.len().saturating_sub(1));
         // A `stop` of 0 means the end of the array.
@@ -156,7 +156,7 @@ fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn arrlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, call.args[1], &path, ARRAY, Absent::USUAL, |value, _| {
+    read_each(call, call.args[1], &path, ARRAY, Absent::USUAL, |value, _| {
         Ok(value.as_array().map(|items| Reply::count(items.len())))
     })
 }

@@ -189,7 +189,7 @@ impl Absent {
 ///
 /// # Errors
 /// As [`each`].
-pub(super) fn look(
+pub(super) fn read_each(
     call: &mut Call<'_>,
     key: &[u8],
     path: &Path,
@@ -267,7 +267,7 @@ fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, call.args[1], &path, "a string", Absent::USUAL, |value, _| {
+    read_each(call, call.args[1], &path, "a string", Absent::USUAL, |value, _| {
         Ok(value.as_str().map(|text| Reply::count(text.len())))
     })
 }
@@ -309,14 +309,14 @@ fn clear(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn objkeys(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, call.args[1], &path, "an object", Absent::OBJECT, |value, _| {
+    read_each(call, call.args[1], &path, "an object", Absent::OBJECT, |value, _| {
         Ok(value.as_object().map(|members| Reply::Array(members.keys().map(Reply::bulk).collect())))
     })
 }
 
 fn objlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, call.args[1], &path, "an object", Absent::OBJECT, |value, _| {
+    read_each(call, call.args[1], &path, "an object", Absent::OBJECT, |value, _| {
         Ok(value.as_object().map(|members| Reply::count(members.len())))
     })
 }
@@ -345,13 +345,13 @@ fn as_reply(value: &Value) -> Reply {
 fn resp(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
     let absent = Absent { key: [Some(Reply::Nil), Some(Reply::Nil)], path: None };
-    look(call, call.args[1], &path, "a value", absent, |value, _| Ok(Some(as_reply(value))))
+    read_each(call, call.args[1], &path, "a value", absent, |value, _| Ok(Some(as_reply(value))))
 }
 
 fn memory(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(3))?;
     let absent = Absent { key: [Some(Reply::Int(0)), Some(Reply::Array(Vec::new()))], path: None };
-    look(call, call.args[2], &path, "a value", absent, |value, work| {
+    read_each(call, call.args[2], &path, "a value", absent, |value, work| {
         work.spend_on(value)?;
         let mut text = Vec::new();
         json::print(value, &Style::default(), &mut text);

@@ -240,7 +240,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
         let consumers = group.row.consumers;
         let entries = match after {
             Some(after) => Some(history(call, of, group, consumer, *after, request.count)?),
-            None => news(call, of, group, consumer, &request, &mut claimable_in)?,
+            None => deliver_new_entries(call, of, group, consumer, &request, &mut claimable_in)?,
         };
         if group.row.consumers > consumers {
             call.replicate_as(|| vec![words(&[b"XGROUP", b"CREATECONSUMER", of.key, &group.name, consumer])]);
@@ -363,7 +363,7 @@ fn idle_entries(
 }
 
 /// Delivers idle entries if `CLAIM` is set, then new entries. Returns `None` if there are none.
-fn news(
+fn deliver_new_entries(
     call: &mut Call<'_>,
     of: &Collection<'_>,
     group: &mut Group,

@@ -82,7 +82,7 @@ impl Source<'_> {
         Ok(score * self.weight)
     }
 
-    fn look(&self, keys: &mut Keyspace, member: &[u8]) -> Answer<Option<f64>> {
+    fn score_of(&self, keys: &mut Keyspace, member: &[u8]) -> Answer<Option<f64>> {
         let Some(set) = &self.set else { return Ok(None) };
         let stored = keys.get_element(set, member)?;
         stored.map(|stored| self.score(&stored)).transpose()
@@ -178,7 +178,7 @@ pub fn combine(
                     walk.seek(&member)?;
                     walk.take(other, &member)?
                 }
-                None => other.look(keys, &member)?,
+                None => other.score_of(keys, &member)?,
             };
             is_in = found.is_some() == (how == Combine::Inter);
             if !is_in {

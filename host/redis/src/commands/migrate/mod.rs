@@ -72,7 +72,7 @@ impl Options {
 }
 
 /// A transfer: the target, and each key with its encoded `RESTORE` command.
-struct Parcel {
+struct Transfer {
     target: Target,
     tls: Option<TlsClient>,
     timeout: Duration,
@@ -99,7 +99,7 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     }
     push_command(&mut greeting, &[&b"SELECT"[..], db.to_string().as_bytes()]);
     let greetings = 1 + usize::from(!options.login.is_empty());
-    let mut parcel = Parcel {
+    let mut transfer = Transfer {
         target: Target { host: String::from_utf8_lossy(args[1]).into_owned(), port, login: options.login },
         tls: call.state.config.has_outgoing_tls().then(|| TlsClient::new(&call.state.config)),
         timeout: Duration::from_millis(timeout),
@@ -117,9 +117,9 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
         restore.extend(options.replaces.then(|| b"REPLACE".to_vec()));
         let mut command = Vec::new();
         push_command(&mut command, &restore);
-        parcel.keys.push((key.to_vec(), command));
+        transfer.keys.push((key.to_vec(), command));
     }
-    if parcel.keys.is_empty() {
+    if transfer.keys.is_empty() {
         return Ok(Reply::Status("NOKEY".into()));
     }
     let source_db = call.db;
@@ -127,7 +127,7 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     let since = call.keys.txn().since();
     let connections = call.state.migrations.clone();
     call.work(move || {
-        let (sent, result) = send(&parcel, &connections);
+        let (sent, result) = send(&transfer, &connections);
         Box::new(move |server| {
             let kept = if options.copies { Vec::new() } else { server.drop_migrated(source_db, space, sent, since)? };
             result?;
@@ -145,38 +145,38 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// Sends all keys. Returns those that the target accepted, and any error.
-fn send(parcel: &Parcel, connections: &Connections) -> (Vec<Vec<u8>>, Answer<()>) {
+fn send(transfer: &Transfer, connections: &Connections) -> (Vec<Vec<u8>>, Answer<()>) {
     let mut sent = Vec::new();
-    let result = send_all(parcel, connections, &mut sent);
+    let result = send_all(transfer, connections, &mut sent);
     (sent, result)
 }
 
-fn send_all(parcel: &Parcel, connections: &Connections, sent: &mut Vec<Vec<u8>>) -> Answer<()> {
+fn send_all(transfer: &Transfer, connections: &Connections, sent: &mut Vec<Vec<u8>>) -> Answer<()> {
     // The pool holds only plain connections.
-    if let Some(tls) = &parcel.tls {
-        let stream = tls.connect_blocking(&parcel.target.host, connect(parcel)?);
+    if let Some(tls) = &transfer.tls {
+        let stream = tls.connect_blocking(&transfer.target.host, connect(transfer)?);
         let stream = stream.map_err(|error| Fail::text(format!("IOERR {error}")))?;
-        return restore(parcel, &mut greeted(parcel, BufReader::new(stream))?, sent)?;
+        return restore(transfer, &mut handshake(transfer, BufReader::new(stream))?, sent)?;
     }
-    let reuse = |line: Line| set_timeouts(parcel, line.get_ref()).and_then(|()| greeted(parcel, line));
-    let mut line = match connections.take(&parcel.target).map(reuse) {
+    let reuse = |line: Line| set_timeouts(transfer, line.get_ref()).and_then(|()| handshake(transfer, line));
+    let mut line = match connections.take(&transfer.target).map(reuse) {
         // The peer may have closed a pooled connection.
-        None | Some(Err(_)) => greeted(parcel, BufReader::new(connect(parcel)?))?,
+        None | Some(Err(_)) => handshake(transfer, BufReader::new(connect(transfer)?))?,
         Some(Ok(line)) => line,
     };
-    let result = restore(parcel, &mut line, sent)?;
-    connections.keep(parcel.target.clone(), Instant::now(), line);
+    let result = restore(transfer, &mut line, sent)?;
+    connections.keep(transfer.target.clone(), Instant::now(), line);
     result
 }
 
 /// Sends the keys. The outer error is a broken connection, and the inner one a refused key.
 fn restore<S: Read + Write>(
-    parcel: &Parcel,
+    transfer: &Transfer,
     line: &mut BufReader<S>,
     sent: &mut Vec<Vec<u8>>,
 ) -> Answer<Answer<()>> {
     let mut result = Ok(());
-    for (key, command) in &parcel.keys {
+    for (key, command) in &transfer.keys {
         line.get_mut().write_all(command).map_err(not_written)?;
         match reply(line) {
             Ok(()) => sent.push(key.clone()),
@@ -188,29 +188,30 @@ fn restore<S: Read + Write>(
     Ok(result)
 }
 
-fn connect(parcel: &Parcel) -> Answer<TcpStream> {
+fn connect(transfer: &Transfer) -> Answer<TcpStream> {
     const LOST: Fail = Fail::of("IOERR error or timeout connecting to the client");
-    let Target { host, port, .. } = &parcel.target;
+    let Target { host, port, .. } = &transfer.target;
     let mut addresses = (host.as_str(), *port).to_socket_addrs().map_err(|_| LOST)?;
-    let socket = addresses.find_map(|at| TcpStream::connect_timeout(&at, parcel.timeout).ok()).ok_or(LOST)?;
-    set_timeouts(parcel, &socket)?;
+    let socket =
+        addresses.find_map(|at| TcpStream::connect_timeout(&at, transfer.timeout).ok()).ok_or(LOST)?;
+    set_timeouts(transfer, &socket)?;
     Ok(socket)
 }
 
-fn set_timeouts(parcel: &Parcel, socket: &TcpStream) -> Answer<()> {
-    socket.set_read_timeout(Some(parcel.timeout)).map_err(not_written)?;
-    socket.set_write_timeout(Some(parcel.timeout)).map_err(not_written)
+fn set_timeouts(transfer: &Transfer, socket: &TcpStream) -> Answer<()> {
+    socket.set_read_timeout(Some(transfer.timeout)).map_err(not_written)?;
+    socket.set_write_timeout(Some(transfer.timeout)).map_err(not_written)
 }
 
 /// Authenticates and selects the database.
-fn greeted<S: Read + Write>(parcel: &Parcel, mut line: BufReader<S>) -> Answer<BufReader<S>> {
-    let advice = if parcel.tls.is_some() {
+fn handshake<S: Read + Write>(transfer: &Transfer, mut line: BufReader<S>) -> Answer<BufReader<S>> {
+    let advice = if transfer.tls.is_some() {
         "it may want another certificate: see tls-client-cert-file"
     } else {
         "if that port speaks TLS, set tls-replication yes"
     };
-    line.get_mut().write_all(&parcel.greeting).map_err(not_written)?;
-    for _ in 0..parcel.greetings {
+    line.get_mut().write_all(&transfer.greeting).map_err(not_written)?;
+    for _ in 0..transfer.greetings {
         reply(&mut line).map_err(|error| match error {
             ReplyError::Refused(fail) => fail,
             ReplyError::Broken(fail) => Fail::text(format!("{} ({advice})", fail.line())),

@@ -25,7 +25,7 @@ impl<R: Read> FileReader<R> {
                 self.copy_limited(Limit::NAME)?;
                 self.copy_string()?;
             }
-            self.give(at, take, |reader, mut take| piece(reader, of, base, &mut take))?;
+            self.decode_element(at, take, |reader, mut take| piece(reader, of, base, &mut take))?;
         }
         self.begin_piece();
         Ok(())

@@ -7,7 +7,9 @@ use std::io::Read;
 
 use nokv_redis_data::rdb::reader::Reader;
 
-use super::{CUT, ELEMENT_BYTES_MAX, FileReader, Length, Limit, Outcome, PIECE_BYTES, SPARE_BYTES, Trouble};
+use super::{
+    ELEMENT_BYTES_MAX, FileReader, Length, Limit, Outcome, PIECE_BYTES, SPARE_BYTES, TRUNCATED, Trouble,
+};
 use crate::rdb::crc64_on;
 
 impl<R: Read> FileReader<R> {
@@ -21,7 +23,7 @@ impl<R: Read> FileReader<R> {
         let mut done = 0;
         while done < to.len() {
             match self.input.read(&mut to[done..]) {
-                Ok(0) => return Err(self.damaged(self.offset + done as u64, CUT)),
+                Ok(0) => return Err(self.damaged(self.offset + done as u64, TRUNCATED)),
                 Ok(bytes) => done += bytes,
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(error) => {

@@ -189,7 +189,9 @@ impl<R: Read> FileReader<R> {
             Self { input, offset: 0, crc: 0, version: 0, dialect: Dialect::Redis, db: 0, raw: Vec::new() };
         let wrong = |what: Cow<'static, str>| Trouble::File { offset: 0, what };
         let first: [u8; 9] = reader.array().map_err(|trouble| match trouble {
-            Trouble::File { what, .. } if what == CUT => wrong("this is no RDB file: it is too short".into()),
+            Trouble::File { what, .. } if what == TRUNCATED => {
+                wrong("this is no RDB file: it is too short".into())
+            }
             trouble => trouble,
         })?;
         let number = |magic: &str| {
@@ -226,7 +228,7 @@ impl<R: Read> FileReader<R> {
 /// A callback that consumes elements.
 type Taker<'t> = &'t mut dyn FnMut(Element<'_>) -> Answer<()>;
 
-const CUT: &str = "the file ends early: it is cut";
+const TRUNCATED: &str = "the file ends early: it is cut";
 
 /// A length, or a special string encoding (integer or LZF).
 enum Length {

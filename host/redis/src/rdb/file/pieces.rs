@@ -15,20 +15,20 @@ impl<R: Read> FileReader<R> {
             let at = self.begin_piece();
             self.copy_limited(Limit::NAME)?;
             self.copy_string()?;
-            self.give(at, take, |reader, mut take| pieces.node(reader, &mut take))?;
+            self.decode_element(at, take, |reader, mut take| pieces.node(reader, &mut take))?;
         }
         let at = self.begin_piece();
         self.copy_lengths(if of == TYPE_STREAM { 4 } else { 9 })?;
-        let groups = self.give(at, take, |reader, mut take| pieces.state(reader, &mut take))?;
+        let groups = self.decode_element(at, take, |reader, mut take| pieces.state(reader, &mut take))?;
         for _ in 0..groups {
             let at = self.begin_piece();
             self.copy_group(of)?;
-            self.give(at, take, |reader, mut take| pieces.group(reader, &mut take))?;
+            self.decode_element(at, take, |reader, mut take| pieces.group(reader, &mut take))?;
         }
         if of >= TYPE_STREAM_4 {
             let at = self.begin_piece();
             self.copy_producers()?;
-            self.give(at, take, |reader, mut take| pieces.producers(reader, &mut take))?;
+            self.decode_element(at, take, |reader, mut take| pieces.producers(reader, &mut take))?;
         }
         self.begin_piece();
         Ok(())

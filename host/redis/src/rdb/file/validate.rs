@@ -32,7 +32,8 @@ fn check_records(input: &mut dyn Read, accept: &mut dyn FnMut(&Record) -> Answer
         accept(&record)?;
         if let Record::Key(key) = record {
             if key.kind.is_some() {
-                rules::value(&mut reader, &key, &mut |_| Ok(())).map_err(|trouble| about(&key, trouble))?;
+                rules::value(&mut reader, &key, &mut |_| Ok(()))
+                    .map_err(|trouble| with_key_name(&key, trouble))?;
             } else {
                 reader.value(&key, &mut |_| Ok(()))?;
             }
@@ -63,7 +64,7 @@ pub(crate) fn refusal(what: &str) -> Fail {
 }
 
 /// Adds the key's name and database to a consumer's error.
-fn about(key: &Key, trouble: Trouble) -> Trouble {
+fn with_key_name(key: &Key, trouble: Trouble) -> Trouble {
     let Trouble::Taker(fail) = trouble else { return trouble };
     let line = fail.line();
     let name = shown(&key.name);

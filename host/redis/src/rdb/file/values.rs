@@ -75,7 +75,7 @@ impl<R: Read> FileReader<R> {
                 }
                 _ => self.copy_string()?,
             }
-            self.give(at, take, |reader, mut take| one(reader, key.of, &mut take))?;
+            self.decode_element(at, take, |reader, mut take| one(reader, key.of, &mut take))?;
         }
         // Release the memory of a huge element.
         self.raw.clear();
@@ -84,7 +84,7 @@ impl<R: Read> FileReader<R> {
     }
 
     /// Decodes the current element, which began at `at`, with `read` and passes the results to `take`.
-    pub(super) fn give<T>(
+    pub(super) fn decode_element<T>(
         &self,
         at: u64,
         take: Taker<'_>,

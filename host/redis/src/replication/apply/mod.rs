@@ -104,7 +104,7 @@ impl Master {
             let request = if is_enough { Ok(None) } else { parser.parse(rest, &Limits::USUAL) };
             let Ok(Some(request)) = request else {
                 if !pipeline.is_empty() {
-                    result = self.settle(
+                    result = self.commit_pipeline(
                         server,
                         &mut pipeline,
                         bytes,
@@ -144,7 +144,7 @@ impl Master {
                 }
                 Err(Apart::Alone) if !pipeline.is_empty() => {
                     // Commit the pipeline first; this command is then parsed again.
-                    result = self.settle(
+                    result = self.commit_pipeline(
                         server,
                         &mut pipeline,
                         bytes,
@@ -173,7 +173,7 @@ impl Master {
     }
 
     /// Commits the pipeline, or rewinds so that its commands rerun individually.
-    fn settle(
+    fn commit_pipeline(
         &self,
         server: &mut Server,
         pipeline: &mut Pipeline,

@@ -138,7 +138,7 @@ impl Connection<'_> {
 
     /// Reserves capacity for a large request. Returns the reservation to wait for, if the
     /// pool has no room.
-    pub(super) fn make_room(&mut self) -> Option<Arc<Meter>> {
+    pub(super) fn reserve_input(&mut self) -> Option<Arc<Meter>> {
         let mut client = self.client.borrow_mut();
         let unreserved = self.shared.pool.unreserved_bytes();
         let arrived = self.unread();

@@ -50,7 +50,7 @@ const KEPT_OUT_BYTES: usize = 16 << 10;
 /// Pending output above which execution pauses: small requests may have large replies.
 const OUT_PAUSE: usize = 32 << 20;
 /// Timeout of the stream shutdown.
-const GOODBYE: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether the connection goes on.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -132,7 +132,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 ) {
     serve_requests(&shared, &client, &mut stream).await;
     // Flush pending replies on a graceful close.
-    let _ = tokio::time::timeout(GOODBYE, stream.shutdown()).await;
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await;
     shared.server.borrow_mut().forget(&client);
 }
 
@@ -325,7 +325,7 @@ impl<'s> Connection<'s> {
         let shared = self.shared;
         let client = self.client;
         let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
-        let upload = if self.is_at_end { None } else { self.make_room() };
+        let upload = if self.is_at_end { None } else { self.reserve_input() };
         let may_read = upload.is_none() && !self.is_at_end;
         client.borrow_mut().request.transfer = if may_read { Transfer::Reading } else { Transfer::Idle };
         let is_replica = client.borrow().feed.is_some();
@@ -395,7 +395,7 @@ impl<'s> Connection<'s> {
                 std::mem::take(&mut client.out)
             };
             let needs = std::mem::take(&mut self.client.borrow_mut().needs_durable);
-            if needs > durable.borrow().seq && !self.become_durable(needs, durable).await {
+            if needs > durable.borrow().seq && !self.await_durable(needs, durable).await {
                 // The buffer mixes any number of replies and messages, so one error stands for all, and ends the connection.
                 if self.client.borrow().feed.is_none() {
                     self.client.borrow_mut().end(Close::AfterReplies);
@@ -503,7 +503,7 @@ impl<'s> Connection<'s> {
     }
 
     /// Waits until `seq` is durable. Returns false if the sync failed; the replies must not be sent then.
-    async fn become_durable(&self, seq: u64, durable: &mut watch::Receiver<Durable>) -> bool {
+    async fn await_durable(&self, seq: u64, durable: &mut watch::Receiver<Durable>) -> bool {
         self.shared.sync.now();
         self.client.borrow_mut().request.transfer = Transfer::Syncing;
         let synced = durable.wait_for(|durable| durable.seq >= seq || durable.failure.is_some()).await;

@@ -94,7 +94,7 @@ impl Connection<'_> {
         if done > 0 && (self.batch.is_empty() || !server.state.is_gateway()) {
             let mut client = self.client.borrow_mut();
             client.note_reply();
-            client.wait_for(None);
+            client.set_expected_reply(None);
             if stop == Stop::Idle && self.batch.is_empty() {
                 client.request.apply(WaitEvent::QueueEmpty);
             }
@@ -107,7 +107,7 @@ impl Connection<'_> {
             (Some(scheduler), Stop::Load) => {
                 self.loads += 1;
                 scheduler.load(self.client, fetch);
-                self.client.borrow_mut().wait_for(self.queue.list[self.next].entry);
+                self.client.borrow_mut().set_expected_reply(self.queue.list[self.next].entry);
                 // After the load, they can share a commit again.
                 self.queue.list.iter_mut().for_each(|request| request.is_unbatched = false);
             }

@@ -259,7 +259,7 @@ impl Flight {
         own.enter(Phase::InFlight);
         own.request.memory.unit_bytes = units.iter().map(|unit| unit.bytes).sum();
         own.request.memory.has_written |= units.iter().any(Pending::writes);
-        own.wait_for(units.first().map(|unit| unit.entry));
+        own.set_expected_reply(units.first().map(|unit| unit.entry));
         let keys = match (&own.blocked, units.last().filter(|unit| unit.may_block())) {
             (Some(blocked), _) => &blocked.keys.iter().map(|key| (blocked.db, key.clone())).collect(),
             (None, Some(unit)) => &unit.keys,

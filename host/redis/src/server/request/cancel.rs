@@ -79,7 +79,7 @@ impl Client {
     /// Names the command of the oldest unanswered request.
     #[doc(hidden)]
     #[inline]
-    pub fn wait_for(&mut self, entry: Option<&Entry>) {
+    pub fn set_expected_reply(&mut self, entry: Option<&Entry>) {
         self.request.apply(WaitEvent::Expecting(entry.map_or(Expects::Reply, Expects::of)));
     }
 

@@ -101,7 +101,7 @@ impl Accounts {
     }
 
     /// Ends the overdrafts that are no longer needed, and serves the waiters.
-    fn settle(&mut self) {
+    fn grant_waiters(&mut self) {
         for need in [Need::Request, Need::Reply] {
             let Some(id) = self.overdrawn[need as usize].map(|client| (client, need)) else { continue };
             // An attempt that runs in overdraft must be able to finish.
@@ -138,7 +138,7 @@ impl Pool {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Accounts) -> T) -> T {
         let ledger = &mut *self.ledger.lock();
         let result = change(ledger);
-        ledger.settle();
+        ledger.grant_waiters();
         self.free.store(ledger.capacity.saturating_sub(ledger.used), Ordering::Relaxed);
         self.is_short.store(ledger.used > ledger.capacity / 2, Ordering::Relaxed);
         self.reserved.store(ledger.reserved, Ordering::Relaxed);

@@ -95,7 +95,7 @@ impl Follower {
 
     /// Reads the rows for `INFO`, and takes the lease if it is free.
     async fn poll(&self, watch: &mut Watch, next_try: Instant) -> Answer<Option<(Lease, Rows)>> {
-        let seen = self.blocking(None, |loader| rows::look(loader)).await?;
+        let seen = self.blocking(None, |loader| rows::read_current(loader)).await?;
         self.task.load_newer_state().await?;
         let is_free = watch.is_free(&seen);
         let is_own = seen.lease.as_ref().is_some_and(|lease| lease.is_of(&self.task.server().state.run_id));

@@ -117,7 +117,7 @@ fn pause(cluster: &Arc<dyn Router>, loader: &dyn Loader, ms: u64) {
 /// Takes the lease. If it has a holder, waits to see whether that is alive.
 fn claim(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease) -> Answer<()> {
     let mut watch = Watch::default();
-    let first = rows::look(loader.clone())?;
+    let first = rows::read_current(loader.clone())?;
     let mut seen = first.clone();
     loop {
         if seen.role.is_some() {
@@ -130,7 +130,7 @@ fn claim(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease) -> 
             return Ok(());
         }
         pause(cluster, &**loader, POLL_MS);
-        seen = rows::look(loader.clone())?;
+        seen = rows::read_current(loader.clone())?;
     }
 }
 

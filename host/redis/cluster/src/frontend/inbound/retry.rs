@@ -48,7 +48,7 @@ impl Retry {
             let loader = router.loader(None);
             let clock = router.clone();
             loader.wait(Box::pin(async move { clock.sleep(POLL_MS).await }));
-            let is_lost = rows::look(loader).is_ok_and(|rows| rows.lease.as_ref() != Some(&lease));
+            let is_lost = rows::read_current(loader).is_ok_and(|rows| rows.lease.as_ref() != Some(&lease));
             !is_lost && router.now_ms().saturating_sub(*since_ms.lock()) < limit_ms
         })
     }

@@ -202,7 +202,7 @@ pub(super) fn transact<T>(
     Err(CONTENDED)
 }
 
-pub(super) fn look(backend: Arc<dyn Backend>) -> Answer<Rows> {
+pub(super) fn read_current(backend: Arc<dyn Backend>) -> Answer<Rows> {
     Rows::read(&mut Txn::new(backend))
 }
 
@@ -313,7 +313,7 @@ mod tests {
             work(txn, &rows);
             Ok(())
         });
-        changed.and_then(|_| look(backend.clone())).expect("rows")
+        changed.and_then(|_| read_current(backend.clone())).expect("rows")
     }
 
     fn master(port: u16) -> (String, u16) {
@@ -330,14 +330,17 @@ mod tests {
         for _ in 0..2 * POLLS_MAX {
             assert!(renew(backend.clone(), &first, &Status::default()).expect("a renewal"));
             assert!(claim(backend.clone(), &seen, &second).expect("a claim").is_none());
-            seen = look(backend.clone()).expect("rows");
+            seen = read_current(backend.clone()).expect("rows");
             assert!(!watch.is_free(&seen));
         }
         assert_eq!((1..100).find(|_| watch.is_free(&seen)), Some(POLLS_MAX));
         assert!(claim(backend.clone(), &seen, &second).expect("a claim").is_some());
         assert!(!renew(backend.clone(), &first, &Status::default()).expect("a renewal"));
         assert!(!release(backend.clone(), &first, None, true).expect("a release"));
-        assert_eq!(look(backend).expect("rows").lease.as_ref().map(Lease::address), Some("nokv import"));
+        assert_eq!(
+            read_current(backend).expect("rows").lease.as_ref().map(Lease::address),
+            Some("nokv import")
+        );
     }
 
     #[test]

@@ -211,7 +211,7 @@ mod tests {
     use nokv_redis::store::changes::Changes;
 
     use super::*;
-    use crate::frontend::inbound::rows::look;
+    use crate::frontend::inbound::rows::read_current;
     use crate::services::Transaction;
 
     const KEYS: usize = 5000;
@@ -311,7 +311,10 @@ mod tests {
     #[test]
     fn a_full_sync_repeats_only_the_step_that_failed() {
         let (flaky, position) = full_sync(100);
-        assert_eq!(look(flaky.inner.clone()).expect("rows").position, Some(position.expect("a full sync")));
+        assert_eq!(
+            read_current(flaky.inner.clone()).expect("rows").position,
+            Some(position.expect("a full sync"))
+        );
         assert_eq!(flaky.keys_sent.load(Ordering::Relaxed), 3 * KEYS);
         let mut cursor = flaky.scan_keys(Table::Keys(0), &[], None).expect("a cursor");
         for key in 0..KEYS {
@@ -324,6 +327,6 @@ mod tests {
     fn a_full_sync_that_may_wait_no_longer_stores_no_position() {
         let (flaky, position) = full_sync(6);
         assert!(position.is_err());
-        assert_eq!(look(flaky.inner.clone()).expect("rows").position, None);
+        assert_eq!(read_current(flaky.inner.clone()).expect("rows").position, None);
     }
 }

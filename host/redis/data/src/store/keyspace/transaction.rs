@@ -71,7 +71,7 @@ impl Keyspace {
         {
             self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
         }
-        let checked = self.numbers.check().and_then(|()| self.bring_home()).map_err(CommitError::Store);
+        let checked = self.numbers.check().and_then(|()| self.colocate_changed()).map_err(CommitError::Store);
         if !self.is_shared {
             self.txn.deltas().complete(&self.effects.counts);
         }

@@ -43,7 +43,7 @@ impl Ranks {
         // Pick a committed entry that the scan reaches no later than the target, wherever the uncommitted writes are.
         let start = if reverse { rank + own.removed() } else { rank.saturating_sub(own.added()) };
         let find = |fences: &Fences| fences.of_rank(start.min(fences.entries.saturating_sub(1)));
-        let Some((at, index)) = self.settle(txn.backend().as_ref(), &name, find)? else { return Ok(None) };
+        let Some((at, index)) = self.find_run(txn.backend().as_ref(), &name, find)? else { return Ok(None) };
         let (first, end) = of.bounds(table);
         let (lower, upper) = index.bounds(at);
         Ok(if reverse {
@@ -83,7 +83,7 @@ impl Keyspace {
         let mut before = 0;
         let mut lower = prefix.to_vec();
         if let Some((name, own)) = ranks.of(txn, table, of)?
-            && let Some((at, index)) = ranks.settle(txn.backend().as_ref(), &name, |f| f.of_key(part))?
+            && let Some((at, index)) = ranks.find_run(txn.backend().as_ref(), &name, |f| f.of_key(part))?
         {
             lower = index.bounds(at).0;
             before = own.before(&lower, at.before);

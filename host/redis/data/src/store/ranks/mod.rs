@@ -266,7 +266,7 @@ impl Ranks {
     }
 
     /// Returns the run that `find` selects, after splitting it if it has grown too large.
-    fn settle(
+    fn find_run(
         &mut self,
         rows: &dyn Backend,
         name: &Name,

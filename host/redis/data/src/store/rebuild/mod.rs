@@ -136,7 +136,7 @@ impl Keyspace {
     }
 
     /// Co-locates the small collections that the transaction changes with their keys.
-    pub(super) fn bring_home(&mut self) -> Result<()> {
+    pub(super) fn colocate_changed(&mut self) -> Result<()> {
         let changes = self.txn_ref().changes();
         let backend = self.txn_ref().backend();
         if !backend.is_shared() {

@@ -255,7 +255,7 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
     keys.txn().delete_range(Table::Elements, &lower, Some(&upper));
     of.head.ends = Some(if side == Side::Left { (stays, last) } else { (first, stays) });
     of.head.count -= n;
-    settle(keys, of);
+    update_gap_flag(keys, of);
     Ok(())
 }
 
@@ -293,10 +293,10 @@ fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
         goes.iter().for_each(|at| keys.delete_element(of, &at.to_be_bytes()));
     } else {
         let rows = goes.iter().map(|at| key(of, *at)).collect();
-        // ORDER: before `settle` forgets that these rows had gaps.
+        // ORDER: before `update_gap_flag` forgets that these rows had gaps.
         keys.discard(of, rows);
     }
-    settle(keys, of);
+    update_gap_flag(keys, of);
     Ok(())
 }
 
@@ -310,7 +310,7 @@ fn clear(keys: &mut Keyspace, of: &mut Collection<'_>) {
 
 /// Updates `HAS_GAPS` after a removal. The ends reveal gaps only if all positions are stride-aligned, so the
 /// flag, once set, stays until one element is left.
-fn settle(keys: &mut Keyspace, of: &mut Collection<'_>) {
+fn update_gap_flag(keys: &mut Keyspace, of: &mut Collection<'_>) {
     let Some((first, last)) = of.head.ends else { return };
     if of.head.count <= 1 {
         of.head.flags &= !Head::HAS_GAPS;
@@ -359,7 +359,7 @@ pub fn remove(
     }
     of.head.ends = Some((first, last));
     of.head.count -= removed;
-    settle(keys, of);
+    update_gap_flag(keys, of);
     Ok(removed)
 }
 

@@ -39,12 +39,12 @@ fn run(seed: u64) {
     world.ask("CLIENT PAUSE 3600000 WRITE\n");
     let mut peers =
         Vec::from_iter(drawn.into_iter().map(|(request, reply)| world.connect(request.into(), reply.into())));
-    world.settle(&mut peers);
+    world.run_until_idle(&mut peers);
     assert_eq!(world.ask("CLIENT UNPAUSE\n"), "+OK", "seed {seed}");
     let mut served = Vec::new();
     for tick in 0..TICKS_MAX {
         peers.iter_mut().for_each(|peer| peer.credit = 50_000);
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         world.tick(tick);
         served.extend(peers.extract_if(.., |peer| peer.received == peer.expected));
         let state = &world.shared.server.borrow().state;
@@ -68,10 +68,10 @@ fn connections_are_refused_until_empty_buffers_are_freed() {
         let world = &mut World::new(1);
         let is_admitted = |world: &World| world.shared.server.borrow_mut().state.admit_connection().is_ok();
         let mut peers = Vec::from_iter((0..6000).map(|_| world.connect(Vec::new(), Vec::new())));
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         assert!(is_admitted(world));
         peers.iter_mut().for_each(|peer| peer.request = "PING\n".into());
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         assert!(!is_admitted(world) && peers.iter().all(|peer| peer.received == b"+PONG\r\n"));
         world.tick(0);
         assert!(is_admitted(world));

@@ -67,7 +67,7 @@ fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
             world.connect(array(&["SET", "k", &"v".repeat(bytes)])[..50_000].into(), Vec::new())
         }));
     }
-    world.settle(&mut peers);
+    world.run_until_idle(&mut peers);
     let pages = [0, 15, 17, 41, 200][world.below(5)];
     let is_shared = world.below(2) == 0;
     let own = peers.len();
@@ -84,13 +84,13 @@ fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
         if is_shared && tick <= closes_at {
             peers[own].request.extend(b"PING\n");
         }
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         assert!(
             tick > 0 || peers[own].client.borrow().held_up_by(false).is_some(),
             "{case}: it does not wait"
         );
         world.tick(tick);
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         if tick == closes_at && habit != Habit::Stays {
             peers[own].close_sending_side();
         }
@@ -98,7 +98,7 @@ fn run(seed: u64, obstacle: Obstacle, request: &str, habit: Habit) {
     peers.drain(..own);
     world.holds_workers = false;
     world.ask("CLIENT UNPAUSE\n");
-    world.settle(&mut peers);
+    world.run_until_idle(&mut peers);
     let is_cancelled = habit == Habit::TimesOut || (request.starts_with("BL") && habit != Habit::Stays);
     let is_taken = world.ask("LLEN q\n") == ":0";
     let replies = String::from_utf8_lossy(&peers[0].received);
@@ -141,10 +141,10 @@ fn a_close_cancels_only_for_a_client_that_has_waited_for_its_reply() {
 /// Sends `pipeline` behind a script that owns `q`, and lets it wait for three ticks.
 fn behind_a_script(world: &mut World, pipeline: String) -> [Peer; 2] {
     let mut peers = [obstruct(world, Obstacle::Owner, || ()), world.connect(Vec::new(), Vec::new())];
-    world.settle(&mut peers);
+    world.run_until_idle(&mut peers);
     peers[1].request = pipeline.into();
     for tick in 0..3 {
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         world.tick(tick);
     }
     peers
@@ -156,7 +156,7 @@ fn a_close_right_after_a_late_reply_cancels_the_rest_of_the_pipeline() {
         let world = &mut World::new(1);
         let mut peers = behind_a_script(world, "LPOP q\nCLIENT PAUSE 3600000 WRITE\nSET behind 1\n".into());
         world.holds_workers = false;
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         peers[1].close_sending_side();
         assert_eq!(
             [world.ask("PING\n"), world.ask("CLIENT UNPAUSE\n"), world.ask("EXISTS q behind\n")],
@@ -171,9 +171,9 @@ fn writes_with_skipped_replies_run_after_a_late_close() {
         let world = &mut World::new(1);
         let mut peers = behind_a_script(world, "CLIENT REPLY SKIP\nRPUSH q line\n".repeat(10));
         peers[1].close_sending_side();
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         world.holds_workers = false;
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         assert_eq!(world.ask("LLEN q\n"), ":11");
     });
 }
@@ -185,9 +185,9 @@ fn a_late_close_cancels_the_awaited_write_behind_one_without_a_reply() {
             let world = &mut World::new(1);
             let mut peers = behind_a_script(world, format!("{silent}SET behind 1\n"));
             peers[1].close_sending_side();
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             world.holds_workers = false;
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             assert_eq!(world.ask("EXISTS q behind\n"), ":0", "{silent}");
         });
     }
@@ -202,7 +202,7 @@ fn a_waiting_bulk_load_stays_within_the_limits_of_its_buffer() {
             assert_eq!(world.ask(format!("CONFIG SET {setting} 1mb\n")), "+OK");
             let mut peers = behind_a_script(world, array(&["RPUSH", "q", &"v".repeat(1000)]).repeat(2000));
             world.holds_workers = false;
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             assert!(peers[1].received.ends_with(b":2001\r\n"), "{setting}");
         });
     }

@@ -88,7 +88,7 @@ impl World {
             self.shared.spawn(end.run(move |task| tasks.borrow_mut().push(task)));
             self.lanes.push(lane);
         }
-        self.settle(&mut []);
+        self.run_until_idle(&mut []);
         self
     }
 
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Runs the server and the peers until none can go on. Workers finish in any order.
-    fn settle(&mut self, peers: &mut [Peer]) {
+    fn run_until_idle(&mut self, peers: &mut [Peer]) {
         loop {
             let mut has_moved = peers.iter_mut().map(Peer::step).sum::<usize>() > 0;
             self.tasks
@@ -148,7 +148,7 @@ impl World {
     /// The reply that a new client has before the next tick.
     fn ask(&mut self, request: impl Into<Vec<u8>>) -> String {
         let mut peers = [self.connect(request.into(), Vec::new())];
-        self.settle(&mut peers);
+        self.run_until_idle(&mut peers);
         String::from_utf8_lossy(&peers[0].received).trim_end().to_owned()
     }
 }
@@ -294,7 +294,7 @@ fn run(seed: u64, io_threads: usize) -> Result<(), String> {
             _ => ("MULTI\nUNWATCH\nEXISTS missing\nEXEC\n", "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:0"),
         };
         ensure(world.ask(request) == reply, || format!("{request:?} has to wait at tick {tick}"))?;
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         world.tick(tick);
         let bytes = pool.bytes();
         // Beyond its half of the limit, it has two overdrafts, and the arguments in flight count twice.
@@ -323,7 +323,7 @@ fn run(seed: u64, io_threads: usize) -> Result<(), String> {
             format!("client {n} has left, and its job is gone")
         })?;
     }
-    world.settle(&mut []);
+    world.run_until_idle(&mut []);
     let left = (pool.bytes(), pool.overdrawn(), world.tasks.len());
     ensure(left == (0, [None; 2], idle_tasks), || {
         format!("the bytes, overdrafts and tasks in the end are {left:?}")
@@ -364,12 +364,12 @@ fn a_close_during_a_pause_cancels_from_the_second_tick_on() {
             assert!(world.ask("INFO clients\n").contains("waiting_clients_pause:1\r"));
             for tick in 0..ticks {
                 world.tick(tick);
-                world.settle(&mut peers);
+                world.run_until_idle(&mut peers);
             }
             peers[0].close_sending_side();
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             world.ask("CLIENT UNPAUSE\n");
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             assert_eq!(String::from_utf8_lossy(&peers[0].received), reply);
             let info = world.ask("INFO stats\n");
             assert!(info.contains(&format!("cancelled_requests:{cancelled}\r")), "{info}");
@@ -388,7 +388,7 @@ fn a_slow_upload_above_the_pool_delays_no_other_upload_and_is_not_idle() {
             let start = std::time::Instant::now();
             let active = |peer: &Peer| peer.client.borrow().active;
             peers[0].credit = 1 << 20;
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             world.tick(tick);
             assert!(active(&peers[0]) >= start);
             assert_eq!(world.ask(set(PAGE_BYTES)), "+OK");
@@ -416,7 +416,7 @@ fn a_woken_pop_that_waits_for_memory_lets_others_push_and_can_be_unblocked() {
             ["GET file\n", "BRPOP q 0\n", "BRPOP q 0\n"].map(|line| world.connect(line.into(), Vec::new())),
         );
         peers[0].credit = 100;
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         assert_eq!(world.ask(array(&["LPUSH", "q", &job])), ":1");
         assert_eq!(peers[1].client.borrow().held_up_by(false), Some(Cause::Memory));
         peers.push(world.connect("LPUSH q small\n".into(), Vec::new()));
@@ -424,11 +424,11 @@ fn a_woken_pop_that_waits_for_memory_lets_others_push_and_can_be_unblocked() {
         assert_eq!(world.ask(format!("CLIENT UNBLOCK {id}\n")), ":1");
         for tick in 0..3 {
             world.tick(tick);
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
         }
         assert_eq!((&peers[1].received[..], &peers[3].received[..]), (&b"*-1\r\n"[..], &b":2\r\n"[..]));
         peers[0].credit = usize::MAX;
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         assert!(peers[2].received == array(&["q", &job]).as_bytes());
     });
 }
@@ -439,14 +439,14 @@ fn the_rest_of_a_bulk_load_outlasts_a_pause_of_three_seconds() {
         let world = &mut World::new(1);
         world.ask("CLIENT PAUSE 3600000 WRITE\n");
         let mut peers = [world.connect(format!("PING\n{}", "INCR n\n".repeat(5000)).into(), Vec::new())];
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         peers[0].close_sending_side();
         for tick in 0..30 {
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             world.tick(tick);
         }
         world.ask("CLIENT UNPAUSE\n");
-        world.settle(&mut peers);
+        world.run_until_idle(&mut peers);
         assert!(peers[0].received.ends_with(b":5000\r\n"));
     });
 }
@@ -463,14 +463,14 @@ fn a_reader_without_progress_for_ten_seconds_keeps_a_pop_and_loses_a_read_that_o
             world.ask(array(&["RPUSH", "jobs", &job]));
             let mut peers =
                 vec![Peer { credit: 200, ..world.connect(format!("{request}\n").into(), Vec::new()) }];
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             peers.push(world.connect("GET file\n".into(), Vec::new()));
             for tick in 0..100 {
-                world.settle(&mut peers);
+                world.run_until_idle(&mut peers);
                 world.tick(tick);
             }
             peers[0].credit = usize::MAX;
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             let is_served = |n: usize| peers[n].received.ends_with(bulk(&job).as_bytes());
             assert_eq!((is_served(0), is_served(1)), (pops.contains(&request), true), "{request}");
         });
@@ -510,16 +510,16 @@ fn the_last_replies_on_an_io_thread_reach_a_slow_reader_unless_it_is_killed() {
             for _ in 0..3 {
                 peers[0].request.extend(array(&["GET", "k"]).bytes());
                 peers[0].credit = peers[0].request.len() - peers[0].sent;
-                world.settle(&mut peers);
+                world.run_until_idle(&mut peers);
             }
             peers[0].close_sending_side();
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             if is_killed {
                 let id = peers[0].client.borrow().id;
                 assert_eq!(world.ask(format!("CLIENT KILL ID {id}\n")), ":1");
             }
             peers[0].credit = usize::MAX;
-            world.settle(&mut peers);
+            world.run_until_idle(&mut peers);
             assert_eq!(
                 peers[0].received.len(),
                 if is_killed { SOCKET_BYTES } else { 3 * bulk(&value).len() }
