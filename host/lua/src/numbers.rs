@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_shown_as_c_shows_them() {
+    fn numbers_format_as_in_c() {
         let shown = |number: f64| {
             let mut text = Vec::new();
             show_number(number, &mut text);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_numbers_or_not() {
+    fn strings_parse_as_numbers_or_are_rejected() {
         for (text, number) in
             [("0x10", 16.0), (" 12 ", 12.0), ("-0xA", -10.0), ("1e1", 10.0), (".5", 0.5), ("5.", 5.0)]
         {

@@ -171,7 +171,7 @@ fn statements() {
 }
 
 #[test]
-fn errors_say_where_and_what() {
+fn errors_report_position_and_cause() {
     check(&[
         ("local x\nreturn x.y", "error: script:2: attempt to index local 'x' (a nil value)"),
         ("return foo.bar.baz", "error: script:1: attempt to index global 'foo' (a nil value)"),
@@ -282,7 +282,7 @@ fn coroutines() {
 }
 
 #[test]
-fn texts() {
+fn string_library_gives_lua_5_1_results() {
     check(&[
         (
             "return ('hello world'):find('o w'), ('hello'):find('l+'), ('a.b'):find('.', 1, true), ('abc'):find('x')",

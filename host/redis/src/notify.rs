@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn letters_read_and_print_as_in_redis() {
+    fn event_flags_parse_and_print_as_in_redis() {
         for (text, printed) in [
             ("", ""),
             ("KEA", "AKE"),

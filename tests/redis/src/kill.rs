@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn the_model_takes_a_prefix_of_what_is_unknown_and_nothing_else() {
+    fn model_accepts_only_a_prefix_of_unacknowledged_writes() {
         let first = vec![Op::Push("a".to_owned()), Op::ZAdd(1, 5)];
         let both = vec![Op::Incr, Op::HSet(1, "x".to_owned())];
         let last = vec![Op::Del("z")];

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_iteration_takes_nothing_from_others() {
+    fn long_scan_does_not_evict_other_cursors() {
         let cursors = Cursors::default();
         let other = cursors.hold(KEYS, 0, b"other".to_vec());
         let mut cursor = 0;
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn used_cursors_go_first_then_the_oldest() {
+    fn cursor_eviction_takes_used_cursors_first_then_the_oldest() {
         let cursors = Cursors::default();
         let hold = |n: usize| cursors.hold(KEYS, 0, n.to_string().into_bytes());
         let all: Vec<u64> = (0..POSITIONS_MAX).map(hold).collect();

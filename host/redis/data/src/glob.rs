@@ -175,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_decided() {
+    fn glob_matches_a_long_text_within_its_budget() {
         let text = [&b"a".repeat(1 << 21)[..], b"b"].concat();
         assert!(matches(b"*ab", &text, false));
     }
 
     #[test]
-    fn giving_up_is_an_error() {
+    fn glob_over_its_budget_is_an_error() {
         let pattern = [b"*[", &b"a".repeat(100)[..], b"]b"].concat();
         let text = [&b"a".repeat(1000)[..], b"b"].concat();
         assert!(matches(&pattern, &text, false));
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_of_many_stars_ends() {
+    fn glob_with_many_stars_terminates() {
         let pattern = b"a*".repeat(10_000);
         assert!(!matches(&[&pattern[..], b"b"].concat(), &b"a".repeat(100_000), false));
     }

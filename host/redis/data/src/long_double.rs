@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_none() {
+    fn invalid_numbers_do_not_parse() {
         for text in ["", "-", ".", "1e", "e1", " 1", "1 ", "nan", "1.2.3", "1e9999999999999", "0x"] {
             assert_eq!(LongDouble::parse(text.as_bytes()), None, "{text}");
         }
@@ -409,7 +409,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_give_an_answer(text in "[-+0-9.eE]{0,12}") {
+        fn arbitrary_bytes_do_not_panic(text in "[-+0-9.eE]{0,12}") {
             if let Some(number) = LongDouble::parse(text.as_bytes()) {
                 prop_assert!(number.is_infinite || LongDouble::parse(number.to_text().as_bytes()).is_some());
             }

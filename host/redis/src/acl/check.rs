@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_refusal_that_came_furthest_is_told() {
+    fn denial_comes_from_the_selector_that_matched_furthest() {
         let key = |name: &str| Err(Denied::Key(name.into()));
         assert_eq!(check("+mget ~k (+mget ~k ~o)", "get k"), Err(Denied::Command));
         assert_eq!(check("+mget ~k (+mget ~k ~o)", "mget o x"), key("x"));

@@ -73,7 +73,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn a_file_is_taken_as_a_whole_or_not_at_all() {
+    fn acl_file_loads_atomically() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("users.acl");
         let mut acl = Acl::new(&Config::default()).expect("users");

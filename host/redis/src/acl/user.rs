@@ -224,12 +224,12 @@ mod tests {
     }
 
     #[test]
-    fn names_of_commands_are_taken_in_any_case() {
+    fn command_names_are_case_insensitive() {
         assert_eq!(user("+@ALL -FlushAll +CONFIG|Get"), user("+@all -flushall +config|get"));
     }
 
     #[test]
-    fn a_line_reads_back() {
+    fn acl_user_line_round_trips() {
         for rules in [
             "on nopass ~* &* +@all",
             "on >p ~a* &c* +@read -get",
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_an_error() {
+    fn invalid_acl_rules_are_rejected() {
         for (rule, what) in [
             ("+nosuch", "Unknown command"),
             ("+@nosuch", "Unknown command"),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn words_in_parentheses_belong_together() {
+    fn parenthesized_words_form_one_selector() {
         let split = |text: &str| merged(&text.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         assert_eq!(split("on (~a +get ) (+set)").expect("rules").len(), 3);
         let wrong = split("on (~a +get").expect_err("no end");

@@ -333,7 +333,7 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
-    fn rights_are_shown_and_tried() {
+    fn acl_getuser_and_dryrun_report_permissions() {
         Bench::new().script(
             r#"
             > ACL SETUSER u on nopass -@all +get resetchannels &c1 %R~r %W~w ~rw "(-@all +set" "&c2" "%W~s)"

@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_a_call_is_set_or_nothing() {
+    fn config_set_of_several_settings_is_atomic() {
         let mut bench = Bench::new();
         bench.script(
             r#"

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_expired_is_shown_until_it_is_taken_out() {
+    fn debug_shows_an_expired_key_until_it_is_deleted() {
         let mut bench = Bench::new();
         bench.server.state.config.debug = DebugAccess::Yes;
         bench.run("DEBUG SET-ACTIVE-EXPIRE 0");

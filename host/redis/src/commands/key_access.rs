@@ -119,7 +119,7 @@ mod tests {
     use crate::commands::Table;
 
     #[test]
-    fn each_key_is_used_as_redis_says() {
+    fn key_access_flags_match_redis() {
         for (call, expected) in [
             ("SET k v", "1:OW,update"),
             ("SET get v EX 5 GET", "1:RW,access,update"),

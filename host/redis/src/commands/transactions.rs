@@ -125,7 +125,7 @@ mod tests {
 
     /// A key, field or member that is too long is the error of its command; the others of the transaction are done.
     #[test]
-    fn a_long_name_is_the_error_of_its_command() {
+    fn oversized_name_fails_only_its_own_command() {
         let long = "n".repeat(65_501);
         let error = "-ERR key, member or field is longer than 65500 bytes";
         for command in [

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn usages_become_trees() {
+    fn usage_strings_parse_into_argument_trees() {
         for (usage, expected) in [
             ("key", "key/key"),
             ("key [key ...]", "key+/key"),

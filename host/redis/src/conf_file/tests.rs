@@ -26,7 +26,7 @@ fn lines_of_newer_servers_are_accepted_unless_a_protection_would_be_lost() {
 }
 
 #[test]
-fn a_file_reads_and_a_mistake_is_named_with_its_line() {
+fn config_file_parses_and_errors_name_their_line() {
     let mut config = Config::default();
     let text = "save\n# mine\nport 7000\nbind 127.0.0.1 ::1\nrequirepass \"a b\"\nsave \"\"\nuser bob on >p ~* +@all\n\
                 client-output-buffer-limit pubsub 1mb 0 0\n";
@@ -58,7 +58,7 @@ fn rewriting_after_a_promotion_gives_a_line_that_redis_reads() {
 }
 
 #[test]
-fn rewriting_keeps_remarks_and_reads_back() {
+fn rewrite_keeps_comments_and_round_trips() {
     let mut config = Config::default();
     let text = "# mine\ntimeout 5\nuser old on\n";
     assert_eq!(read(text, &mut config), Ok(()));
@@ -105,7 +105,7 @@ fn users_with_quotes_and_bytes_read_back() {
 
 #[cfg(unix)]
 #[test]
-fn a_file_keeps_its_mode_and_a_new_one_is_its_owners() {
+fn rewrite_keeps_the_file_mode_and_creates_private_files() {
     use std::os::unix::fs::PermissionsExt;
     let dir = tempfile::tempdir().expect("a directory");
     let mode = |path: &Path| fs::metadata(path).expect("a file").permissions().mode() & 0o777;
@@ -171,7 +171,7 @@ fn user_name() -> impl Strategy<Value = String> {
 proptest! {
     /// Rewrite and read back: the same users and settings, byte by byte, and a second time the same file.
     #[test]
-    fn what_is_rewritten_reads_back(
+    fn rewritten_config_round_trips(
         users in prop::collection::vec((user_name(), prop::collection::vec(rule(), 0..8)), 0..4),
         password in prop::option::of(".{1,8}"),
         (timeout, slow, clients) in (0..100_000u64, -1..1_000_000i64, 1..10_000usize),
@@ -210,7 +210,7 @@ proptest! {
 
 /// The settings that the `redis.conf` of Redis 7 has, with those values that say something else than the default here.
 #[test]
-fn what_changes_nothing_is_taken_and_shown() {
+fn settings_without_effect_are_accepted_and_reported() {
     let mut config = Config::default();
     let text = "\u{feff}BIND 127.0.0.1 -::1\r\nProtected-Mode YES\r\ndaemonize yes\r\nlazyfree-lazy-expire yes\r\n\
                 save 900 1\r\nsave 300 10\r\nappendonly no\r\nlogfile \"\"\r\nhash-max-ziplist-entries 20\r\nslave-priority 5";
@@ -239,7 +239,7 @@ fn what_changes_nothing_is_taken_and_shown() {
 }
 
 #[test]
-fn other_files_are_included_and_a_ring_is_named() {
+fn includes_are_read_and_cycles_are_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("a file");
     write("a.conf", "timeout 1\ninclude more/*.conf\ninclude none/*.conf\n");
@@ -262,7 +262,7 @@ fn other_files_are_included_and_a_ring_is_named() {
 }
 
 #[test]
-fn commands_get_other_names_or_none() {
+fn rename_command_renames_or_disables_commands() {
     let mut config = Config::default();
     let text = "rename-command FLUSHDB badger\nrename-command config \"\"\nrename-command eval \"\"\n";
     assert_eq!(read(text, &mut config), Ok(()));
@@ -281,7 +281,7 @@ fn commands_get_other_names_or_none() {
 }
 
 #[test]
-fn reading_is_bounded() {
+fn config_file_reading_is_bounded() {
     let dir = tempfile::tempdir().expect("a directory");
     let at = dir.path().display();
     for name in 0..10 {

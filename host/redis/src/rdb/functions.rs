@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_damage_is_seen() {
+    fn function_payload_round_trips_and_corruption_is_detected() {
         let codes: [&[u8]; 2] = [b"#!lua name=a\n", &[b'x'; 300]];
         let payload = write(codes.into_iter());
         assert_eq!(read(&payload).expect("libraries"), codes);

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_bytes_are_kept() {
+    fn backlog_keeps_the_newest_bytes() {
         let mut backlog = Backlog::new(100);
         assert_eq!((backlog.since(100), backlog.since(99), backlog.since(101)), (Some(vec![]), None, None));
         backlog.push(b"abc", 5);

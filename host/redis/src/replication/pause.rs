@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_starts_again_when_a_command_is_rejected_after_a_long_stream() {
+    fn backoff_resets_when_a_command_is_rejected_after_a_long_stream() {
         let mut pause = Pause::NONE;
         let waits =
             [0, 3, 60, 61, 0].map(|up_for| pause.after_rejection(Duration::from_secs(up_for)).as_secs());
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn it_grows_while_copies_do_not_help() {
+    fn backoff_grows_while_full_syncs_keep_failing() {
         let seconds = Duration::from_secs;
         let mut pause = Pause::NONE;
         let mut grown = Vec::new();

@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold_at_their_value_and_not_one_over() {
+    fn request_limits_are_exact() {
         let at = |args: usize, bulk: usize, limits: &Limits| {
             let bytes = format!("*{args}\r\n${bulk}\r\n");
             Parser::default().parse(bytes.as_bytes(), limits).map(|found| found.is_some())
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_a_stranger_is_bounded_like_his_requests() {
+    fn unauthenticated_limits_apply_to_inline_requests() {
         let is_taken = |line: String| Parser::default().parse(line.as_bytes(), &Limits::STRANGER).is_ok();
         assert!(is_taken(format!("{}\n", "a ".repeat(10))) && !is_taken(format!("{}\n", "a ".repeat(11))));
         assert!(is_taken(format!("{}\n", "a".repeat(16 << 10))));
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_ends_the_connection() {
+    fn malformed_request_is_a_protocol_error() {
         for bytes in [
             "*a\r\n",
             "*1\r\n+a\r\n",
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn words_have_quotes_and_escapes() {
+    fn inline_requests_support_quotes_and_escapes() {
         let words = split_words(br#" a "b c\n\x41" 'd\'e' f"g" "#).expect("words");
         assert_eq!(words, [&b"a"[..], b"b c\nA", b"d'e", b"fg"]);
         assert_eq!(split_words(b"\"a\"b"), None);

@@ -46,7 +46,7 @@ fn eval(bench: &mut Bench, script: &str) -> String {
 }
 
 #[test]
-fn a_lock_is_given_back_by_who_has_it() {
+fn lock_script_releases_only_for_the_owner() {
     let mut bench = Bench::new();
     let name = run(&mut bench, &["SCRIPT", "LOAD", UNLOCK]);
     bench.run("SET lock mine NX PX 10000");
@@ -60,7 +60,7 @@ fn a_lock_is_given_back_by_who_has_it() {
 }
 
 #[test]
-fn a_limiter_counts_within_its_window() {
+fn rate_limiter_script_counts_within_its_window() {
     let mut bench = Bench::new();
     let mut call = |now: &str| run(&mut bench, &["EVAL", LIMITER, "1", "user", now, "1000", "2"]);
     let got = ["5000", "5400", "5900", "6100", "6300", "6500"].map(&mut call);
@@ -69,7 +69,7 @@ fn a_limiter_counts_within_its_window() {
 }
 
 #[test]
-fn a_queue_moves_its_jobs() {
+fn queue_script_moves_its_jobs() {
     let mut bench = Bench::new();
     let add = "local id = redis.call('incr', 'id') redis.call('hset', 'jobs', id, cmsgpack.pack(cjson.decode(ARGV[1]))) \
                return redis.call('lpush', 'waiting', id)";
@@ -84,7 +84,7 @@ fn a_queue_moves_its_jobs() {
 }
 
 #[test]
-fn replies_become_values_and_values_replies() {
+fn replies_convert_to_lua_values_and_back() {
     let mut bench = Bench::new();
     bench.run("SET n 5");
     bench.run("HSET h f v");
@@ -125,7 +125,7 @@ fn replies_become_values_and_values_replies() {
 }
 
 #[test]
-fn errors_have_the_words_of_redis() {
+fn script_errors_match_redis() {
     let mut bench = Bench::new();
     bench.run("HSET h f v");
     for (script, error) in [
@@ -169,7 +169,7 @@ fn a_failed_script_keeps_what_it_wrote() {
 }
 
 #[test]
-fn transactions_listeners_and_waiting_clients_see_a_script_as_one() {
+fn script_is_atomic_for_transactions_subscribers_and_blocked_clients() {
     let mut bench = Bench::new();
     let listener = bench.listen("KEA");
     let waiting = bench.connect();
@@ -210,7 +210,7 @@ fn a_script_has_the_rights_of_its_caller() {
 
 /// A script that takes long: others hear so, and it can be ended as long as it has not written.
 #[test]
-fn what_a_script_may_not_do_is_logged_with_its_caller() {
+fn acl_denial_in_a_script_is_logged_with_its_caller() {
     let mut bench = Bench::new();
     bench.run("ACL SETUSER u on nopass ~* +@all -incr");
     bench.run("AUTH u x");

@@ -543,7 +543,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn a_client_goes_one_byte_over_its_limit() {
+    fn client_is_disconnected_one_byte_over_its_limit() {
         let hard = OutputLimit { hard: 20, ..OutputLimit::default() };
         let limits = OutputLimits { normal: hard, ..Config::default().output };
         let mut client = Client::new(1, String::new(), String::new(), Common::new(limits));

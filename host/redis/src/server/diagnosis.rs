@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_are_in_order_and_narrow() {
+    fn histogram_buckets_are_ordered_and_narrow() {
         for nanos in (0..100_000).chain([u64::from(u32::MAX), 3_600_000_000_000]) {
             let top = Buckets::upper_bound(Buckets::bucket_of(nanos));
             assert!(top >= nanos && top - nanos <= nanos / 32, "{nanos} {top}");
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_commands_are_cut() {
+    fn slowlog_truncates_long_commands() {
         let long = [b'x'; 200];
         let args: Vec<&[u8]> = std::iter::repeat_n(&long[..], 40).collect();
         let cut = cut(&args);

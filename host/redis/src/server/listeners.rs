@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_families_share_a_port() {
+    fn ipv4_and_ipv6_share_a_port() {
         // Loopback addresses stand in for `* -::*`.
         let config = Config { bind: vec!["127.0.0.1".into(), "-::1".into()], port: 0, ..Config::default() };
         let listeners = listen(&hosts(&config).expect("hosts"), 0, 8).expect("sockets");
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_taken_is_an_error_and_the_old_one_can_be_had_again() {
+    fn binding_a_used_port_fails_and_the_old_port_can_be_rebound() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let mut config = Config { port: taken.local_addr().expect("an address").port(), ..Config::default() };
         let mut listeners = Listeners::default();

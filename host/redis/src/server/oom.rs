@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_score_follows_the_settings() {
+    fn oom_score_follows_the_settings() {
         let mut config = Config::default();
         assert_eq!(wanted(&config, 7), None);
         for (mode, scores) in [

@@ -433,7 +433,7 @@ mod tests {
     use std::cell::RefCell;
 
     #[test]
-    fn the_largest_client_goes_one_byte_over_the_limit() {
+    fn largest_client_is_evicted_one_byte_over_the_limit() {
         let mut state = State::new(Config { clients_bytes_max: 100, ..Config::default() }).expect("a state");
         for (id, bytes) in [(1, 40), (2, 60)] {
             let mut client = Client::new(id, String::new(), String::new(), state.common.clone());

@@ -80,7 +80,7 @@ fn an_element_does_not_go_to_a_client_over_its_limits() {
 }
 
 #[test]
-fn with_always_all_that_tells_of_a_write_waits_for_its_sync() {
+fn sync_always_delays_all_output_that_reveals_a_write() {
     let mut bench = Bench::new();
     bench.run("config set notify-keyspace-events KEA");
     let events = listening(&mut bench, "psubscribe __key*");
@@ -110,7 +110,7 @@ fn with_always_all_that_tells_of_a_write_waits_for_its_sync() {
 }
 
 #[test]
-fn messages_of_a_transaction_stand_in_their_place_among_its_events() {
+fn transaction_keeps_messages_and_events_in_order() {
     let mut bench = Bench::new();
     bench.run("config set notify-keyspace-events E$g");
     let listener = listening(&mut bench, "psubscribe *");
@@ -142,7 +142,7 @@ fn messages_of_a_transaction_stand_in_their_place_among_its_events() {
 }
 
 #[test]
-fn messages_of_a_transaction_that_is_refused_are_not_told() {
+fn rejected_transaction_publishes_no_messages() {
     let mut bench = Bench::new();
     let options = Options { max_batch_bytes: 50_000, ..Options::new("small") };
     let db = open_db(MemFs::new(), options).expect("a database");
@@ -181,7 +181,7 @@ fn a_blocked_client_is_served_from_its_first_key_that_has_an_element() {
 }
 
 #[test]
-fn a_reply_that_is_skipped_is_skipped_also_when_it_comes_late() {
+fn client_reply_skip_applies_to_a_delayed_reply() {
     let mut bench = Bench::new();
     let client = bench.connect();
     for command in ["client reply skip", "blpop q 0"] {
@@ -206,7 +206,7 @@ fn a_reply_that_is_skipped_is_skipped_also_when_it_comes_late() {
 }
 
 #[test]
-fn who_listens_to_what_his_user_may_not_hear_any_more_is_let_go() {
+fn subscriber_is_disconnected_when_it_loses_channel_permission() {
     let mut bench = Bench::new();
     bench.run("acl setuser bob on nopass ~* &* +@all");
     let as_bob = |bench: &mut Bench, command: &str| {
@@ -238,7 +238,7 @@ fn who_listens_to_what_his_user_may_not_hear_any_more_is_let_go() {
 }
 
 #[test]
-fn other_machines_are_kept_out_while_nobody_needs_a_password() {
+fn protected_mode_rejects_remote_clients_without_a_password() {
     let mut bench = Bench::new();
     let refused = |bench: &Bench, peer: &str, is_known| {
         let peer: IpAddr = peer.parse().expect("an address");
@@ -271,7 +271,7 @@ fn other_machines_are_kept_out_while_nobody_needs_a_password() {
 }
 
 #[test]
-fn what_is_watched_heard_and_waited_for_counts() {
+fn watches_subscriptions_and_blocked_commands_count_as_client_memory() {
     const LONG: usize = 10_000;
     let long = "n".repeat(LONG);
     let mut bench = Bench::new();

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_that_is_left_is_taken_over_and_nothing_else() {
+    fn listener_replaces_only_a_stale_socket_file() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         let config = Config { unix_socket: Some(path.clone()), unix_socket_mode: 0o600, ..Config::default() };

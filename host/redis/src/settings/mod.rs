@@ -217,7 +217,7 @@ mod tests {
     use crate::config::OutputLimit;
 
     #[test]
-    fn each_setting_takes_what_it_prints_and_stands_in_order() {
+    fn settings_round_trip_and_are_sorted() {
         assert!(SETTINGS.is_sorted_by_key(|setting| setting.name));
         let mut config = Config { dir: "d".into(), ..Config::default() };
         for setting in SETTINGS {
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold_at_their_value_and_not_one_over() {
+    fn setting_limits_are_exact() {
         let mut config = Config::default();
         let mut set = |name: &str, value: &str| find(name).expect("a setting").set(&mut config, value);
         assert_eq!(set("proto-max-bulk-len", "536870912"), Ok(()));

@@ -328,7 +328,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn each_default_is_a_value_and_each_name_is_known_once() {
+    fn defaults_are_valid_and_names_are_unique() {
         let mut config = Config::default();
         let mut names: Vec<&str> = Vec::new();
         for setting in NOTED {

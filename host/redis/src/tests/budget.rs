@@ -88,7 +88,7 @@ fn a_reply_is_refused_with_the_limit_that_applies() {
 }
 
 #[test]
-fn whole_collections_count_too() {
+fn whole_collection_reads_count_toward_the_budget() {
     let mut bench = bench();
     for from in (0..100).step_by(10) {
         let script = format!(
@@ -117,7 +117,7 @@ fn whole_collections_count_too() {
 }
 
 #[test]
-fn what_is_not_sent_is_not_output() {
+fn unsent_replies_do_not_count_as_output() {
     let mut bench = bench();
     bench.run("CONFIG SET client-output-buffer-limit 'normal 1mb 0 0'");
     assert_eq!(bench.run(&eval("return #redis.call('srandmember', 's', -50)")), ":50");
@@ -163,7 +163,7 @@ fn a_refused_script_changes_nothing_whatever_it_catches() {
 }
 
 #[test]
-fn what_is_freed_or_was_sent_does_not_count() {
+fn freed_and_received_bytes_do_not_count_toward_the_budget() {
     let mut bench = bench();
     assert_eq!(
         bench.run(&eval(
@@ -280,7 +280,7 @@ fn expensive_match() -> (String, String) {
 }
 
 #[test]
-fn a_pattern_that_gives_up_is_an_error() {
+fn pattern_over_its_budget_is_an_error() {
     let mut bench = bench();
     let (pattern, name) = expensive_match();
     bench.run(&format!("SET {name} 1"));

@@ -103,7 +103,7 @@ fn a_missing_row_of_any_form_is_reported_with_its_key() {
 }
 
 #[test]
-fn hollow_keys_fail_a_dump_by_name_and_can_be_removed() {
+fn keys_without_their_rows_fail_a_dump_by_name_and_can_be_removed() {
     for command in ["DEL @", "UNLINK @", "SET @ new", "RENAME string @", "PEXPIRE @ 0"] {
         // After the second delay, the fields of the hash have expired.
         for (key, delay_ms) in WITH_ROWS.into_iter().map(|key| (key, 0)).chain([("fields", 200_000_000)]) {

@@ -34,7 +34,7 @@ fn left(bench: &mut Bench) -> usize {
 }
 
 #[test]
-fn every_key_that_may_go_gets_its_turn() {
+fn eviction_reaches_every_eligible_key() {
     for (name, policy) in Policy::NAMES {
         let mut bench = filled(name);
         let may_go = match policy {
@@ -50,7 +50,7 @@ fn every_key_that_may_go_gets_its_turn() {
 }
 
 #[test]
-fn what_was_used_stays() {
+fn eviction_spares_used_keys() {
     for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
         let mut bench = filled(policy.name());
         bench.pass(10_000);
@@ -64,7 +64,7 @@ fn what_was_used_stays() {
 }
 
 #[test]
-fn those_that_expire_next_go_first() {
+fn keys_closest_to_expiry_are_evicted_first() {
     let mut bench = filled("volatile-ttl");
     assert_eq!(evict(&mut bench, Policy::VolatileTtl, 27), 27);
     // Times are 1000 + 7 n mod 300; every tenth has none.
@@ -91,7 +91,7 @@ fn the_lrm_policies_count_only_writes_as_uses() {
 
 /// Keys of one name are often used alike, and stand side by side.
 #[test]
-fn a_row_of_warm_keys_stays() {
+fn eviction_spares_a_range_of_adjacent_hot_keys() {
     for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
         let mut bench = Bench::new();
         bench.run(&format!("CONFIG SET maxmemory 1gb maxmemory-policy {}", policy.name()));

@@ -2,7 +2,7 @@ use crate::store::counts::Counts;
 use crate::testing::{Bench, events, replies};
 
 #[test]
-fn a_key_that_expired_and_is_set_again_counts_once_and_tells_that_first() {
+fn overwritten_expired_key_counts_once_and_emits_expired_first() {
     let mut bench = Bench::new();
     bench.server.state.config.active_expire = false;
     for i in 0..300 {
@@ -51,7 +51,7 @@ fn a_key_that_expired_and_is_set_again_counts_once_and_tells_that_first() {
 }
 
 #[test]
-fn keys_that_expire_together_go_batch_after_batch() {
+fn keys_that_expire_together_are_deleted_in_batches() {
     let mut bench = Bench::new();
     for chunk in (0..6_000).collect::<Vec<_>>().chunks(500) {
         bench.run("MULTI");
@@ -81,7 +81,7 @@ fn keys_that_expire_together_go_batch_after_batch() {
 }
 
 #[test]
-fn new_keys_are_told_before_what_made_them() {
+fn new_key_event_precedes_the_event_of_its_command() {
     let mut bench = Bench::new();
     let listener = bench.listen("EAn");
     let mut check = |command: &str, wanted: &str| {
@@ -123,7 +123,7 @@ fn new_keys_are_told_before_what_made_them() {
 }
 
 #[test]
-fn dbsize_waits_for_the_count_and_nobody_else() {
+fn only_dbsize_waits_for_the_key_count() {
     let mut bench = Bench::new();
     bench.run("SET a 1");
     let (counts, known) = Counts::known_later();
@@ -151,7 +151,7 @@ fn dbsize_waits_for_the_count_and_nobody_else() {
 }
 
 #[test]
-fn what_is_cleared_away_later_is_counted() {
+fn unlink_of_a_large_key_counts_as_lazyfreed() {
     let mut bench = Bench::new();
     let pairs: String = (0..100).map(|i| format!(" {i} m{i}")).collect();
     bench.run(&format!("ZADD large{pairs}"));

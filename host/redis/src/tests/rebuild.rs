@@ -122,7 +122,7 @@ fn an_addition_of_more_than_a_batch_works_and_keeps_the_order() {
 }
 
 #[test]
-fn a_transaction_of_many_removals_is_whole() {
+fn transaction_of_many_removals_is_atomic() {
     let (mut bench, _fs) = bench();
     fill(&mut bench, "SADD a", name);
     fill(&mut bench, "SADD b", name);
@@ -143,7 +143,7 @@ fn a_transaction_of_many_removals_is_whole() {
 }
 
 #[test]
-fn what_cannot_be_made_to_fit_changes_nothing() {
+fn write_that_cannot_fit_a_batch_changes_nothing() {
     let (mut bench, _fs) = bench();
     let pairs: Vec<String> = (0..COUNT).map(|i| format!("{} v", name(i))).collect();
     let refused = bench.run(&format!("MSET {}", pairs.join(" ")));

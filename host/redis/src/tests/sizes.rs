@@ -11,7 +11,7 @@ fn both(bench: &mut Bench) -> (u64, u64) {
 }
 
 #[test]
-fn what_commands_add_up_is_what_is_there() {
+fn incremental_sizes_match_the_stored_data() {
     let mut bench = Bench::new();
     bench.server.keys.need_size().expect("a thread");
     bench.wait_for_size();
@@ -49,7 +49,7 @@ fn what_commands_add_up_is_what_is_there() {
 }
 
 #[test]
-fn strings_and_elements_count_their_bytes_and_32() {
+fn size_is_payload_plus_32_bytes_of_overhead() {
     let mut bench = Bench::new();
     bench.server.keys.need_size().expect("a thread");
     bench.wait_for_size();

@@ -57,7 +57,7 @@ fn next(client: &mut Client) -> String {
 }
 
 #[test]
-fn who_came_first_is_served_first() {
+fn blocked_clients_are_served_in_arrival_order() {
     let server = OurRedis::start(Config::default());
     let mut control = client(server.at());
     // By one push, and by a push for each.
@@ -99,7 +99,7 @@ fn who_came_first_is_served_first() {
 }
 
 #[test]
-fn who_waits_too_long_is_told_in_time() {
+fn blocked_client_times_out_on_time() {
     let server = OurRedis::start(Config::default());
     let mut control = client(server.at());
     // An earlier client with a later deadline must neither delay the others nor time out with them.
@@ -129,7 +129,7 @@ fn who_waits_too_long_is_told_in_time() {
 }
 
 #[test]
-fn who_goes_while_it_waits_gets_nothing_and_takes_nothing() {
+fn disconnected_waiter_consumes_no_element() {
     let server = OurRedis::start(Config::default());
     let mut control = client(server.at());
     let waiters = waiting(server.at(), &mut control, 100, "BLPOP q 0");

@@ -42,7 +42,7 @@ fn without_the_optimized_format_nothing_acknowledged_is_lost_by_sigkill() {
 }
 
 #[test]
-fn a_copy_that_is_killed_half_way_does_not_show() {
+fn copy_interrupted_by_sigkill_is_invisible() {
     nokv_harness::real::process::child_is_test("child");
     let kills = number("NOKV_REDIS_KILLS").unwrap_or(KILLS);
     let (copying, acknowledged) = kill_large::run(number("NOKV_REDIS_SEED").unwrap_or(14), "always", kills);

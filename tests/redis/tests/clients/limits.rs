@@ -161,7 +161,7 @@ fn a_client_that_never_reads_costs_no_more_than_its_limit() {
 }
 
 #[test]
-fn headers_of_512_mib_take_nothing() {
+fn headers_that_declare_512_mib_allocate_nothing() {
     let place = place();
     let server = server(place.path(), "");
     others_are_served(server.at());
@@ -226,7 +226,7 @@ fn a_request_split_at_every_byte_has_the_same_answers() {
 
 #[test]
 #[ignore = "slow: .ci/full slow"]
-fn as_many_arguments_as_there_may_be() {
+fn argument_count_is_accepted_up_to_its_limit() {
     const MOST: usize = 1 << 20;
     let place = place();
     let mut server = server(place.path(), "");

@@ -163,7 +163,7 @@ fn exchange_through_tls(io_threads: usize) {
 }
 
 #[test]
-fn who_does_not_speak_tls_is_let_go_and_others_are_served() {
+fn plaintext_client_is_disconnected_and_tls_clients_are_served() {
     let place = CertDir::new();
     let server = OurRedis::start(place.config("tls-auth-clients no"));
     // It says nothing; it has its time.
@@ -181,7 +181,7 @@ fn who_does_not_speak_tls_is_let_go_and_others_are_served() {
 }
 
 #[test]
-fn clients_show_a_certificate_where_they_must() {
+fn required_client_certificates_are_enforced() {
     let place = CertDir::new();
     let good = place.ours.pair(place.dir.path(), "good");
     let bad = place.other.pair(place.dir.path(), "bad");
@@ -199,7 +199,7 @@ fn clients_show_a_certificate_where_they_must() {
 }
 
 #[test]
-fn what_is_missing_or_open_is_refused_at_the_start() {
+fn incomplete_or_insecure_tls_config_is_rejected_at_startup() {
     let place = CertDir::new();
     let check = |more: &str, port: u16| {
         Bound::check(&Config { port, ..place.config(more) }).map_err(|error| error.to_string())
@@ -268,7 +268,7 @@ fn replicaof_and_migrate_use_tls_and_name_each_mismatch() {
 }
 
 #[test]
-fn tls_replication_needs_the_authority_of_the_master() {
+fn tls_replication_needs_the_ca_of_the_master() {
     let place = CertDir::new();
     let master = OurRedis::start(place.config(""));
     let mut config =

@@ -156,7 +156,7 @@ fn is_there_after_a_cut(fs: &MemFs, key: &str) -> bool {
 }
 
 #[test]
-fn a_power_cut_takes_nothing_that_was_acknowledged_with_always() {
+fn power_failure_loses_no_acknowledged_write_with_sync_always() {
     let fs = MemFs::new();
     let server = server(fs.clone(), "appendfsync always\nnotify-keyspace-events KEA");
     let (mut writer, mut events) = (server.client(), server.client());
@@ -175,7 +175,7 @@ fn a_power_cut_takes_nothing_that_was_acknowledged_with_always() {
 }
 
 #[test]
-fn without_a_sync_a_power_cut_takes_what_was_acknowledged() {
+fn power_failure_loses_acknowledged_writes_without_sync() {
     // So the test above can fail: it is the sync that keeps it, not the file system.
     let fs = MemFs::new();
     let server = server(fs.clone(), "appendfsync no");

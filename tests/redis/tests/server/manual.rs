@@ -55,7 +55,7 @@ fn the_matrix_has_the_commands_of_the_server_and_no_others() {
 }
 
 #[test]
-fn every_command_says_what_it_is() {
+fn every_command_has_valid_documentation() {
     for entry in Table::shared().entries() {
         let command = entry.command;
         assert!(!command.summary.is_empty() && !command.group.is_empty(), "{}", entry.full);
@@ -77,7 +77,7 @@ fn every_command_says_what_it_is() {
 }
 
 #[test]
-fn the_page_has_the_settings() {
+fn manual_lists_the_settings() {
     let config = Config::default();
     for (is_mutable, intro) in [
         (true, "`CONFIG SET` can change these settings:"),

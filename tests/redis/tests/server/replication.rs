@@ -221,7 +221,7 @@ fn write_until(at: SocketAddr, seed: u64, stop: Arc<AtomicBool>) -> JoinHandle<(
 
 #[test]
 #[ignore = "needs redis-server: .ci/full differential"]
-fn from_redis_and_back_without_a_stop() {
+fn live_migration_from_redis_and_back_keeps_the_data() {
     let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
     let mut client = Client::new(redis.at);
@@ -285,7 +285,7 @@ fn from_redis_and_back_without_a_stop() {
 /// A new database takes the `dump.rdb` beside it, once.
 #[test]
 #[ignore = "needs redis-server: .ci/full differential"]
-fn a_new_database_takes_the_dump_of_redis_once() {
+fn new_database_loads_a_redis_dump_once() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
     let mut client = Client::new(redis.at);
@@ -307,7 +307,7 @@ fn a_new_database_takes_the_dump_of_redis_once() {
 
 /// A master that ends in the middle of a first copy takes nothing away.
 #[test]
-fn a_first_copy_that_is_cut_leaves_the_data() {
+fn interrupted_first_full_sync_keeps_the_old_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let ours = Ours::start(dir.path(), "");
     let mut client = Client::new(ours.at);
@@ -343,7 +343,7 @@ fn a_first_copy_that_is_cut_leaves_the_data() {
 
 /// The error of a login is over when the master takes the password, although its first copy is still to come.
 #[test]
-fn a_login_that_works_ends_the_error_of_the_one_before() {
+fn successful_login_clears_the_previous_link_error() {
     let dir = tempfile::tempdir().expect("a directory");
     let ours = Ours::start(dir.path(), "");
     let mut client = Client::new(ours.at);
@@ -383,7 +383,7 @@ fn a_login_that_works_ends_the_error_of_the_one_before() {
 /// Redis takes longer names than this server, which says so and keeps what it has.
 #[test]
 #[ignore = "needs redis-server: .ci/full differential"]
-fn a_copy_that_cannot_be_stored_leaves_the_data() {
+fn full_sync_that_cannot_be_stored_keeps_the_old_data() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
     let mut client = Client::new(redis.at);
@@ -405,7 +405,7 @@ fn a_copy_that_cannot_be_stored_leaves_the_data() {
 
 /// A copy was stored in part, and its file is gone: the master has the data.
 #[test]
-fn a_copy_whose_file_is_gone_comes_again() {
+fn full_sync_restarts_if_its_file_is_missing() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let master = Ours::start(dirs[0].path(), "");
     let mut client = Client::new(master.at);

@@ -86,7 +86,7 @@ fn is_closed(client: &mut Client) -> bool {
 }
 
 #[test]
-fn a_stranger_may_send_little_and_one_over_ends_the_connection() {
+fn unauthenticated_client_is_disconnected_above_its_request_limits() {
     let server = server("requirepass secret");
     let words = |count: usize, bytes: usize| {
         let word = format!("${bytes}\r\n{}\r\n", "x".repeat(bytes));
@@ -115,7 +115,7 @@ fn a_stranger_may_send_little_and_one_over_ends_the_connection() {
 }
 
 #[test]
-fn headers_of_large_requests_take_nothing() {
+fn headers_of_large_requests_allocate_nothing() {
     let server = server("");
     let mut waiting: Vec<Client> = (0..20).map(|_| server.client()).collect();
     waiting.iter_mut().for_each(|client| send(client, "*1048576\r\n$536870912\r\n"));
@@ -163,7 +163,7 @@ fn a_transaction_and_a_command_are_bounded_by_the_query_buffer() {
 }
 
 #[test]
-fn a_subscriber_that_does_not_read_goes_and_others_are_served() {
+fn stalled_subscriber_is_disconnected_and_others_are_served() {
     let server = server("client-output-buffer-limit pubsub 1mb 0 0");
     let mut slow = server.client();
     assert_eq!(slow.ask("subscribe c"), "subscribe c 1");
@@ -244,7 +244,7 @@ fn a_client_may_send_all_of_its_requests_before_it_reads() {
 }
 
 #[test]
-fn a_web_page_ends_its_connection_before_its_commands_run() {
+fn http_request_is_disconnected_before_its_commands_run() {
     let server = server("");
     for line in ["POST / HTTP/1.1", "Host: localhost"] {
         let mut page = server.client();
@@ -280,7 +280,7 @@ fn other_machines_are_refused_without_a_password() {
 
 /// As the file that comes with Redis has it.
 #[test]
-fn an_address_that_the_machine_may_not_have_can_be_done_without() {
+fn unavailable_optional_bind_address_is_skipped() {
     let bind = |conf: &str| {
         let mut config = Config { port: 0, ..Config::default() };
         conf_file::read(conf, &mut config).expect("settings");
@@ -313,7 +313,7 @@ fn the_port_changes_while_the_server_runs() {
 
 #[cfg(unix)]
 #[test]
-fn a_socket_in_the_file_system_serves_alone() {
+fn unix_socket_serves_without_tcp() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("s");
     let mut config = Config::default();
@@ -337,7 +337,7 @@ fn a_socket_in_the_file_system_serves_alone() {
 }
 
 #[test]
-fn users_may_do_what_their_rules_say() {
+fn acl_rules_are_enforced() {
     let server = server("user bob on >p ~a* &c* +@all -@dangerous\n");
     let mut bob = server.client();
     assert_eq!(bob.ask("auth bob p"), "OK");
@@ -383,7 +383,7 @@ fn messages_and_events_arrive_in_both_protocols() {
 }
 
 #[test]
-fn a_pause_holds_writes_up() {
+fn client_pause_delays_writes() {
     let server = server("");
     let (mut one, mut two) = (server.client(), server.client());
     assert_eq!(one.ask("client pause 100000 write"), "OK");
@@ -395,7 +395,7 @@ fn a_pause_holds_writes_up() {
 }
 
 #[test]
-fn a_client_that_sent_much_while_it_waits_is_missed_when_it_goes() {
+fn disconnect_of_a_blocked_client_is_seen_behind_a_large_request() {
     let server = server("");
     let set = format!("*3\r\n$3\r\nset\r\n$1\r\nk\r\n$3000000\r\n{}\r\n", "x".repeat(3_000_000));
     let mut blocked = server.client();
@@ -425,7 +425,7 @@ fn a_client_that_sent_much_while_it_waits_is_missed_when_it_goes() {
 }
 
 #[test]
-fn what_a_client_sends_while_it_waits_counts_and_is_served_afterwards() {
+fn input_of_a_blocked_client_is_accounted_and_run_afterwards() {
     let server = server("client-query-buffer-limit 2mb");
     let mut client = server.client();
     let mut waits = server.client();
@@ -447,7 +447,7 @@ fn what_a_client_sends_while_it_waits_counts_and_is_served_afterwards() {
 }
 
 #[test]
-fn replies_are_left_out_and_names_are_checked() {
+fn client_reply_suppresses_replies_and_names_are_validated() {
     let server = server("");
     let mut client = server.client();
     send(&mut client, "client reply skip\r\nset a 1\r\nget a\r\n");
@@ -461,7 +461,7 @@ fn replies_are_left_out_and_names_are_checked() {
 }
 
 #[test]
-fn the_statistics_have_the_counters_and_the_end_is_clean() {
+fn statistics_include_the_counters_and_shutdown_is_clean() {
     let mut server = server("");
     let mut client = server.client();
     assert_eq!(client.ask("set a 1"), "OK");

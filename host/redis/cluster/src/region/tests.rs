@@ -232,7 +232,7 @@ fn each_unit_has_the_whole_budget_and_one_that_spends_it_ends_the_request() {
 }
 
 #[test]
-fn the_time_is_that_of_the_request() {
+fn region_clock_follows_the_request_timestamp() {
     let mut bench = Bench::new(900_000);
     let (start, ms, us) =
         bench.request(false, |region, start| (start, region.snapshot_ms(), region.wall_us()));

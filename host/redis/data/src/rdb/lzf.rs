@@ -51,7 +51,7 @@ mod tests {
     use super::unpack;
 
     #[test]
-    fn runs_and_references() {
+    fn lzf_decodes_literals_and_back_references() {
         assert_eq!(unpack(&[0, b'a', 0xe0, 0, 0], 10), Some(b"a".repeat(10)));
         assert_eq!(unpack(&[1, b'a', b'b', 0x20, 1], 5), Some(b"ababa".to_vec()));
         assert_eq!(unpack(&[1, b'a', b'b', 0x20, 2], 5), None);

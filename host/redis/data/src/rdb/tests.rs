@@ -69,7 +69,7 @@ fn zeros(count: usize) -> Vec<u8> {
 
 /// 4 million elements in 91 KB: as a list too many for its size, and refused before more than the string is in memory.
 #[test]
-fn a_payload_gives_no_more_than_its_size_may_hold() {
+fn element_count_is_bounded_by_payload_size() {
     let small = [&[18, 1, 2], &zeros(500_000)[..]].concat();
     assert!(small.len() < 12_000, "{}", small.len());
     let mut count = 0;
@@ -90,7 +90,7 @@ fn a_payload_gives_no_more_than_its_size_may_hold() {
 
 /// What LZF cannot make is not allocated; nor is more than a string may have.
 #[test]
-fn what_lzf_unpacks_to_is_bounded() {
+fn lzf_output_size_is_bounded() {
     let declared = |packed: usize, len: usize| {
         let long = |len: usize| [&[0x80], &(len as u32).to_be_bytes()[..]].concat();
         [&[0, 0xc3], &long(packed)[..], &long(len), &vec![0xe0; packed]].concat()
@@ -133,7 +133,7 @@ fn the_footer_is_checked() {
 }
 
 #[test]
-fn strings_have_five_forms() {
+fn all_five_string_encodings_decode() {
     for (bytes, text) in [
         (&b"\x00\x02ab"[..], "ab"),
         (b"\x00\x40\x02ab", "ab"),
@@ -149,7 +149,7 @@ fn strings_have_five_forms() {
 }
 
 #[test]
-fn packed_collections_read_as_what_they_hold() {
+fn packed_collections_decode_to_their_elements() {
     // Two entries: 5 (immediate) and "ab".
     let ziplist = b"\x12\0\0\0\x0d\0\0\0\x02\0\x00\xf6\x02\x02ab\xff";
     let ziplist = [&[(ziplist.len()) as u8, 0, 0, 0], &ziplist[4..]].concat();
@@ -166,7 +166,7 @@ fn packed_collections_read_as_what_they_hold() {
 }
 
 #[test]
-fn nothing_is_twice_and_no_collection_is_empty() {
+fn duplicates_empty_collections_and_nan_scores_are_rejected() {
     for bytes in [&b"\x02\x02\x01a\x01a"[..], b"\x02\x00", b"\x01\x00", b"\x04\x02\x01a\x01b\x01a\x01c"] {
         assert_eq!(load(bytes), None);
     }
@@ -174,7 +174,7 @@ fn nothing_is_twice_and_no_collection_is_empty() {
 }
 
 #[test]
-fn what_is_declared_allocates_nothing() {
+fn declared_lengths_cause_no_allocation() {
     for bytes in [
         &b"\x00\x81\x7f\xff\xff\xff\xff\xff\xff\xff"[..],
         b"\x01\x81\x7f\xff\xff\xff\xff\xff\xff\xff",
@@ -187,14 +187,14 @@ fn what_is_declared_allocates_nothing() {
 
 proptest! {
     #[test]
-    fn any_bytes_give_an_answer(of in prop::sample::select(vec![0u8, 1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21]), mut rest: Vec<u8>) {
+    fn arbitrary_payloads_do_not_panic(of in prop::sample::select(vec![0u8, 1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21]), mut rest: Vec<u8>) {
         rest.insert(0, of);
         let _ = load(&rest);
         let _ = body(&rest);
     }
 
     #[test]
-    fn what_is_written_reads_back(fields: std::collections::BTreeMap<Vec<u8>, (Vec<u8>, i32)>) {
+    fn written_payloads_round_trip(fields: std::collections::BTreeMap<Vec<u8>, (Vec<u8>, i32)>) {
         prop_assume!(!fields.is_empty());
         let mut hash = Writer::new(Kind::Hash);
         let mut sorted = Writer::new(Kind::SortedSet);

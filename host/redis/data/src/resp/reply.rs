@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn each_version_writes_what_it_knows() {
+    fn replies_encode_for_resp2_and_resp3() {
         let map = Reply::Map(vec![(Reply::Text("a"), Reply::Double(1.5)), (Reply::Text("b"), Reply::Nil)]);
         assert_eq!(written(&map, Protocol::V2), "*4\r\n$1\r\na\r\n$3\r\n1.5\r\n$1\r\nb\r\n$-1\r\n");
         assert_eq!(written(&map, Protocol::V3), "%2\r\n$1\r\na\r\n,1.5\r\n$1\r\nb\r\n_\r\n");

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_below_and_all_of_them_come() {
+    fn random_numbers_are_uniform_below_their_bound() {
         let mut seen = [0; 4];
         (0..4_000).for_each(|_| seen[below(4) as usize] += 1);
         assert!(seen.iter().all(|times| (800..1_200).contains(times)), "{seen:?}");

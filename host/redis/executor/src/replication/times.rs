@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_how_long_is_told_when() {
+    fn relative_expiries_are_rewritten_as_absolute_times() {
         for (sent, replication_form) in [
             ("EXPIRE k 60 NX", "PEXPIREAT k 61000 NX"),
             ("pexpire k 60", "PEXPIREAT k 1060"),

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_kept_for_the_same_server_and_user_and_not_for_long() {
+    fn connections_are_pooled_by_target_and_user_until_they_expire() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a socket");
         let address = listener.local_addr().expect("an address");
         let line = || BufReader::new(TcpStream::connect(address).expect("a connection"));

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_no_longer_the_migrated_one_stays() {
+    fn migrated_key_is_not_deleted_after_swapdb_or_replicaof() {
         for meanwhile in ["SWAPDB 0 1", "REPLICAOF master 1"] {
             let mut bench = Bench::new();
             bench.script("> SELECT 1\n+OK\n> SET k 1\n+OK\n> SELECT 0\n+OK\n> SET k 0\n+OK");

@@ -1,7 +1,7 @@
 use crate::testing::Bench;
 
 #[test]
-fn fields_overflow_as_they_are_told() {
+fn bitfield_follows_its_overflow_mode() {
     Bench::new().script(
         r#"
         > BITFIELD f SET i8 #0 100 SET i8 #1 200 GET u8 #1

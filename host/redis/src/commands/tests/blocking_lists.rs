@@ -9,7 +9,7 @@ fn waiting(bench: &mut Bench, command: &str) -> crate::server::client::ClientRef
 }
 
 #[test]
-fn first_come_first_served() {
+fn blocked_clients_are_served_in_arrival_order() {
     let mut bench = Bench::new();
     let clients: Vec<_> = (0..3).map(|_| waiting(&mut bench, "blpop l 0")).collect();
     assert_eq!(bench.run("rpush l a b"), ":2");
@@ -24,7 +24,7 @@ fn first_come_first_served() {
 }
 
 #[test]
-fn who_finds_nothing_keeps_its_place() {
+fn blocked_client_keeps_its_position_after_a_write_of_another_type() {
     let mut bench = Bench::new();
     let first = waiting(&mut bench, "blpop k1 k2 0");
     let second = waiting(&mut bench, "blpop k2 0");
@@ -49,7 +49,7 @@ fn who_finds_nothing_keeps_its_place() {
 }
 
 #[test]
-fn elements_go_on_through_a_chain() {
+fn push_propagates_through_a_chain_of_blocking_moves() {
     let mut bench = Bench::new();
     let last = waiting(&mut bench, "brpop c 0");
     let middle = waiting(&mut bench, "brpoplpush b c 0");
@@ -62,7 +62,7 @@ fn elements_go_on_through_a_chain() {
 }
 
 #[test]
-fn a_transaction_is_over_before_anyone_is_served() {
+fn blocked_clients_are_served_only_after_exec_ends() {
     let mut bench = Bench::new();
     let client = waiting(&mut bench, "blmpop 0 2 k l left count 2");
     bench.script(
@@ -111,7 +111,7 @@ fn a_target_of_another_type_is_an_error_and_takes_nothing() {
 }
 
 #[test]
-fn who_goes_or_gives_up_is_not_served() {
+fn client_that_leaves_or_stops_waiting_is_not_served() {
     let mut bench = Bench::new();
     let gone = waiting(&mut bench, "blpop l 0");
     let tired = waiting(&mut bench, "blmove l m left left 5");

@@ -1,7 +1,7 @@
 use crate::testing::Bench;
 
 #[test]
-fn filters_have_what_was_added() {
+fn bloom_filter_contains_added_items() {
     Bench::new().script(
         r#"
         > BF.ADD f a
@@ -43,7 +43,7 @@ fn filters_have_what_was_added() {
 }
 
 #[test]
-fn filters_are_made_as_they_are_wanted() {
+fn bf_reserve_and_insert_validate_and_apply_their_options() {
     Bench::new().script(
         r#"
         > BF.RESERVE f 0.1 4 NONSCALING
@@ -83,7 +83,7 @@ fn filters_are_made_as_they_are_wanted() {
 }
 
 #[test]
-fn a_full_filter_grows_and_keeps_its_promise() {
+fn scaling_bloom_filter_keeps_its_error_rate() {
     let mut bench = Bench::new();
     for n in 0..1_000 {
         bench.run(&format!("BF.ADD f in:{n}"));
@@ -98,7 +98,7 @@ fn a_full_filter_grows_and_keeps_its_promise() {
 }
 
 #[test]
-fn an_item_writes_the_blocks_that_it_changes() {
+fn bf_add_writes_only_changed_blocks() {
     let mut bench = Bench::new();
     assert_eq!(bench.run("BF.RESERVE f 0.001 100000000"), "+OK");
     assert_eq!(bench.run("BF.ADD f a"), ":1");

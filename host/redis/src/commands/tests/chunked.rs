@@ -172,7 +172,7 @@ fn chunks_survive_a_crash_count_as_their_string_and_expire_with_it() {
 }
 
 #[test]
-fn both_forms_give_the_same_replies() {
+fn chunked_and_plain_strings_give_the_same_replies() {
     let (mut split, mut whole) = (in_database_1(optimized(&MemFs::new())), in_database_1(Bench::new()));
     let mut state = 53_usize;
     let mut below = move |bound: usize| {

@@ -3,7 +3,7 @@
 use crate::testing::Bench;
 
 #[test]
-fn a_value_or_its_digest_decides() {
+fn conditional_set_and_delete_compare_value_or_digest() {
     Bench::new().script(
         "
         > set a 1 ifeq 1

@@ -1,7 +1,7 @@
 use crate::testing::Bench;
 
 #[test]
-fn times_are_set_under_conditions() {
+fn expire_honors_nx_xx_gt_and_lt() {
     Bench::new().script(
         r#"
         > SET k v

@@ -2,7 +2,7 @@ use crate::resp::reply::Protocol;
 use crate::testing::{Bench, events};
 
 #[test]
-fn places_are_scores_as_redis_has_them() {
+fn geo_scores_match_redis() {
     let mut bench = Bench::new();
     bench.script(
         r#"

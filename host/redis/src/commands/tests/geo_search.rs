@@ -42,7 +42,7 @@ fn members_are_found_around_a_place_or_a_member() {
 }
 
 #[test]
-fn what_is_found_can_be_stored() {
+fn geo_search_stores_its_results() {
     let mut bench = new_york();
     let listener = bench.listen("Ezg");
     bench.script(
@@ -77,7 +77,7 @@ fn what_is_found_can_be_stored() {
 }
 
 #[test]
-fn options_that_make_no_sense_are_told() {
+fn invalid_geo_search_options_are_rejected() {
     new_york().script(
         r#"
         > GEOSEARCH nyc FROMLONLAT 1 1 FROMMEMBER wtc BYBOX 6 6 km

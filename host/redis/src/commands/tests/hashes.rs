@@ -56,7 +56,7 @@ fn fields_are_set_read_and_removed() {
 }
 
 #[test]
-fn numbers_in_fields_count() {
+fn numeric_hash_fields_are_incremented() {
     Bench::script_in_both_forms(
         "
         > hincrby h n 5
@@ -88,7 +88,7 @@ fn numbers_in_fields_count() {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn invalid_hash_commands_return_errors() {
     let mut bench = Bench::new();
     bench.script(
         "
@@ -138,7 +138,7 @@ fn what_is_wrong_is_said() {
 }
 
 #[test]
-fn chance_picks_fields() {
+fn hrandfield_picks_random_fields() {
     let mut bench = Bench::new();
     bench.script(
         "
@@ -172,7 +172,7 @@ fn chance_picks_fields() {
 }
 
 #[test]
-fn small_hashes_are_scanned_at_once_and_large_ones_by_pieces() {
+fn hscan_pages_only_large_hashes() {
     let mut bench = Bench::new();
     bench.run("hset h a 1 b 2 ab 3");
     assert_eq!(bench.run("hscan h 0 count 1"), "[0 [a 1 ab 3 b 2]]");

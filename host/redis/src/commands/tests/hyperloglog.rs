@@ -38,7 +38,7 @@ fn elements_are_counted_once() {
 }
 
 #[test]
-fn the_count_is_kept_until_something_is_added() {
+fn cardinality_is_cached_until_the_next_addition() {
     Bench::new().script(
         r#"
         > PFADD h 1 2 3
@@ -66,7 +66,7 @@ fn the_count_is_kept_until_something_is_added() {
 }
 
 #[test]
-fn other_strings_are_refused() {
+fn strings_that_are_not_hyperloglogs_are_rejected() {
     Bench::new().script(
         r#"
         > SET s bar
@@ -96,7 +96,7 @@ fn other_strings_are_refused() {
 }
 
 #[test]
-fn a_long_one_is_stored_densely() {
+fn large_hyperloglog_becomes_dense() {
     let mut bench = Bench::new();
     bench.script(
         r#"

@@ -77,7 +77,7 @@ fn documents_are_set_and_read_by_paths() {
 }
 
 #[test]
-fn several_documents_at_once() {
+fn multi_key_json_commands_handle_several_documents() {
     Bench::new().script(
         r#"
         > JSON.MSET a $ '{"x":1}' b . '{"x":2}'
@@ -111,7 +111,7 @@ fn several_documents_at_once() {
 }
 
 #[test]
-fn text_has_the_blanks_that_are_asked_for() {
+fn json_get_applies_formatting_options() {
     let mut bench = Bench::new();
     bench.run(r#"JSON.SET d $ '{"a":[1,{}],"b":[]}'"#);
     assert_eq!(
@@ -121,7 +121,7 @@ fn text_has_the_blanks_that_are_asked_for() {
 }
 
 #[test]
-fn a_document_has_a_depth_that_can_be_read_again() {
+fn document_depth_is_limited_to_what_can_be_parsed() {
     let mut bench = Bench::new();
     let nested = |levels: usize| format!("{}1{}", "[".repeat(levels), "]".repeat(levels));
     assert!(bench.run(&format!("JSON.SET d $ {}", nested(200))).starts_with("-ERR recursion limit exceeded"));
@@ -135,7 +135,7 @@ fn a_document_has_a_depth_that_can_be_read_again() {
 }
 
 #[test]
-fn options_stand_anywhere() {
+fn json_options_are_accepted_in_any_position() {
     Bench::new().script(
         r#"
         > JSON.SET d $ '{"f":[1,1.23456],"i":[2049],"x":1.23456}' FPHA fp16 NX

@@ -2,7 +2,7 @@ use crate::resp::reply::Protocol;
 use crate::testing::Bench;
 
 #[test]
-fn numbers_strings_and_truths_change_in_place() {
+fn numbers_strings_and_booleans_are_updated_in_place() {
     Bench::new().script(
         r#"
         > JSON.SET d $ '{"a":1,"b":{"a":"x"},"c":1.5,"t":true}'
@@ -52,7 +52,7 @@ fn numbers_strings_and_truths_change_in_place() {
 }
 
 #[test]
-fn resp3_has_its_own_forms() {
+fn json_replies_have_resp3_forms() {
     let mut bench = Bench::new();
     bench.speak(Protocol::V3);
     bench.script(
@@ -80,7 +80,7 @@ fn resp3_has_its_own_forms() {
 }
 
 #[test]
-fn each_command_has_its_reply_for_what_is_absent() {
+fn json_commands_reply_to_missing_keys_and_paths() {
     Bench::new().script(
         r#"
         > JSON.SET d $ '{"l":[1,2,3]}'

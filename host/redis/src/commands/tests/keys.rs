@@ -1,7 +1,7 @@
 use crate::testing::Bench;
 
 #[test]
-fn keys_change_their_names_and_databases() {
+fn keys_are_renamed_and_moved_between_databases() {
     Bench::new().script(
         r#"
         > SET a 1 EX 1000

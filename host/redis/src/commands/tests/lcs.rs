@@ -1,7 +1,7 @@
 use crate::testing::Bench;
 
 #[test]
-fn the_longest_common_subsequence_and_where_it_stands() {
+fn lcs_returns_the_subsequence_and_its_positions() {
     Bench::new().script(
         r#"
         > MSET a ohmytext b mynewtext

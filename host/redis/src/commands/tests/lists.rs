@@ -1,7 +1,7 @@
 use crate::testing::Bench;
 
 #[test]
-fn elements_come_and_go_at_the_ends() {
+fn push_and_pop_work_at_both_ends() {
     Bench::script_in_both_forms(
         "
         > rpush l a b c
@@ -141,7 +141,7 @@ fn elements_move_between_lists() {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn invalid_list_commands_return_errors() {
     Bench::script_in_both_forms(
         "
         > set s x

@@ -210,7 +210,7 @@ fn unordered(reply: &str) -> Vec<&str> {
 
 /// Each collection grows beyond its limit and shrinks again, twice.
 #[test]
-fn both_forms_give_the_same_replies() {
+fn packed_and_unpacked_collections_give_the_same_replies() {
     let (mut packed, mut plain) = (packing(&MemFs::new()), Bench::new());
     let mut state = 53_u64;
     let mut below = move |bound: u64| {

@@ -33,7 +33,7 @@ fn options_of_scan() {
 }
 
 #[test]
-fn what_stays_is_given_once_whatever_is_written_meanwhile() {
+fn scan_returns_surviving_keys_once_despite_concurrent_writes() {
     let mut bench = Bench::new();
     (0..50).for_each(|i| drop(bench.run(&format!("SET stays:{i} x"))));
     let (mut cursor, mut given, mut step) = ("0".to_owned(), Vec::new(), 0);
@@ -60,7 +60,7 @@ fn what_stays_is_given_once_whatever_is_written_meanwhile() {
 }
 
 #[test]
-fn a_cursor_goes_with_its_database() {
+fn scan_cursor_follows_its_database_through_swapdb() {
     let mut bench = Bench::new();
     (0..20).for_each(|i| drop(bench.run(&format!("SET k{i} x"))));
     let reply = bench.run("SCAN 0");

@@ -39,7 +39,7 @@ fn goes_on_after(command: &str, make: &str, between: &[&str], stays: impl Fn(usi
 }
 
 #[test]
-fn a_cursor_goes_on_whatever_became_of_the_collection() {
+fn scan_cursor_stays_valid_after_its_collection_changes() {
     goes_on_after("SSCAN", "SADD", &["DEL k", "make"], |_| true);
     goes_on_after("SSCAN", "SADD", &["SUNIONSTORE k k"], |_| true);
     goes_on_after("SSCAN", "SADD", &["RENAME k l", "COPY l k"], |_| true);

@@ -4,7 +4,7 @@ use crate::resp::reply::Protocol;
 use crate::testing::Bench;
 
 #[test]
-fn members_come_and_go() {
+fn set_members_are_added_and_removed() {
     Bench::script_in_both_forms(
         "
         > sadd s a b a
@@ -100,7 +100,7 @@ fn sets_are_combined() {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn invalid_set_commands_return_errors() {
     let mut bench = Bench::new();
     bench.script(
         "
@@ -149,7 +149,7 @@ fn what_is_wrong_is_said() {
 }
 
 #[test]
-fn chance_takes_what_it_gives() {
+fn spop_removes_exactly_the_members_it_returns() {
     let mut bench = Bench::new();
     for i in 0..200 {
         bench.run(&format!("sadd s {i}"));
@@ -178,7 +178,7 @@ fn chance_takes_what_it_gives() {
 }
 
 #[test]
-fn the_head_tells_sets_of_integers() {
+fn set_head_marks_integer_sets() {
     let mut bench = Bench::new();
     let mut is_plain = |commands: &str| {
         commands.split(';').for_each(|command| drop(bench.run(command)));

@@ -1,7 +1,7 @@
 use crate::testing::Bench;
 
 #[test]
-fn elements_come_in_the_order_asked_for() {
+fn sort_orders_elements_by_its_options() {
     Bench::script_in_both_forms(
         r#"
         > RESTORE l 0 "\x12\x01\x02\x14\x14\x00\x00\x00\x06\x00\x03\x01\x01\x01\x02\x01\x0a\x01\xdf\xfb\x02\x03\x01\xff\x0a\x00\x72\xea\xcd\xb5\x44\x67\x02\x9e"

@@ -123,7 +123,7 @@ fn a_cold_head_is_swept_elsewhere_and_keeps_what_was_pushed_meanwhile() {
 }
 
 #[test]
-fn stale_rows_of_a_list_are_never_seen_and_all_go() {
+fn stale_list_rows_are_hidden_and_eventually_deleted() {
     for commands in [
         "LPUSH l a b c",
         "LINSERT l AFTER 300 x;LPOP l;LPUSH l a b c",
@@ -152,7 +152,7 @@ fn stale_rows_of_a_list_are_never_seen_and_all_go() {
 }
 
 #[test]
-fn a_list_that_is_used_at_both_ends_does_what_a_deque_does() {
+fn list_used_at_both_ends_matches_a_deque() {
     let mut bench = queue(optimized(&MemFs::new()), 700);
     let mut model: std::collections::VecDeque<u64> = (300..700).collect();
     let mut state = 53_u64;
@@ -179,7 +179,7 @@ fn a_list_that_is_used_at_both_ends_does_what_a_deque_does() {
 }
 
 #[test]
-fn stale_entries_of_a_stream_are_never_seen_and_all_go() {
+fn stale_stream_entries_are_hidden_and_eventually_deleted() {
     for commands in [
         "DUMP s;XDEL s 290-1;XLEN s",
         "COPY s t;XRANGE t - +",

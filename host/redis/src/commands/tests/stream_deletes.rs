@@ -12,7 +12,7 @@ fn bench() -> Bench {
 }
 
 #[test]
-fn references_decide_what_is_deleted() {
+fn stream_deletion_respects_group_references() {
     bench().script(
         "
         > xdelex s acked ids 2 1 5

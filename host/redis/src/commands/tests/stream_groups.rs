@@ -13,7 +13,7 @@ fn bench() -> Bench {
 }
 
 #[test]
-fn groups_are_made_and_go() {
+fn consumer_groups_are_created_and_destroyed() {
     Bench::new().script(
         "
         > xgroup create s g $
@@ -43,7 +43,7 @@ fn groups_are_made_and_go() {
 }
 
 #[test]
-fn what_is_pending_is_shown_and_acknowledged() {
+fn pending_entries_are_listed_and_acknowledged() {
     bench().script(
         "
         > xpending s g
@@ -77,7 +77,7 @@ fn what_is_pending_is_shown_and_acknowledged() {
 }
 
 #[test]
-fn the_lag_is_known_while_nothing_is_missing() {
+fn group_lag_is_unknown_while_unread_entries_have_gaps() {
     let lag = |bench: &mut Bench| {
         let shown = bench.run("xinfo groups s");
         shown.split("entries-read ").nth(1).expect("a group").trim_end_matches(']').to_owned()

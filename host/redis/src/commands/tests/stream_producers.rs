@@ -2,7 +2,7 @@ use crate::store::backend::Table;
 use crate::testing::Bench;
 
 #[test]
-fn a_request_is_remembered_within_the_window_and_the_duration() {
+fn idempotent_request_is_remembered_within_the_window_and_the_duration() {
     let mut bench = Bench::new();
     bench.run("xadd s 1 f v");
     bench.run("xcfgset s idmp-maxsize 2");

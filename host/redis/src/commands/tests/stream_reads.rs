@@ -10,7 +10,7 @@ fn waiting(bench: &mut Bench, command: &str) -> ClientRef {
 }
 
 #[test]
-fn several_streams_are_read_from_their_ids_on() {
+fn xread_reads_each_stream_after_its_id() {
     let mut bench = Bench::new();
     bench.script(
         "
@@ -80,7 +80,7 @@ fn readers_wait_for_new_entries() {
 }
 
 #[test]
-fn consumers_share_what_comes() {
+fn consumers_of_a_group_share_new_entries() {
     let mut bench = Bench::new();
     bench.run("xgroup create s g $ mkstream");
     let first = waiting(&mut bench, "xreadgroup group g a block 0 streams s >");
@@ -113,7 +113,7 @@ fn consumers_share_what_comes() {
 
 /// Whatever ends the group ends the wait: each of these, with what the consumer is told.
 #[test]
-fn a_consumer_is_told_that_its_group_is_gone() {
+fn consumer_gets_an_error_when_its_group_is_deleted() {
     let gone = "-NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option";
     let wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value";
     for (command, told) in [
@@ -138,7 +138,7 @@ fn a_consumer_is_told_that_its_group_is_gone() {
 
 /// Asking again writes nothing, so those who wait do not wake each other.
 #[test]
-fn who_waits_on_is_not_woken_by_others() {
+fn consumer_stays_blocked_when_another_takes_the_entry() {
     let mut bench = Bench::new();
     bench.run("xgroup create s g $ mkstream");
     let clients: Vec<_> = ["a", "b"]

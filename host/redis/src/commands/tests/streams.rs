@@ -51,7 +51,7 @@ fn entries_are_added_and_read() {
 }
 
 #[test]
-fn an_id_of_the_clock_is_higher_than_the_last() {
+fn generated_stream_id_exceeds_the_last_id() {
     let mut bench = Bench::new();
     let first = bench.run("xadd s * a b");
     let ms: u64 = first.trim_end_matches("-0").parse().expect("milliseconds");
@@ -60,7 +60,7 @@ fn an_id_of_the_clock_is_higher_than_the_last() {
 }
 
 #[test]
-fn a_stream_stays_when_its_entries_go() {
+fn emptied_stream_still_exists() {
     Bench::new().script(
         "
         > xadd s 1 a 1
@@ -184,7 +184,7 @@ fn streams_are_moved_copied_dumped_and_restored() {
 }
 
 #[test]
-fn events_tell_what_became_of_a_stream() {
+fn stream_commands_emit_keyspace_events() {
     let mut bench = Bench::new();
     let listener = bench.listen("Et");
     for (command, wanted) in [

@@ -2,7 +2,7 @@ use crate::resp::reply::Protocol;
 use crate::testing::{Bench, replies};
 
 #[test]
-fn members_have_scores() {
+fn sorted_set_stores_and_returns_scores() {
     Bench::script_in_both_forms(
         "> zadd z 1 a 2 b 2 b
          :2
@@ -44,7 +44,7 @@ fn members_have_scores() {
 }
 
 #[test]
-fn what_is_wrong_changes_nothing() {
+fn invalid_sorted_set_commands_change_nothing() {
     Bench::script_in_both_forms(
         "> set s v
          +OK
@@ -100,7 +100,7 @@ fn what_is_wrong_changes_nothing() {
 }
 
 #[test]
-fn ranges_go_by_rank_score_and_name() {
+fn ranges_select_by_rank_score_and_name() {
     Bench::script_in_both_forms(
         "> zadd z 1 a 2 b 2 c 3 d
          :4
@@ -146,7 +146,7 @@ fn ranges_go_by_rank_score_and_name() {
 }
 
 #[test]
-fn several_make_one() {
+fn zunion_zinter_and_zdiff_combine_sorted_sets() {
     Bench::script_in_both_forms(
         "> zadd a 1 x 2 y 3 z
          :3
@@ -174,7 +174,7 @@ fn several_make_one() {
 }
 
 #[test]
-fn pops_wait_and_events_tell() {
+fn sorted_set_pops_block_and_emit_events() {
     let mut bench = Bench::new();
     bench.script(
         "> zadd z 1 a 2 b 3 c 4 d
@@ -203,7 +203,7 @@ fn pops_wait_and_events_tell() {
 }
 
 #[test]
-fn large_ones_scan_by_pieces_and_lose_most_of_themselves() {
+fn large_sorted_set_supports_paged_scans_and_bulk_removal() {
     let mut bench = Bench::new();
     for first in (0..12_000).step_by(1_000) {
         let pairs: Vec<String> = (first..first + 1_000).map(|n| format!("{n} m{n:05}")).collect();
@@ -249,7 +249,7 @@ fn large_ones_scan_by_pieces_and_lose_most_of_themselves() {
 
 /// Pops move the bounds of the scores; whatever is added afterwards is found again.
 #[test]
-fn what_is_added_behind_a_pop_is_found() {
+fn member_added_after_a_pop_is_found() {
     Bench::script_in_both_forms(
         "> zadd z 1 a 2 b 2 bb 3 c 4 d
          :5

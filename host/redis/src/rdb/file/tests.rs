@@ -84,7 +84,7 @@ fn function(bench: &mut Bench) -> String {
 }
 
 #[test]
-fn a_file_of_redis_is_stored_written_and_stored_again() {
+fn redis_rdb_file_survives_load_dump_and_reload() {
     let mut bench = Bench::new();
     bench.script("> SET plain before\n+OK\n> RPUSH hash x\n:1");
     let (result, loaded) = load_into(&mut bench, &of_redis());
@@ -108,7 +108,7 @@ fn a_file_of_redis_is_stored_written_and_stored_again() {
 
 /// A file that is cut anywhere is an error, with a place within it; the keys before are stored whole.
 #[test]
-fn a_file_that_is_cut_says_where() {
+fn truncated_file_reports_its_offset() {
     let file = of_redis();
     for len in 0..file.len() {
         match check(&file[..len]) {
@@ -125,7 +125,7 @@ fn a_file_that_is_cut_says_where() {
 
 /// No byte may be another one.
 #[test]
-fn damage_is_found() {
+fn corrupt_file_is_detected() {
     let file = of_redis();
     for at in 0..file.len() {
         let mut damaged = file.clone();
@@ -140,7 +140,7 @@ fn damage_is_found() {
 
 /// A length is no reason to take memory.
 #[test]
-fn a_length_is_only_believed_with_its_bytes() {
+fn declared_length_without_its_bytes_is_rejected() {
     let mut file = b"REDIS0009\x00\x01k\x80\x1f\xff\xff\xff".to_vec();
     file.extend([0; 100]);
     let Err(Trouble::File { offset, what }) = check(&file[..]) else { panic!("it is cut") };
@@ -152,7 +152,7 @@ fn a_length_is_only_believed_with_its_bytes() {
 
 /// What is read of a stream is given before more of it is read.
 #[test]
-fn a_stream_is_held_a_piece_at_a_time() {
+fn stream_is_buffered_one_piece_at_a_time() {
     let mut bench = Bench::new();
     for id in 1..=3 {
         bench.run(&format!("XADD s {id}-0 f {}", "v".repeat(100_000)));
@@ -175,7 +175,7 @@ fn a_stream_is_held_a_piece_at_a_time() {
 }
 
 #[test]
-fn members_that_come_twice_are_damage() {
+fn duplicate_members_are_corruption() {
     for file in
         [&b"REDIS0004\x02\x01s\x02\x01a\x01a\xff"[..], b"REDIS0004\x04\x01h\x02\x01f\x01a\x01f\x01b\xff"]
     {
@@ -233,7 +233,7 @@ fn a_large_set_that_expired_is_kept_for_the_master() {
 }
 
 #[test]
-fn other_files_are_refused() {
+fn unsupported_file_formats_are_rejected() {
     for (file, what) in [
         (&b"REDIS"[..], "this is no RDB file: it is too short"),
         (b"hello world", "this is no RDB file: it does not begin with REDIS and a version"),
@@ -268,7 +268,7 @@ fn zeros_after(items: &[u8], runs: usize) -> Vec<u8> {
 }
 
 #[test]
-fn what_would_expand_too_much_is_refused_with_its_limit() {
+fn excessive_expansion_is_rejected_and_names_the_limit() {
     let declares = |len: usize| [&[0xc3], &long(len / 80)[..], &long(len)].concat();
     let wide = zeros_after(&[1, 1, 0, 1, 0xf3, 0, 0, 0, 0x10, 5], 10);
     for (records, limit) in [

@@ -28,7 +28,7 @@ fn count(backend: &dyn Backend) -> u64 {
 }
 
 #[test]
-fn a_file_is_taken_once_and_whole() {
+fn dump_is_loaded_once_and_completely() {
     let dir = tempfile::tempdir().expect("a directory");
     let backend: Arc<dyn Backend> = Arc::new(Embedded::new(database(&MemFs::new())).expect("families"));
     let wanted = |dir: &Path| wanted(&*backend, dir, "dump.rdb").expect("an answer");
@@ -70,7 +70,7 @@ fn a_file_is_taken_once_and_whole() {
 }
 
 #[test]
-fn a_file_that_is_gone_is_an_error_with_its_name() {
+fn missing_dump_error_names_the_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let backend: Arc<dyn Backend> = Arc::new(Embedded::new(database(&MemFs::new())).expect("families"));
     let name = (dir.path(), "none.rdb");
@@ -81,7 +81,7 @@ fn a_file_that_is_gone_is_an_error_with_its_name() {
 
 /// The place in a master's history goes with the keys that it was of.
 #[test]
-fn no_part_of_a_copy_has_the_place_of_another() {
+fn partial_load_does_not_keep_the_old_replication_position() {
     let dir = tempfile::tempdir().expect("a directory");
     let backend: Arc<dyn Backend> = Arc::new(Embedded::new(database(&MemFs::new())).expect("families"));
     let mut keys = Keyspace::open(backend.clone(), 1_000).expect("the keys");

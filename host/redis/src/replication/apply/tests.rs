@@ -56,7 +56,7 @@ fn a_duplicate_of_an_idempotent_entry_adds_nothing() {
 }
 
 #[test]
-fn a_stream_may_be_cut_anywhere() {
+fn replication_stream_may_be_split_at_any_byte() {
     let parts = [
         stream(&["SELECT 3", "SET a 1"]),
         stream(&["MULTI", "INCR a", "SELECT 5", "RPUSH l x", "EXEC"]),
@@ -86,7 +86,7 @@ fn a_stream_may_be_cut_anywhere() {
 
 /// The master deletes what expires; until then its commands find it.
 #[test]
-fn keys_expire_when_the_master_says_so() {
+fn replica_expires_keys_only_on_command_of_the_master() {
     let (mut bench, mut master) = replica();
     let bytes = stream(&["SET n 5 PXAT 1000", "INCR n", "SET old 1 PX 100000"]);
     master.apply(&mut bench.server, &bytes).expect("a good stream");
@@ -144,7 +144,7 @@ const SCRIPTS: &str = r##"
 "##;
 
 #[test]
-fn clients_do_not_write_and_what_is_unknown_ends_the_stream() {
+fn replica_rejects_client_writes_and_stops_at_unknown_commands() {
     let (mut bench, mut master) = replica();
     assert_eq!(bench.run("SET a 1"), "-READONLY You can't write against a read only replica.");
     assert_eq!(bench.run("MULTI"), "+OK");
@@ -303,7 +303,7 @@ fn a_transaction_queued_before_a_load_does_not_run_during_it() {
 }
 
 #[test]
-fn nothing_is_taken_while_a_script_is_busy() {
+fn nothing_is_applied_while_a_script_is_busy() {
     let (mut bench, mut master) = replica();
     bench.server.state.config.busy_after_ms = 1;
     let client = bench.client.clone();

@@ -39,7 +39,7 @@ fn check(bench: &mut Bench, commands: &[(&str, &str)]) {
 }
 
 #[test]
-fn times_are_absolute() {
+fn expiries_replicate_as_absolute_times() {
     check(
         &mut master(),
         &[
@@ -61,7 +61,7 @@ fn times_are_absolute() {
 }
 
 #[test]
-fn chance_and_waiting_become_what_was_done() {
+fn random_and_blocking_commands_replicate_as_their_effects() {
     check(
         &mut master(),
         &[
@@ -94,7 +94,7 @@ fn chance_and_waiting_become_what_was_done() {
 }
 
 #[test]
-fn a_transaction_stays_one_and_others_do_not_become_one() {
+fn only_transactions_replicate_as_transactions() {
     let mut bench = master();
     for command in ["MULTI", "SET a 1", "GET a", "SELECT 2", "INCR b", "EXEC"] {
         bench.run(command);
@@ -108,7 +108,7 @@ fn a_transaction_stays_one_and_others_do_not_become_one() {
 
 /// Keys that expire are deleted by name, before the command that found them.
 #[test]
-fn what_expired_is_deleted() {
+fn expired_keys_replicate_as_deletes() {
     let mut bench = master();
     bench.run("SET a 1 PX 1000");
     bench.run("SET b 1 PX 1000");
@@ -125,7 +125,7 @@ fn what_expired_is_deleted() {
 }
 
 #[test]
-fn libraries_of_functions_are_told() {
+fn function_libraries_are_replicated() {
     let mut bench = master();
     let code = "#!lua name=l\nredis.register_function('f', function() return 1 end)";
     let client = bench.client.clone();
@@ -139,7 +139,7 @@ fn libraries_of_functions_are_told() {
 }
 
 #[test]
-fn nothing_is_noted_without_a_replica() {
+fn nothing_is_recorded_without_a_replica() {
     let mut bench = Bench::new();
     bench.run("SET a 1");
     assert_eq!(bench.server.state.replication.offset, 0);
@@ -147,7 +147,7 @@ fn nothing_is_noted_without_a_replica() {
 }
 
 #[test]
-fn streams_say_which_ids_and_owners() {
+fn stream_commands_replicate_with_explicit_ids_and_owners() {
     check(
         &mut master(),
         &[
@@ -241,7 +241,7 @@ fn an_add_to_a_full_bloom_filter_is_not_sent() {
 }
 
 #[test]
-fn field_expiry_is_told_in_commands_of_redis_7_4() {
+fn field_expiry_replicates_as_redis_7_4_commands() {
     let mut bench = master();
     check(
         &mut bench,

@@ -5,7 +5,7 @@ use crate::testing::{Bench, replies};
 
 /// A page of any site may make a browser send lines to this machine.
 #[test]
-fn a_web_page_runs_nothing() {
+fn http_request_runs_no_command() {
     for line in ["POST / HTTP/1.1", "post /", "Host: localhost:6379"] {
         let mut bench = Bench::new();
         let client = bench.connect();
@@ -16,7 +16,7 @@ fn a_web_page_runs_nothing() {
 }
 
 #[test]
-fn who_loses_a_right_while_waiting_gets_nothing() {
+fn blocked_client_that_loses_permission_gets_no_element() {
     for (rule, error) in [
         ("resetkeys ~other", "-NOPERM No permissions to access a key"),
         ("-blpop", "-NOPERM User bob has no permissions to run the 'blpop' command"),
@@ -35,7 +35,7 @@ fn who_loses_a_right_while_waiting_gets_nothing() {
 }
 
 #[test]
-fn exec_says_which_right_was_lost_and_ends_the_transaction() {
+fn exec_reports_a_revoked_permission_and_aborts() {
     for (rule, start, end) in [
         ("-exec", "-EXECABORT Transaction discarded because of: NOPERM", "the 'exec' command"),
         ("-set", "[-NOPERM ACLs rules changed", "execute the command or subcommand]"),
@@ -56,7 +56,7 @@ fn exec_says_which_right_was_lost_and_ends_the_transaction() {
 }
 
 #[test]
-fn a_pause_keeps_only_good_calls_waiting() {
+fn client_pause_postpones_only_valid_commands() {
     let mut bench = Bench::new();
     let client = bench.connect();
     bench.run("acl setuser default -del");

@@ -9,7 +9,7 @@ fn line(bench: &mut Bench, section: &str, start: &str) -> Option<String> {
 }
 
 #[test]
-fn what_a_command_makes_its_own_client_hear_comes_after_the_reply() {
+fn pushes_from_a_clients_own_command_follow_its_reply() {
     let mut bench = Bench::new();
     bench.run("config set notify-keyspace-events KEA");
     bench.speak(Protocol::V3);
@@ -23,7 +23,7 @@ fn what_a_command_makes_its_own_client_hear_comes_after_the_reply() {
 }
 
 #[test]
-fn who_asks_for_no_replies_hears_of_his_subscriptions() {
+fn subscription_confirmations_are_sent_with_replies_off() {
     let mut bench = Bench::new();
     bench.speak(Protocol::V3);
     assert_eq!(bench.run("client reply off"), "");
@@ -37,7 +37,7 @@ fn who_asks_for_no_replies_hears_of_his_subscriptions() {
 }
 
 #[test]
-fn a_monitor_that_is_reset_does_not_see_it() {
+fn monitor_does_not_see_its_own_reset() {
     let mut bench = Bench::new();
     assert_eq!(bench.run("monitor"), "+OK");
     let shown = bench.run("ping");
@@ -60,7 +60,7 @@ fn a_refused_call_is_counted() {
 }
 
 #[test]
-fn a_command_that_waits_is_counted_when_it_is_over() {
+fn blocked_command_is_counted_when_it_finishes() {
     let mut bench = Bench::new();
     bench.run("config set slowlog-log-slower-than 0");
     for (end, reply, failed) in [

@@ -117,7 +117,7 @@ fn reads_of_small_collections_and_xadd_share_the_commit() {
 }
 
 #[test]
-fn a_command_that_fails_takes_nothing_else_along() {
+fn failed_command_does_not_affect_the_rest_of_its_pipeline() {
     let pipes = Pipes::new();
     let wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value";
     let got =
@@ -128,7 +128,7 @@ fn a_command_that_fails_takes_nothing_else_along() {
 }
 
 #[test]
-fn another_writer_in_between_undoes_a_pipeline() {
+fn concurrent_write_rolls_back_a_pipeline() {
     let db = database(&MemFs::new());
     let pipes = Pipes::on(Bench::on(keyspace_with(db.clone())));
     let mut server = pipes.shared.server.borrow_mut();
@@ -180,7 +180,7 @@ fn what_a_pop_wrote_ahead_is_undone_with_its_pipeline() {
 }
 
 #[test]
-fn who_waits_or_watches_is_told_between_the_commands() {
+fn blocked_and_watching_clients_are_notified_between_pipelined_commands() {
     let pipes = Pipes::new();
     let waits = {
         let server = &mut *pipes.shared.server.borrow_mut();
@@ -297,7 +297,7 @@ proptest! {
 
     /// Whatever arrives together, replies, keys and counters are those of one command after another.
     #[test]
-    fn pipelines_are_as_single_commands(sent in prop::collection::vec(commands(), 1..3)) {
+    fn pipeline_replies_equal_those_of_single_commands(sent in prop::collection::vec(commands(), 1..3)) {
         let (pipes, mut single) = (Pipes::new(), Bench::new());
         for commands in &sent {
             let commands: Vec<&str> = commands.iter().map(String::as_str).collect();

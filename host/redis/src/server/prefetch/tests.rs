@@ -61,7 +61,7 @@ fn reads_no_string_that_is_named_as_a_collection() {
 }
 
 #[test]
-fn gets_on_in_any_bytes() {
+fn prefetch_makes_progress_on_corrupt_input() {
     let mut bench = Bench::new();
     bench.run("SADD s a");
     bench.run("SET k v");

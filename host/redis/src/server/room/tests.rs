@@ -1,7 +1,7 @@
 use crate::testing::{Bench, events};
 
 #[test]
-fn data_stays_below_the_limit() {
+fn eviction_keeps_data_below_maxmemory() {
     for policy in ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-ttl"] {
         let mut bench = Bench::new();
         let listener = bench.listen("Ee");
@@ -26,7 +26,7 @@ fn data_stays_below_the_limit() {
 }
 
 #[test]
-fn scripts_add_data_only_where_there_is_room_or_they_say_so() {
+fn scripts_add_data_only_below_maxmemory_or_with_allow_oom() {
     let mut bench = Bench::new();
     bench.run("CONFIG SET maxmemory 1");
     assert_eq!(bench.run("SET k 1"), "-OOM command not allowed when used memory > 'maxmemory'.");
@@ -57,7 +57,7 @@ fn scripts_add_data_only_where_there_is_room_or_they_say_so() {
 }
 
 #[test]
-fn without_keys_that_may_go_commands_that_add_data_are_refused() {
+fn growing_writes_are_rejected_without_evictable_keys() {
     let mut bench = Bench::new();
     bench.run("SET k 12345678901234567890");
     bench.script(
@@ -103,7 +103,7 @@ fn without_keys_that_may_go_commands_that_add_data_are_refused() {
 }
 
 #[test]
-fn keys_know_when_and_how_often_they_were_used() {
+fn keys_track_idle_time_and_access_frequency() {
     let mut bench = Bench::new();
     bench.script(
         r#"

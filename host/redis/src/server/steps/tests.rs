@@ -18,7 +18,7 @@ fn fill(bench: &mut Bench) {
 }
 
 #[test]
-fn a_reply_in_steps_is_the_one_of_its_moment() {
+fn streamed_reply_reads_one_snapshot() {
     let mut bench = Bench::new();
     fill(&mut bench);
     for protocol in [Protocol::V2, Protocol::V3] {
@@ -65,7 +65,7 @@ fn a_reply_in_steps_is_the_one_of_its_moment() {
 }
 
 #[test]
-fn what_a_client_is_told_waits_for_its_reply() {
+fn pushes_wait_for_the_end_of_a_streamed_reply() {
     let mut bench = Bench::new();
     fill(&mut bench);
     let client = bench.connect();
@@ -80,7 +80,7 @@ fn what_a_client_is_told_waits_for_its_reply() {
 }
 
 #[test]
-fn a_step_of_large_elements_is_short() {
+fn streaming_step_of_large_elements_is_bounded() {
     let mut bench = Bench::new();
     bench.run("eval \"for i = 1, 4096 do redis.call('rpush', 'l', ('x'):rep(4096)) end\" 0");
     let client = bench.client.clone();
@@ -92,7 +92,7 @@ fn a_step_of_large_elements_is_short() {
 }
 
 #[test]
-fn a_reply_that_is_held_until_its_end_has_the_output_limits() {
+fn buffered_streamed_reply_obeys_output_limits() {
     let mut bench = Bench::new();
     bench.run("eval \"for i = 1, 100 do redis.call('set', ('x'):rep(60000) .. i, 1) end\" 0");
     bench.run("config set client-output-buffer-limit 'normal 2mb 0 0'");

@@ -20,7 +20,7 @@ fn told(bench: &mut Bench, client: &ClientRef, command: &str) -> String {
 }
 
 #[test]
-fn who_read_a_key_is_told_once_when_it_changes() {
+fn reader_gets_one_invalidation_when_its_key_changes() {
     let mut bench = Bench::new();
     let reader = tracks(&mut bench, "");
     for (before, read, change) in [
@@ -46,7 +46,7 @@ fn who_read_a_key_is_told_once_when_it_changes() {
 }
 
 #[test]
-fn own_changes_are_told_behind_the_reply_unless_they_are_not_wanted() {
+fn own_invalidations_follow_the_reply_unless_noloop_is_set() {
     let mut bench = Bench::new();
     let reader = tracks(&mut bench, "");
     bench.run_as(&reader, "get k");
@@ -67,7 +67,7 @@ fn own_changes_are_told_behind_the_reply_unless_they_are_not_wanted() {
 }
 
 #[test]
-fn a_client_of_the_old_protocol_hears_through_another() {
+fn resp2_client_gets_invalidations_by_redirect() {
     let mut bench = Bench::new();
     let listener = bench.connect();
     bench.run_as(&listener, "subscribe __redis__:invalidate");
@@ -87,7 +87,7 @@ fn a_client_of_the_old_protocol_hears_through_another() {
 }
 
 #[test]
-fn a_client_may_say_which_keys_it_caches() {
+fn client_caching_selects_the_tracked_keys() {
     let mut bench = Bench::new();
     let chooses = tracks(&mut bench, "optin");
     bench.run_as(&chooses, "get k");
@@ -116,7 +116,7 @@ fn a_client_may_say_which_keys_it_caches() {
 }
 
 #[test]
-fn prefixes_tell_of_keys_that_nobody_read() {
+fn broadcast_prefixes_invalidate_unread_keys() {
     let mut bench = Bench::new();
     let client = tracks(&mut bench, "bcast prefix a: prefix b: noloop");
     assert_eq!(
@@ -144,7 +144,7 @@ fn prefixes_tell_of_keys_that_nobody_read() {
 }
 
 #[test]
-fn keys_that_expire_are_told_to_all() {
+fn expiry_invalidates_keys_for_all_clients() {
     let mut bench = Bench::new();
     let client = tracks(&mut bench, "noloop");
     bench.run_as(&client, "set k v px 100");
@@ -154,7 +154,7 @@ fn keys_that_expire_are_told_to_all() {
 }
 
 #[test]
-fn the_table_is_bounded_and_tells_what_it_forgets() {
+fn full_tracking_table_invalidates_the_keys_it_evicts() {
     let mut bench = Bench::new();
     assert_eq!(bench.run("config set tracking-table-max-keys 2"), "+OK");
     let client = tracks(&mut bench, "");
@@ -187,7 +187,7 @@ fn a_script_tracks_the_keys_that_it_reads_and_not_those_it_declares() {
 
 /// Keys that go because the client looks for them are told to it, too, and more than go before every command are due.
 #[test]
-fn who_looks_for_a_key_that_expired_is_told_behind_the_reply() {
+fn lazy_expiry_invalidation_follows_the_reply() {
     let mut bench = Bench::new();
     let reader = tracks(&mut bench, "");
     for i in 0..100 {

@@ -28,7 +28,7 @@ fn exec(before: &[&str], watched: &str, between: &[&str], passes_ms: u64, active
 }
 
 #[test]
-fn a_watched_key_that_expires_stops_exec_whether_it_was_taken_out_or_not() {
+fn expired_watched_key_aborts_exec_even_before_its_deletion() {
     for active in [true, false] {
         let set = ["SET k 1 PX 50"];
         assert_eq!(exec(&set, "k", &[], 10, active), "[+PONG]");
@@ -45,13 +45,13 @@ fn a_watched_key_that_expires_stops_exec_whether_it_was_taken_out_or_not() {
 }
 
 #[test]
-fn a_watched_key_that_comes_and_goes_at_once_stops_exec() {
+fn watched_key_created_and_deleted_at_once_aborts_exec() {
     assert_eq!(exec(&[], "k", &["MULTI", "SET k 1", "DEL k", "EXEC"], 0, true), "nil");
     assert_eq!(exec(&[], "k", &["MULTI", "SET l 1", "DEL l", "EXEC"], 0, true), "[+PONG]");
 }
 
 #[test]
-fn a_flush_concerns_watched_keys_that_are_there() {
+fn flush_aborts_exec_only_for_existing_watched_keys() {
     for flush in ["FLUSHALL", "FLUSHDB"] {
         assert_eq!(exec(&[], "k", &[flush], 0, true), "[+PONG]", "{flush}");
         assert_eq!(exec(&["SET k 1"], "k", &[flush], 0, true), "nil", "{flush}");
@@ -73,7 +73,7 @@ fn a_flush_concerns_watched_keys_that_are_there() {
 }
 
 #[test]
-fn a_swap_concerns_watched_keys_that_are_in_one_of_the_two() {
+fn swapdb_aborts_exec_for_watched_keys_in_either_database() {
     let swap = "SWAPDB 0 1";
     assert_eq!(exec(&[], "k", &[swap], 0, true), "[+PONG]");
     assert_eq!(exec(&[], "k", &[swap, swap], 0, true), "[+PONG]");

@@ -50,7 +50,7 @@ fn an_absent_replica_continues_from_the_disk() {
 }
 
 #[test]
-fn a_chosen_backlog_size_binds() {
+fn configured_backlog_size_is_enforced() {
     assert_eq!(miss_much("repl-backlog-size 20mb", await_files), "2");
     assert_eq!(miss_much("repl-backlog-size 40mb", await_files), "1");
 }
@@ -67,7 +67,7 @@ fn an_erasure_deletes_the_backlog_on_disk() {
 }
 
 #[test]
-fn the_backlog_leaves_a_disk_that_is_short() {
+fn disk_backlog_is_deleted_when_space_is_low() {
     let fill = |master: &mut Node| {
         await_files(master);
         master.disk.set_capacity(master.disk.used());

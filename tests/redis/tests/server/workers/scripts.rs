@@ -61,7 +61,7 @@ fn a_script_that_has_written_ends_only_with_the_server_and_leaves_nothing() {
 
 /// The script runs three times: inline, on a worker until a conflict, and on a worker again.
 #[test]
-fn a_script_that_runs_again_shows_once() {
+fn retried_script_publishes_its_effects_once() {
     let server = server("");
     let (mut subscriber, mut monitor, mut other) = (server.client(), server.client(), server.client());
     subscriber.ask("SUBSCRIBE news");

@@ -87,7 +87,7 @@ fn a_command_waits_only_outside_a_transaction() {
 }
 
 #[test]
-fn a_scan_that_ends_at_once_needs_no_cursors() {
+fn single_page_scan_needs_no_cursor_table() {
     let keys = &mut open();
     run(keys, "sadd a m", false);
     run(keys, "set b 1", false);
@@ -98,7 +98,7 @@ fn a_scan_that_ends_at_once_needs_no_cursors() {
 }
 
 #[test]
-fn a_message_is_an_effect() {
+fn publish_is_recorded_as_an_effect() {
     let keys = &mut open();
     assert_eq!(run(keys, "publish c m", false).0, ":2");
     let message = Notice::Message { to: Listeners::Channels, channel: b"c".to_vec(), message: b"m".to_vec() };

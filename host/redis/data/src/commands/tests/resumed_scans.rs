@@ -47,7 +47,7 @@ fn page(process: &Process, keys: &mut Keyspace, scan: &str, cursor: &str) -> (St
 }
 
 #[test]
-fn each_name_comes_once_with_a_restart_after_every_page() {
+fn scan_returns_each_name_once_across_a_restart_after_every_page() {
     for (scan, add, _) in KINDS {
         let (mut keys, names) = filled(add);
         let (mut process, mut cursor, mut seen, mut pauses) =

@@ -49,7 +49,7 @@ fn ids_spell_the_names_of_the_types() {
 }
 
 #[test]
-fn the_bytes_of_a_document() {
+fn json_document_matches_its_golden_bytes() {
     let mut written = Vec::new();
     write_json(b"[1]", &mut |bytes| {
         written.extend_from_slice(bytes);
@@ -131,7 +131,7 @@ fn filter(options: u8, bits: u16) -> Vec<u8> {
 }
 
 #[test]
-fn a_filter_becomes_its_blocks_that_have_bits() {
+fn bloom_filter_decodes_to_its_nonzero_blocks() {
     let all = elements(&filter(5, 4160)).expect("a filter");
     let [(first_name, first), (last_name, last), (_, description)] = &all[..] else { panic!("{all:?}") };
     assert_eq!((&first_name[..], first[0], first.len()), (&[0; 8][..], 1, 256));

@@ -85,7 +85,7 @@ fn shown(body: &[u8]) -> Answer<Vec<String>> {
 }
 
 #[test]
-fn all_three_forms_are_read() {
+fn all_three_stream_encodings_decode() {
     for of in [TYPE_STREAM, TYPE_STREAM_2, TYPE_STREAM_3] {
         let parts = shown(&body(of)).expect("a stream");
         let active = if of == TYPE_STREAM_3 { "None" } else { "Some(7)" };

@@ -63,7 +63,7 @@ fn after_kill(fs: &MemFs) -> (Option<u64>, (usize, usize, usize)) {
 }
 
 #[test]
-fn each_row_of_the_crash_table() {
+fn build_recovers_as_each_row_of_the_crash_table_says() {
     let fs = MemFs::new();
     let mut keys = small_pieces(&fs);
     let mut build = keys.build(0, b"k", Kind::SortedSet);
@@ -85,7 +85,7 @@ fn each_row_of_the_crash_table() {
 }
 
 #[test]
-fn what_is_dropped_goes_with_the_next_transaction() {
+fn dropped_build_is_deleted_by_the_next_transaction() {
     let fs = MemFs::new();
     let mut keys = small_pieces(&fs);
     let mut build = keys.build(0, b"k", Kind::SortedSet);
@@ -104,7 +104,7 @@ fn what_is_dropped_goes_with_the_next_transaction() {
 }
 
 #[test]
-fn a_finished_one_goes_if_the_transaction_does_not_commit() {
+fn finished_build_is_deleted_if_its_transaction_does_not_commit() {
     let fs = MemFs::new();
     let mut keys = small_pieces(&fs);
     let mut build = keys.build(0, b"k", Kind::SortedSet);
@@ -115,7 +115,7 @@ fn a_finished_one_goes_if_the_transaction_does_not_commit() {
 }
 
 #[test]
-fn a_conflict_leaves_nothing_and_the_second_run_is_whole() {
+fn conflicting_build_leaves_no_rows_and_its_retry_is_complete() {
     let fs = MemFs::new();
     let db = database(&fs);
     let backend = crate::store::embedded::Embedded::new(db.clone()).expect("the families");
@@ -141,7 +141,7 @@ fn a_conflict_leaves_nothing_and_the_second_run_is_whole() {
 }
 
 #[test]
-fn small_ones_are_one_commit() {
+fn small_build_takes_one_commit() {
     let fs = MemFs::new();
     let mut keys = keyspace(&fs);
     keys.begin(1_000);
@@ -170,7 +170,7 @@ fn nothing_is_written_ahead_under_a_flush() {
 }
 
 #[test]
-fn any_moment_of_a_crash_leaves_all_or_nothing() {
+fn build_is_atomic_at_every_crash_point() {
     let fs = MemFs::new();
     let images = Arc::new(Mutex::new(Vec::new()));
     {

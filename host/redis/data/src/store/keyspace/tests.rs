@@ -63,7 +63,7 @@ fn a_transaction_reads_as_of_its_own_time_not_the_systems() {
 }
 
 #[test]
-fn after_a_kill_keys_that_expired_are_counted_out_once() {
+fn expired_keys_are_subtracted_once_after_a_kill() {
     for (is_merged, is_down_long) in [(false, true), (true, true), (false, false), (true, false)] {
         let fs = MemFs::new();
         let mut keys = keyspace(&fs);
@@ -97,7 +97,7 @@ fn after_a_kill_keys_that_expired_are_counted_out_once() {
 }
 
 #[test]
-fn a_merge_leaves_what_expired_until_it_is_taken_out() {
+fn compaction_keeps_expired_keys_until_expiry_deletes_them() {
     let fs = MemFs::new();
     let db = database(&fs);
     let backend = Arc::new(Embedded::new(db.clone()).expect("the families"));
@@ -120,7 +120,7 @@ fn a_merge_leaves_what_expired_until_it_is_taken_out() {
 }
 
 #[test]
-fn a_key_that_comes_and_goes_in_one_transaction_leaves_no_delete() {
+fn key_created_and_deleted_in_one_transaction_leaves_no_tombstone() {
     let mut keys = keyspace(&MemFs::new());
     set(&mut keys, 1_000, "old", 0);
     for (name, leaves_nothing) in [("new", true), ("old", false)] {
@@ -141,7 +141,7 @@ fn a_key_that_comes_and_goes_in_one_transaction_leaves_no_delete() {
 }
 
 #[test]
-fn a_merge_before_the_keys_are_opened_leaves_what_expired() {
+fn compaction_before_the_keyspace_opens_keeps_expired_keys() {
     let fs = MemFs::new();
     let mut keys = keyspace(&fs);
     set(&mut keys, 1_000, "k", 2_000);

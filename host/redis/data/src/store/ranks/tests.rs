@@ -75,7 +75,7 @@ fn check(keys: &mut Keyspace, model: &BTreeSet<Vec<u8>>, rng: &mut Rng) {
 }
 
 #[test]
-fn any_history_gives_the_ranks_of_a_model() {
+fn ranks_match_a_model_under_random_changes() {
     for seed in 0..nokv_testkit::sampled(1, 12) {
         let (mut keys, _) = open(SMALL);
         let mut rng = Rng::new(seed);
@@ -162,7 +162,7 @@ fn a_transaction_finds_its_own_changes_through_the_index() {
 }
 
 #[test]
-fn behind_many_changes_a_low_rank_is_walked_to() {
+fn low_rank_is_scanned_without_the_index_after_many_pending_changes() {
     let ((mut keys, _), mut model) = (open(SMALL), BTreeSet::new());
     for range in [0x100..0x200, 0x200..0x220] {
         keys.commit().expect("a commit");
@@ -177,7 +177,7 @@ fn behind_many_changes_a_low_rank_is_walked_to() {
 }
 
 #[test]
-fn what_another_writer_did_is_seen() {
+fn ranks_reflect_commits_of_another_writer() {
     let (mut keys, backend) = open(SMALL);
     let mut other = Keyspace::open(backend, 1_000).expect("the keys");
     let mut model = BTreeSet::new();
@@ -202,7 +202,7 @@ fn what_another_writer_did_is_seen() {
 }
 
 #[test]
-fn they_stay_within_their_memory() {
+fn rank_indexes_stay_within_their_memory_limit() {
     let (mut keys, _) = open(Sizes { bytes_max: 4 << 10, ..SMALL });
     let names: Vec<Vec<u8>> = (0..20).map(|n| format!("set{n}").into_bytes()).collect();
     for name in &names {

@@ -38,7 +38,7 @@ fn the_table_grows_with_the_keys_and_loses_none() {
 }
 
 #[test]
-fn times_last_for_years() {
+fn idle_times_stay_ordered_over_years() {
     let mut uses = noting(Noted::Times);
     let month = 30 * 86_400_000;
     uses.touch(0, b"old", NOW);
@@ -52,7 +52,7 @@ fn times_last_for_years() {
 }
 
 #[test]
-fn counters_rise_ever_more_slowly_and_fall_with_time() {
+fn lfu_counters_grow_logarithmically_and_decay() {
     let mut uses = noting(COUNTS);
     let mut counts = Vec::new();
     for uses_of_key in [1, 100, 10_000] {

@@ -207,7 +207,7 @@ mod tests {
 
     /// Few and many writes are as a tree has them.
     #[test]
-    fn few_and_many_are_the_same() {
+    fn write_set_matches_a_btree_map_at_every_size() {
         for count in [0, 1, FEW - 1, FEW, FEW + 1, 5 * FEW] {
             let mut writes = Writes::default();
             let mut tree = BTreeMap::new();

@@ -61,7 +61,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
     #[test]
-    fn a_score_gives_its_place_back(place in places()) {
+    fn geo_score_decodes_to_its_coordinates(place in places()) {
         let back = GeoPoint::from_score(place.to_score());
         prop_assert!(back.distance(place) < 1.0, "{back:?}");
         prop_assert_eq!(back.to_score(), place.to_score());
@@ -88,7 +88,7 @@ proptest! {
     }
 
     #[test]
-    fn any_number_is_a_place(score: f64, radius: f64) {
+    fn any_score_decodes_to_valid_coordinates(score: f64, radius: f64) {
         let middle = GeoPoint::from_score(score);
         prop_assert!(middle.is_on_grid());
         let _ = hash_text(middle);

@@ -37,7 +37,7 @@ fn strings_and_estimates_are_those_of_redis() {
 }
 
 #[test]
-fn both_forms_hold_the_same_registers() {
+fn sparse_and_dense_encodings_hold_the_same_registers() {
     let mut hll = filled("x", 900);
     let (mut sparse, mut dense) = ([0; REGISTERS], [0; REGISTERS]);
     hll.merge_into(&mut sparse).expect("a sound one");
@@ -48,7 +48,7 @@ fn both_forms_hold_the_same_registers() {
 }
 
 #[test]
-fn a_run_that_is_cut_off_is_damage() {
+fn truncated_sparse_run_is_corruption() {
     let mut hll = Hll::new();
     hll.0.pop();
     assert!(hll.count().is_err() && hll.add(b"a", SPARSE_MAX).is_err() && hll.make_dense().is_err());
@@ -56,7 +56,7 @@ fn a_run_that_is_cut_off_is_damage() {
 
 proptest! {
     #[test]
-    fn damage_is_told_and_never_a_panic(
+    fn corruption_is_reported_without_a_panic(
         count in 0..400usize,
         damage in prop::collection::vec((0..2000usize, any::<u8>()), 1..6),
         cut in 0..20usize,

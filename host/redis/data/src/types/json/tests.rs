@@ -20,7 +20,7 @@ fn selected(path: &str) -> Value {
 }
 
 #[test]
-fn paths_select_as_they_say() {
+fn json_paths_select_the_expected_values() {
     for (path, expected) in [
         ("$.store.book[0].title", json!(["A"])),
         ("$['store'][\"book\"][-1]['title']", json!(["C"])),
@@ -66,7 +66,7 @@ fn paths_select_as_they_say() {
 }
 
 #[test]
-fn paths_that_make_no_sense_are_told() {
+fn invalid_json_paths_are_rejected() {
     for path in
         ["$.", "$[", "$['a", "$[a]", "$.a[0", "$[?(@.a", "$[?(@.a =~)]", "$[::0]", "a..", "$[?(@.a == )]"]
     {
@@ -143,7 +143,7 @@ fn numbers_read_back_with_the_digits_of_their_precision() {
 }
 
 #[test]
-fn what_is_removed_leaves_the_others_in_place() {
+fn removing_values_keeps_the_others_in_place() {
     let mut root = json!({ "a": [1, { "a": 2, "b": 3 }, 4], "c": { "a": 5 }, "d": 6 });
     let places = parse(b"$..a").expect("a path").places(&root);
     assert_eq!((places.len(), remove(&mut root, places)), (3, 2));
@@ -155,7 +155,7 @@ fn what_is_removed_leaves_the_others_in_place() {
 }
 
 #[test]
-fn a_patch_is_merged_as_its_standard_says() {
+fn merge_patch_follows_its_rfc() {
     // From the examples of RFC 7396.
     for (target, patch, result) in [
         (json!({ "a": "b" }), json!({ "a": "c" }), json!({ "a": "c" })),
@@ -175,7 +175,7 @@ fn a_patch_is_merged_as_its_standard_says() {
 
 proptest! {
     #[test]
-    fn any_text_is_a_path_or_none(text in r#"\$?[\[\].a0'"*?()@$~=<&|!:, -]{0,20}"#) {
+    fn arbitrary_path_text_does_not_panic(text in r#"\$?[\[\].a0'"*?()@$~=<&|!:, -]{0,20}"#) {
         let root = json!({ "a": [0, { "a": "0" }], "0": { "a": [] } });
         if let Ok(path) = parse(text.as_bytes()) {
             let mut changed = root.clone();

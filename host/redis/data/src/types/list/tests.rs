@@ -117,7 +117,7 @@ impl Pair {
 }
 
 #[test]
-fn a_list_does_what_a_vector_does() {
+fn list_matches_a_vector_model() {
     let mut pair = Pair::new();
     // A fixed sequence of numbers that look like chance.
     let mut state = 7u64;
@@ -144,7 +144,7 @@ fn a_list_does_what_a_vector_does() {
 }
 
 #[test]
-fn insertions_at_one_place_find_room_again_and_again() {
+fn repeated_insertions_at_one_index_find_free_positions() {
     for is_before in [false, true] {
         let mut pair = Pair::new();
         for i in 0..100 {
@@ -193,7 +193,7 @@ fn insertions_move_few_elements_on_average() {
 }
 
 #[test]
-fn what_goes_at_the_ends_leaves_no_gaps_and_what_goes_within_does() {
+fn only_removals_inside_a_list_leave_gaps() {
     let mut pair = Pair::new();
     for i in 0..100 {
         pair.push(Side::Right, &i.to_string());
@@ -213,7 +213,7 @@ fn what_goes_at_the_ends_leaves_no_gaps_and_what_goes_within_does() {
 }
 
 #[test]
-fn a_list_that_wandered_to_the_end_of_all_positions_comes_back() {
+fn list_is_renumbered_when_it_runs_out_of_positions() {
     let mut pair = Pair::new();
     for i in 0..5 {
         pair.push(Side::Right, &i.to_string());

@@ -187,7 +187,7 @@ impl Pair {
 }
 
 #[test]
-fn a_stream_does_what_its_model_does() {
+fn stream_matches_its_model() {
     for seed in 0..4 {
         let (mut pair, mut rng) = (Pair::new(), Rng::new(seed));
         let (mut next, mut given) = (1, 0);
@@ -242,7 +242,7 @@ fn a_stream_does_what_its_model_does() {
 
 /// A group that goes, few rows or many, leaves none; nor does the stream.
 #[test]
-fn what_goes_leaves_no_rows() {
+fn stream_deletions_leave_no_rows() {
     for count in [3, 100] {
         let mut pair = Pair::new();
         let ids: Vec<_> = (1..=count).map(id).collect();

@@ -39,7 +39,7 @@ fn dump(bench: &mut Bench) -> Vec<u8> {
 }
 
 #[test]
-fn documents_and_filters_travel_in_a_file() {
+fn json_and_bloom_values_round_trip_through_rdb_files() {
     let (mut bench, mut other) = (filled(), Bench::new());
     let (file, mut loaded) = (dump(&mut bench), Loaded::default());
     load(&file[..], &mut other.server.keys, 1_000, Expired::LeftOut, &mut loaded, &mut |_| Ok(()))
@@ -54,7 +54,7 @@ fn documents_and_filters_travel_in_a_file() {
 }
 
 #[test]
-fn documents_and_filters_travel_in_payloads() {
+fn json_and_bloom_values_round_trip_through_dump_payloads() {
     let (mut bench, mut other) = (filled(), Bench::new());
     let call = |bench: &mut Bench, args: &[&[u8]]| {
         let client = bench.client.clone();
