@@ -179,8 +179,9 @@ impl<D: Vfs> Archive<D> {
             bases,
             changes,
         };
+        let bases_to_read = if reads_bases { catalog.bases.clone() } else { Vec::new() };
         read_ahead(
-            catalog.bases.clone().into_iter().enumerate().filter(|_| reads_bases),
+            bases_to_read.into_iter().enumerate(),
             |(_, name)| self.read_base(name),
             |(index, _), read| {
                 let listed = read.and_then(|(base, _)| {

@@ -52,7 +52,10 @@ impl Catalog {
         let BackupError::Files(Error::Io { file, .. } | Error::Corrupt { file, .. }) = error else {
             return None;
         };
-        let name = file.rsplit('/').next().filter(|_| is_damage(error))?;
+        if !is_damage(error) {
+            return None;
+        }
+        let name = file.rsplit('/').next()?;
         match Name::parse(name) {
             Some(name) => self.segments.binary_search(&name).ok().map(Part::Changes),
             None => {
@@ -113,7 +116,7 @@ impl<V: Vfs> Backups<V> {
                 None => self.segment(name).map(|segment| segment.to.timestamp()),
             };
             // The end of a damaged segment is unknown. That of the newest may be after every backup.
-            let newest = catalog.plan.bases.last().filter(|_| index + 1 == catalog.segments.len());
+            let newest = if index + 1 == catalog.segments.len() { catalog.plan.bases.last() } else { None };
             let unknown_end = newest.map_or(0, |base| base.at).max(name.start).saturating_add(1);
             catalog.plan.changes.push(plan::Changes {
                 history: 0,

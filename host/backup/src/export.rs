@@ -201,7 +201,11 @@ impl Export<'_, '_> {
         let (key, value) = shift_expiry(key, value, self.offset);
         self.has_packed |= is_optimized(&key, value.meta, &value.value);
         let target = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
-        let Some(key) = target.filter(|_| !is_server_metadata(&key)) else { return Ok(()) };
+        let Some(target) = target else { return Ok(()) };
+        if is_server_metadata(&key) {
+            return Ok(());
+        }
+        let key = target;
         let meta = value.meta as u8;
         let expires_at = value.expires_at;
         let value = &value.value[..];

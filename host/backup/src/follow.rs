@@ -114,7 +114,8 @@ impl<V: Vfs> Backups<V> {
             None if is_full => this.take_full(client, progress)?,
             None => this.take(client, progress)?,
         };
-        let gap = tail.as_ref().filter(|_| continued.is_none()).map(|Tail { name, .. }| {
+        let abandoned_tail = if continued.is_none() { tail.as_ref() } else { None };
+        let gap = abandoned_tail.map(|Tail { name, .. }| {
             name.offset().to_wall(unix_ms(last.map_or(name.start, |last| last.to.timestamp())))
         });
         let (feed, pending, segment, pin) = match continued {

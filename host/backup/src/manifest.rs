@@ -131,7 +131,7 @@ pub(super) fn number_of(name: &str) -> Option<u64> {
     let (number, ending) = name.strip_prefix("backup-")?.split_once('.')?;
     let is_known =
         ["manifest", PARTIAL].contains(&ending.trim_end_matches(".tmp")) || ending.ends_with(".sst");
-    number.parse().ok().filter(|_| is_known)
+    if is_known { number.parse().ok() } else { None }
 }
 
 pub(super) fn table_name(number: u64, table: usize) -> String {

@@ -48,7 +48,10 @@ impl<V: Vfs> Backups<V> {
         for (dir, files) in [(&self.dir, files), (&self.changes_dir(), segments)] {
             pruned.files += files.len() as u64;
             pruned.bytes += files.iter().map(|file| file.size).sum::<u64>();
-            for (done, file) in (1..).zip(&files).filter(|_| !is_dry_run) {
+            if is_dry_run {
+                continue;
+            }
+            for (done, file) in (1..).zip(&files) {
                 progress(done);
                 remove(&self.fs, &join(dir, &file.name))?;
                 if file.name.ends_with(".manifest") {

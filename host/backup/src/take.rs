@@ -111,7 +111,7 @@ impl<V: Vfs> Backups<V> {
         let chain = last.as_ref().map_or(Ok(Vec::new()), |last| this.chain(last))?;
         let layers: usize = chain.iter().map(|backup| backup.layers.len() + 1).sum();
         let cluster = client.cluster().id();
-        let base = last.filter(|_| layers < CHAIN_MAX);
+        let base = if layers < CHAIN_MAX { last } else { None };
         let number = this.numbers()?.last().map_or(1, |last| last + 1);
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
         let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };

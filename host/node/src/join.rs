@@ -203,7 +203,9 @@ impl Joiner<'_> {
             return self.enter(own.store.map_or(0, |store| store.id), nodes).await;
         }
         let errors = || answers.iter().filter_map(|answer| answer.as_ref().err());
-        if let Some(error) = errors().next_back().filter(|_| nodes.is_empty()) {
+        if let Some(error) = errors().next_back()
+            && nodes.is_empty()
+        {
             let is_denied = errors().all(|error| matches!(error, ClusterError::Denied { .. }));
             let error = self.seeds.refused(error);
             return Ok(if is_denied { Attempt::Refused(error) } else { Attempt::Unanswered(error) });

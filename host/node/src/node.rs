@@ -277,7 +277,10 @@ impl Node {
                 super::tinykv::serve(wire(), own, all, (db.clone(), options.first_id))
             })?;
         let own = self_address(server.address());
-        let joining = to_join.filter(|_| !is_member).map(|seeds| Joining::start(seeds, own, credentials));
+        let joining = match to_join {
+            Some(seeds) if !is_member => Some(Joining::start(seeds, own, credentials)),
+            _ => None,
+        };
         match joining.transpose() {
             Ok(joining) => Ok(Self { joining, server, db }),
             Err(error) => Self { joining: None, server, db }.stop().and(Err(error)),

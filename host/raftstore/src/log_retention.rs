@@ -42,7 +42,7 @@ impl LogRetention {
     /// is true if that write also stores a copy of the latest Raft hard state.
     pub fn applied(&mut self, peer: u64, seq: Seq, index: u64, vote: bool) {
         let need = self.peers.entry(peer).or_default();
-        let vote = need.vote.filter(|_| vote);
+        let vote = if vote { need.vote } else { None };
         need.rows.push_back((seq, index, vote));
     }
 

@@ -189,7 +189,7 @@ impl Node {
 
     /// Older builds send entries only from memory.
     pub(crate) fn configure_logs(&mut self) {
-        let bytes = self.log_cache_bytes.filter(|_| self.level == CLUSTER_VERSION);
+        let bytes = if self.level == CLUSTER_VERSION { self.log_cache_bytes } else { None };
         if let Some(store) = &mut self.store {
             store.configure_logs(bytes.unwrap_or(LOG_CACHE_BYTES), bytes.is_some());
         }

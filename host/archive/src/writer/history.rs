@@ -277,9 +277,11 @@ impl History {
     /// Why the history has ended, once it has stored all that it can.
     pub(super) fn end(&self, timeline: &Timeline) -> Option<&'static str> {
         let states = timeline.0.lock();
-        self.cut
-            .or(states.end.filter(|_| self.stored_ms >= states.seen_ms))
-            .filter(|_| self.unsent.is_empty())
+        if !self.unsent.is_empty() {
+            return None;
+        }
+        let timeline_end = if self.stored_ms >= states.seen_ms { states.end } else { None };
+        self.cut.or(timeline_end)
     }
 
     /// The time up to which every state is stored.

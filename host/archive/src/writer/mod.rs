@@ -141,8 +141,9 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let dir = db.engine().dir();
         let last = Destination::last_of(fs, dir).filter(|last| last.address == archive.dir);
         // Other keys may not read the pieces that a base would share.
-        let known = Some(records::load(fs, dir, STORED_FILES_FILE).unwrap_or_default())
-            .filter(|_| last.is_none_or(|last| last.keys == keys));
+        let stored_files = records::load(fs, dir, STORED_FILES_FILE).unwrap_or_default();
+        let has_same_keys = last.is_none_or(|last| last.keys == keys);
+        let known = has_same_keys.then_some(stored_files);
         let mut target = Target::open(archive, db, Destination { address: archive.dir.clone(), keys })?;
         target.window = Window::new((memory_bytes / (2 * FILE_BYTES)).clamp(1, UPLOADS_MAX));
         Ok(Self { known, ..Self::on(target, timeline, policy)? })
@@ -343,7 +344,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             return self.check(base).inspect(|()| self.checked_ms = now).map(|()| true);
         }
         // ORDER: before a prune can take a misdated base for an old one.
-        if let Some(base) = self.base().filter(|_| self.job.is_none())
+        if let Some(base) = self.base()
+            && self.job.is_none()
             && self.clock.retract(&self.target.archive, base.history)?
         {
             return Ok(true);

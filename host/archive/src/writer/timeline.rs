@@ -190,9 +190,12 @@ impl States {
 
     /// Replaces the notes durably.
     pub(super) fn save<V: Vfs>(&mut self, db: &Db<V>) {
-        let Some(position) = self.position.as_ref().filter(|_| self.end.is_none()) else {
+        let Some(position) = self.position.as_ref() else {
             return self.drop_notes(db, None);
         };
+        if self.end.is_some() {
+            return self.drop_notes(db, None);
+        }
         let mut bytes = Vec::new();
         let mut previous = None;
         backup_notes::append(&mut bytes, position.seqs.0, &to_json(&self.seen_ms));

@@ -23,7 +23,10 @@ fn decimal(flag: &Arg, value: &str) -> Option<String> {
     let kind = flag.get_value_parser().type_id();
     let is_number =
         [TypeId::of::<u64>(), TypeId::of::<u32>(), TypeId::of::<u16>()].iter().any(|id| kind == *id);
-    let digits = value.strip_prefix("0x").or_else(|| value.strip_prefix("0X")).filter(|_| is_number)?;
+    if !is_number {
+        return None;
+    }
+    let digits = value.strip_prefix("0x").or_else(|| value.strip_prefix("0X"))?;
     u64::from_str_radix(digits, 16).ok().map(|number| number.to_string())
 }
 

@@ -58,7 +58,10 @@ impl<B: Backend> Session<'_, B> {
             Command::Cluster(args) => {
                 // A cluster has its own default directory, so ignore the default `work_dir` of an options file.
                 let is_default = cli.workdir.is_none() && workdir == Some(&Options::default().work_dir);
-                let dir = workdir.filter(|_| !is_default).unwrap_or(Path::new(cluster::DIR));
+                let dir = match workdir {
+                    Some(dir) if !is_default => dir,
+                    _ => Path::new(cluster::DIR),
+                };
                 self.cluster(dir, args)
             }
             #[cfg(feature = "redis")]

@@ -44,7 +44,7 @@ impl<R: BufRead> Reader<R> {
         loop {
             let start = self.stanza.len();
             if !self.lines.append(&mut self.stanza)? {
-                return Ok(first.filter(|_| has_text));
+                return Ok(if has_text { first } else { None });
             }
             if is_blank(&self.stanza[start..]) {
                 self.stanza.truncate(start);

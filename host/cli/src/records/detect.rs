@@ -17,9 +17,9 @@ pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
     // A first record of TSV may start with "#" too.
     let first_of_tsv = text.split(|b| *b == b'\n').find(|line| !tsv::is_skipped(line));
     let is_tsv = first_of_tsv.is_some_and(|line| jsonl::is_skipped(line) && line.contains(&b'\t'));
-    match line.trim_ascii_start().first().filter(|_| !is_tsv) {
-        Some(b'[') => return Some(InputFormat::Json),
-        Some(b'{') => {
+    match line.trim_ascii_start().first() {
+        Some(b'[') if !is_tsv => return Some(InputFormat::Json),
+        Some(b'{') if !is_tsv => {
             // An object that continues past its first line means JSON. Without a line ending, it may just be one long
             // JSON line.
             let is_open = serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof());

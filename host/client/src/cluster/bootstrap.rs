@@ -235,7 +235,10 @@ impl<N: Net> Cluster<N> {
                 Err(error) if error.next_step() == NextStep::TryAgain => {
                     // An attempt that the deadline cut short blames whichever store it was asking.
                     let is_cut_short = backoff.left_ms(&self.inner.net) == 0;
-                    let error = last_error.take().filter(|_| is_cut_short).unwrap_or(error);
+                    let error = match last_error.take() {
+                        Some(previous) if is_cut_short => previous,
+                        _ => error,
+                    };
                     last_error = Some(error.clone());
                     backoff.wait(&self.inner.net, RETRY_MS, error).await?;
                 }

@@ -101,7 +101,10 @@ impl<N: Net> Cluster<N> {
     }
 
     fn route_of_read(&self, keys: &[Bytes]) -> Option<Route> {
-        let route = self.route_with_tso(keys.first().filter(|_| keys.len() <= KEYS_MAX)?)?;
+        if keys.len() > KEYS_MAX {
+            return None;
+        }
+        let route = self.route_with_tso(keys.first()?)?;
         keys.iter().all(|key| route.covers(key)).then_some(route)
     }
 
@@ -119,7 +122,9 @@ impl<N: Net> Cluster<N> {
     #[doc(hidden)]
     pub async fn timestamps_and_rows(&self, count: u32, keys: &[Bytes]) -> Result<(u64, Option<Vec<Value>>)> {
         let backoff = self.backoff();
-        if let Some(route) = self.route_of_read(keys).filter(|_| count > 0) {
+        if let Some(route) = self.route_of_read(keys)
+            && count > 0
+        {
             let get = Command::Get(Get { keys: keys.to_vec(), ..Get::default() });
             match self.try_stamped(&route, get, count, &backoff).await {
                 Attempt::Stamped(first, Some(stamped::Result::Values(found)))

@@ -166,7 +166,9 @@ impl<N: Net> Cluster<N> {
                     Ok(_) => {
                         let written = group.into_iter().find(|m| m.kind() != MutationKind::Check);
                         bytes += written.as_ref().map_or(0, |m| m.key.len() + 2);
-                        prewritten.extend(written.filter(|_| bytes <= SECONDARIES_BYTES_MAX).map(|m| m.key));
+                        if bytes <= SECONDARIES_BYTES_MAX {
+                            prewritten.extend(written.map(|m| m.key));
+                        }
                         continue;
                     }
                     Err(AttemptError::Retry(other)) => {

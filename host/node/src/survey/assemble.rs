@@ -63,7 +63,7 @@ impl Survey {
                 .as_ref()
                 .map(|overview| overview.stopped_followers_ms.clone())
                 .unwrap_or_default(),
-            error: error.filter(|_| facts.nodes.is_empty()).cloned(),
+            error: if facts.nodes.is_empty() { error.cloned() } else { None },
         }
     }
 }

@@ -83,7 +83,8 @@ impl<N: Net> Surveyor<N> {
             }
             let misses_overview = facts.overview.is_none() && survey.control_leader().is_some();
             let is_done = is_enough(&survey) || survey.is_settled() && !misses_overview;
-            let Some(pause) = pauses.next().filter(|_| !is_done) else {
+            let pause = if is_done { None } else { pauses.next() };
+            let Some(pause) = pause else {
                 self.remember(&survey);
                 return survey;
             };

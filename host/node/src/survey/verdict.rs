@@ -204,7 +204,10 @@ impl Survey {
     /// How many more nodes may fail, whichever they are, with every region keeping a majority of voters that count.
     pub fn tolerated_failures(&self) -> usize {
         let spare = |view: &RegionView| view.spare(|replica| self.counts(replica)).unwrap_or(0);
-        self.regions.iter().map(spare).min().filter(|_| self.gaps().is_empty()).unwrap_or(0)
+        match self.regions.iter().map(spare).min() {
+            Some(fewest) if self.gaps().is_empty() => fewest,
+            _ => 0,
+        }
     }
 
     /// The running stores of which any one may be stopped now: each region in which it votes has a majority of

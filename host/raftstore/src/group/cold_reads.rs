@@ -248,7 +248,7 @@ impl Group {
             return self.evaluate(ticket, command, options, ctx);
         }
         self.load_locks(ctx);
-        let access = self.reads.cold.access.as_ref().filter(|_| self.reads.cold.misses < MISSES_MAX);
+        let access = if self.reads.cold.misses < MISSES_MAX { self.reads.cold.access.as_ref() } else { None };
         let Some(rows) = access.map(|access| access.commands.clone()) else {
             self.reads.cold.take_miss();
             return self.evaluate(ticket, command, options, ctx);

@@ -110,10 +110,12 @@ impl Group {
         questions: &mut Vec<(u64, Question)>,
     ) {
         let ask = std::mem::take(&mut self.role.contact.rounds.ask);
-        let Some(term) = self.leader_term().filter(|_| ask != Ask::Nobody && self.reads.queue.has_asked())
-        else {
+        let Some(term) = self.leader_term() else {
             return;
         };
+        if ask == Ask::Nobody || !self.reads.queue.has_asked() {
+            return;
+        }
         let members = self.raft.members();
         let round = self.role.contact.rounds.latest;
         let first = questions.len();

@@ -256,9 +256,12 @@ impl Group {
         if self.refuse_if_selection_locked(Selection::ALL_KEYS, |_| true, ctx)?.is_none() {
             self.proposals.discard_if_empty();
             let is_final = is_snapshot && newest.max(last_flush(self.state(), u32::MAX)) <= count.at;
-            let mark = self.quiet_index().filter(|_| is_final).and_then(|index| {
-                mark(self.region(), self.raft.members(), self.peer(), self.raft.term(), index)
-            });
+            let mark = match self.quiet_index() {
+                Some(index) if is_final => {
+                    mark(self.region(), self.raft.members(), self.peer(), self.raft.term(), index)
+                }
+                _ => None,
+            };
             return Ok(Answer::KeyTotals(KeyTotals { mark, ..answer }));
         }
         let reader = Reader { at: Some(count.at), pushed: &count.pushed };

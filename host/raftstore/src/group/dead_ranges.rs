@@ -186,9 +186,12 @@ impl DeadRanges {
 impl Group {
     /// Moves the first key of a scan past the keys that are known to be deleted.
     pub(super) fn skip_dead_keys(&mut self, mut scan: Scan) -> Scan {
-        let Some(region) = self.applied.state().region.as_ref().filter(|_| self.serves()) else {
+        let Some(region) = self.applied.state().region.as_ref() else {
             return scan;
         };
+        if !self.serves() {
+            return scan;
+        }
         let start = (&scan.start[..]).max(&region.start[..]);
         let ends = [&scan.end[..], &region.end[..]].into_iter().filter(|end| !end.is_empty());
         let end = ends.min().unwrap_or(LAST_KEY);

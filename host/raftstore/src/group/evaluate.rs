@@ -121,12 +121,13 @@ impl Rows for Evaluation<'_> {
         if !self.overlay.cache.may_be_locked(key) {
             return Ok(None);
         }
-        let proposed = self.overlay.lock(key).filter(|_| !planted::is(Bug::ProposedLocksAreUnseen));
+        let proposed = if planted::is(Bug::ProposedLocksAreUnseen) { None } else { self.overlay.lock(key) };
         proposed.map_or_else(|| self.data.lock(key), |lock| Ok(lock.clone()))
     }
 
     fn newest(&self, key: &[u8]) -> Result<u64> {
-        let proposed = self.overlay.newest(key).filter(|_| !planted::is(Bug::ProposedVersionsAreUnseen));
+        let proposed =
+            if planted::is(Bug::ProposedVersionsAreUnseen) { None } else { self.overlay.newest(key) };
         let newest = proposed.map_or_else(|| self.data.newest(key), |value| Ok(value.version))?;
         Ok(newest.max(Tombstones(&self.overlay.tombstones).newest(key)))
     }

@@ -28,7 +28,9 @@ impl Group {
     pub(crate) fn on_poll(&mut self, at: u64, request: &Request, ctx: &StoreContext<'_>) {
         self.timestamps.on_request(at);
         self.timestamps.on_read(at);
-        if let Some(version) = request.shared_version.filter(|_| !request.compare_only) {
+        if let Some(version) = request.shared_version
+            && !request.compare_only
+        {
             self.raise_shared_version(version, ctx);
         }
     }

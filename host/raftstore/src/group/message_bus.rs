@@ -73,11 +73,14 @@ impl MessageBus {
     }
 
     pub(super) fn post(&mut self, post: Post, board: u64, now_ms: u64) -> Answer {
-        for notice in post.notices.into_iter().filter(|_| post.board == board) {
-            self.bytes += NOTICE_BYTES + notice.body.len();
-            // Copy the body so that the event does not keep the connection's receive buffer alive.
-            self.notices.push_back((now_ms, Notice { body: Bytes::copy_from_slice(&notice.body), ..notice }));
-            self.drop_old(now_ms);
+        if post.board == board {
+            for notice in post.notices {
+                self.bytes += NOTICE_BYTES + notice.body.len();
+                // Copy the body so that the event does not keep the connection's receive buffer alive.
+                self.notices
+                    .push_back((now_ms, Notice { body: Bytes::copy_from_slice(&notice.body), ..notice }));
+                self.drop_old(now_ms);
+            }
         }
         Answer::Heard(Heard { board, level: self.cluster_version, ..Heard::default() })
     }

@@ -109,7 +109,10 @@ impl Group {
         // Commands that are already evaluated must precede the admin entry in the log.
         self.propose_change();
         let is_free = self.serves() && !self.raft.has_pending_conf_change();
-        let Some(position) = self.raft.next_position().filter(|_| is_free) else { return false };
+        let Some(position) = self.raft.next_position() else { return false };
+        if !is_free {
+            return false;
+        }
         let mut change = Vec::new();
         begin_step(&mut change);
         change.extend_from_slice(&step.encode_to_vec());

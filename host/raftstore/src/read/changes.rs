@@ -182,7 +182,7 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             && page.next.0 > asked.at
             && page.seq == self.snapshot.seq().0
             && self.tombstones.last_commit() <= asked.at;
-        let members = state.members.as_ref().filter(|_| is_final);
+        let members = if is_final { state.members.as_ref() } else { None };
         let is_plain = !asked.with_attached() && !asked.end.is_empty();
         let changes = page.versions.into_iter().map(|(position, stored)| {
             self.change(position, &stored).map(|change| if is_plain { without_head(change) } else { change })

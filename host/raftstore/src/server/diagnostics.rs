@@ -219,7 +219,11 @@ impl Diagnostics {
             window_ms: now.saturating_duration_since(start.at).as_millis() as u64,
             timings: timings.collect(),
             events: events.filter(|event| event.count > 0).collect(),
-            busy_keys: busiest(previous_keys.iter().chain(keys).filter(|_| with_keys).cloned()),
+            busy_keys: if with_keys {
+                busiest(previous_keys.iter().chain(keys).cloned())
+            } else {
+                Vec::new()
+            },
             certificates: certificates.clone(),
             shares_ca: *shares_ca,
             conditions: conditions.clone(),

@@ -139,7 +139,10 @@ impl Links {
         for batch in raft_batches {
             let to = batch.to_store;
             let known = store.others().find(|(id, _)| *id == to);
-            let Some((_, address)) = known.filter(|_| broken != Some(to) || batch.express) else { continue };
+            let Some((_, address)) = known else { continue };
+            if broken == Some(to) && !batch.express {
+                continue;
+            }
             if batch.beat.is_some() {
                 // The express lane must be open before it is needed.
                 let express = self.link((to, true), address);

@@ -27,7 +27,8 @@ const fn thread_cpu_time() -> Option<Duration> {
 
 impl UtilizationMeter {
     pub fn new(since: Instant, has_workers: bool) -> Self {
-        Self { since, cpu_time: thread_cpu_time().filter(|_| !has_workers), iterations: Duration::ZERO }
+        let cpu_time = if has_workers { None } else { thread_cpu_time() };
+        Self { since, cpu_time, iterations: Duration::ZERO }
     }
 
     /// Records an iteration. Returns the utilization in percent if that ends a window.

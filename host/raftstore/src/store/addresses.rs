@@ -197,10 +197,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut targets = self.all_addresses();
         // A configured address hint may have no store id or a wrong one, so probe that address for every cluster
         // member. If no store responds, do the same with the persisted addresses: members may have swapped them.
-        let hints = self.directory.addresses.hints.iter().map(|(_, address)| &address[..]);
-        let swapped =
-            self.directory.addresses.stored.values().map(String::as_str).filter(|_| heard.is_empty());
-        for address in hints.chain(swapped) {
+        let mut candidates: Vec<&str> =
+            self.directory.addresses.hints.iter().map(|(_, address)| &address[..]).collect();
+        if heard.is_empty() {
+            candidates.extend(self.directory.addresses.stored.values().map(String::as_str));
+        }
+        for address in candidates {
             targets.extend(self.directory.members().map(|member| (*member, address)));
         }
         targets.retain(|(store, address)| {

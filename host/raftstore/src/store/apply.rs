@@ -53,7 +53,12 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
         for group in groups.iter_mut() {
             if group.has_unapplied() {
                 let region = group.region().id;
-                match group.raft().committed_data_bytes(bytes_max).filter(|_| region != control::REGION) {
+                let data_bytes = if region == control::REGION {
+                    None
+                } else {
+                    group.raft().committed_data_bytes(bytes_max)
+                };
+                match data_bytes {
                     None => output.left.push(region),
                     Some(bytes) if batch.bytes() + bytes > bytes_max => break,
                     Some(bytes) => {

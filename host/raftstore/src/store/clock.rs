@@ -87,7 +87,10 @@ impl Clock {
     /// Returns the highest timestamp that a command may carry now: slightly ahead of the estimated cluster time. There
     /// is no bound without an estimate, or in older cluster versions.
     pub fn timestamp_bound(&self, mono_ms: u64, cluster_version: u32) -> u64 {
-        let estimate = self.reading(mono_ms).filter(|_| Feature::ClockOffset.is_in(cluster_version));
+        if !Feature::ClockOffset.is_in(cluster_version) {
+            return u64::MAX;
+        }
+        let estimate = self.reading(mono_ms);
         estimate.map_or(u64::MAX, |estimate| (estimate.time_ms + LEAD_MS) << control::COUNTER_BITS)
     }
 
@@ -113,7 +116,8 @@ impl Clock {
     /// Starts the TSO's clock for `term` and returns its initial time; `None` while still waiting for other stores'
     /// wall clocks.
     fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, wall_clocks: &WallClocks) -> Option<u64> {
-        let time_ms = match self.reading(mono_ms).filter(|_| last.term != 0) {
+        let estimate = if last.term == 0 { None } else { self.reading(mono_ms) };
+        let time_ms = match estimate {
             _ if planted::is(Bug::NewLeadersFollowWallClocks) => wall_clocks.nearest_to(0),
             Some(estimate) if estimate.term >= last.term => estimate.time_ms.max(last.time_ms),
             Some(_) => last.time_ms,

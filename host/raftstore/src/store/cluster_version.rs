@@ -49,7 +49,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Raises the cluster version to `level`. Returns false if this build does not support it, or the engine cannot
     /// take the write now.
     pub(super) fn raise_cluster_version(&mut self, level: u32) -> Result<bool> {
-        let Some(identity) = self.identity.filter(|_| level > self.cluster_version) else { return Ok(true) };
+        let Some(identity) = self.identity else { return Ok(true) };
+        if level <= self.cluster_version {
+            return Ok(true);
+        }
         let mut batch = WriteBatch::new();
         rows::put_identity(&mut batch, &StoreIdentity { form: level, ..identity })?;
         if level > CLUSTER_VERSION || self.try_write(&batch)?.is_none() {

@@ -36,7 +36,10 @@ struct Link {
 impl Link {
     /// The time from which the open question is late; `None` if there is none, or the store is already late.
     fn late_at_ms(&self) -> Option<u64> {
-        let since_ms = self.silent_since_ms.filter(|_| !self.is_late)?;
+        if self.is_late {
+            return None;
+        }
+        let since_ms = self.silent_since_ms?;
         Some(since_ms + 2 * self.round_trip_ms + SLACK_MS + 1)
     }
 

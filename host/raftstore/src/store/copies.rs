@@ -66,7 +66,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(false);
         }
         if self.identity.is_some() && !self.is_convicted(batch) {
-            if let Some(from) = batch.from.as_ref().filter(|_| batch.beat.is_some()) {
+            if let Some(from) = batch.from.as_ref()
+                && batch.beat.is_some()
+            {
                 tracing::warn!(
                     store = from.id,
                     address = from.address.as_str(),

@@ -102,7 +102,9 @@ fn is_behind(group: &Group, collected: &CollectedRegion) -> bool {
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn erase(&mut self, erase: &Erase, now: Now) -> EraseProgress {
         if erase.collected.is_empty() {
-            if let Some(group) = self.groups.get_mut(&control::REGION).filter(|_| erase.up_to != 0) {
+            if let Some(group) = self.groups.get_mut(&control::REGION)
+                && erase.up_to != 0
+            {
                 group.shorten_history_for_erasure(now);
             }
             let leaders = self.groups().filter(|group| group.region().id != control::REGION);

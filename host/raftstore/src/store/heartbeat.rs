@@ -27,8 +27,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if let Some(size) = self.reports.size(region) {
             return Ok(size.clone());
         }
-        let group = self.groups.get(&region).filter(|_| region != control::REGION);
-        let Some(group) = group else { return Ok(Size::default()) };
+        if region == control::REGION {
+            return Ok(Size::default());
+        }
+        let Some(group) = self.groups.get(&region) else { return Ok(Size::default()) };
         let size = split_key::by_size(&self.db, group, self.options.evaluator.as_deref(), policy)?;
         // The entry pauses the region for one Raft round, which is not worth it while a split is far off.
         // A raised split size does not count, because it can fall at any time.
@@ -80,7 +82,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     pub(super) fn heartbeat(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
         let settings = self.settings_to_send();
-        let scheduler = self.groups.get(&control::REGION).filter(|_| settings.is_some());
+        let scheduler = if settings.is_some() { self.groups.get(&control::REGION) } else { None };
         let decided = scheduler.and_then(Group::raised_split_bytes);
         self.adopt_raised_split_bytes(decided);
         self.utilization.advance(now.mono_ms);

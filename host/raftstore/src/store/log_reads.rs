@@ -100,7 +100,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn new_log_read(&mut self, region: u64) -> Option<ColdRead> {
-        let group = self.groups.get(&region).filter(|_| !self.log.reads.running.contains_key(&region))?;
+        if self.log.reads.running.contains_key(&region) {
+            return None;
+        }
+        let group = self.groups.get(&region)?;
         let bytes_max = self.options.raft.message_bytes_max.min(FETCH_BYTES_MAX);
         let fetch = group.raft().fetch(group.raft().member_to_fetch_for()?, bytes_max)?;
         let db = self.db.clone();

@@ -268,8 +268,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.health.on_unreachable(store);
                 self.suspect(store);
                 self.run_queue.schedule_running(|region| {
-                    let group = self.groups.get_mut(region).filter(|_| !self.snapshots.is_paused(region));
-                    group.map(|group| group.unreachable(store)).is_some()
+                    let Some(group) = self.groups.get_mut(region) else { return false };
+                    if self.snapshots.is_paused(region) {
+                        return false;
+                    }
+                    group.unreachable(store);
+                    true
                 });
                 Ok(())
             }

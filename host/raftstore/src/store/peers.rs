@@ -29,7 +29,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if batch.cluster == 0 {
             // The sending store has not joined a cluster yet. It learns this cluster's id from the next store
             // heartbeat, or, if this cluster is not initialised yet, from the first heartbeat after `init`.
-            if let Some(new) = batch.from.filter(|_| batch.to_store == self.options.id) {
+            if let Some(new) = batch.from
+                && batch.to_store == self.options.id
+            {
                 self.add_reported_address(new.id, &new.address);
             }
             return Ok(());

@@ -40,7 +40,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// store's leadership questions and answers. Batches for the same store must be sent in order, except that an
     /// `express` one may overtake the others.
     pub fn take_raft_batches(&self, now: Now, out: &mut Outbox<V, I>) -> Vec<RaftBatch> {
-        let heartbeat = out.beat.take().filter(|_| self.options.id != 0);
+        let pending_heartbeat = out.beat.take();
+        let heartbeat = if self.options.id == 0 { None } else { pending_heartbeat };
         let checks = self.contacts.outgoing.take();
         if out.messages.is_empty() && out.orders.is_empty() && heartbeat.is_none() && checks.is_empty() {
             return Vec::new();

@@ -139,7 +139,10 @@ pub(super) fn add_records<V: Vfs, I: MemIndex>(
     let changes_region = |entry: &RaftEntry| {
         entry.kind != RaftEntryKind::Normal as i32 || entry.data.first() == Some(&CLUSTER_STEP)
     };
-    let commit = work.hard.filter(|_| work.entries.iter().any(changes_region)).map(|hard| hard.commit);
+    let commit = match work.hard {
+        Some(hard) if work.entries.iter().any(changes_region) => Some(hard.commit),
+        _ => None,
+    };
     let previous_term = group.raft().term_before(&work.entries);
     records.extend(Record::entries(db, (peer, group.state().generation), previous_term, work.entries));
     // ORDER: persist the commit index together with a membership change entry. A replica that has such an entry in its

@@ -241,9 +241,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let first = self.ticks as usize % collecting.len().max(1);
         collecting.rotate_left(first);
         for region in collecting {
-            let Some(group) = self.groups.get_mut(&region).filter(|_| cost < GC_PAGE_DELETES) else {
+            let Some(group) = self.groups.get_mut(&region) else {
                 continue;
             };
+            if cost >= GC_PAGE_DELETES {
+                continue;
+            }
             scanning -= usize::from(group.has_gc_scan());
             cost += group.finish_gc_scan(&context!(self, now))?;
             if scanning < SCANS_MAX {

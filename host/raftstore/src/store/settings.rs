@@ -76,7 +76,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Adopts the settings in another store's heartbeat, if it has any.
     pub(super) fn receive_settings(&mut self, heartbeat: &Beat) {
-        if let Some(set) = heartbeat.settings.filter(|_| !self.leads_control()) {
+        if let Some(set) = heartbeat.settings
+            && !self.leads_control()
+        {
             self.adopt_settings(set);
             self.adopt_raised_split_bytes(heartbeat.raised_split_bytes);
         }

@@ -116,7 +116,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let ready = raft.ready();
         let rank = |peer: &Peer| {
             let can_lead = ready.contains(&peer.id) && raft.members().voters.contains(&peer.id);
-            let fitness = self.health.fitness_to_lead(peer.store).filter(|_| can_lead)?;
+            if !can_lead {
+                return None;
+            }
+            let fitness = self.health.fitness_to_lead(peer.store)?;
             Some((fitness, raft.acknowledged_by(peer.id), splitmix::nth(peer.id, self.ticks), peer.id))
         };
         group.region().peers.iter().filter_map(rank).max().map(|(.., peer)| peer)

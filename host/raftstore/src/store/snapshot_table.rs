@@ -97,7 +97,9 @@ impl<V: Vfs, I: MemIndex> SnapshotTable<V, I> {
     pub fn drop_rejected(&mut self, db: &Db<V, I>, groups: &Groups) {
         self.reserved.retain(|region, _| {
             let is_accepted = self.installing.contains_key(region);
-            if let Some(group) = groups.get(region).filter(|_| !is_accepted) {
+            if let Some(group) = groups.get(region)
+                && !is_accepted
+            {
                 snapshot::sweep_peer(db, group.peer());
             }
             is_accepted

@@ -59,7 +59,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// The split size without a cluster setting, if it is automatic and the scheduler has decided.
     pub(super) fn automatic_split_bytes(&self) -> Option<u64> {
-        let raised = self.settings.raised_split_bytes.filter(|_| self.settings.automatic.size)?;
+        if !self.settings.automatic.size {
+            return None;
+        }
+        let raised = self.settings.raised_split_bytes?;
         Some(raised.max(self.settings.defaults.split_bytes()))
     }
 

@@ -58,7 +58,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Some(size) if raft.serves() => size.bytes,
             _ => self.db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region)),
         };
-        let peers = || region.peers.iter().map(|peer| peer.id).filter(|_| raft.serves());
+        let tracked_peers = if raft.serves() { &region.peers[..] } else { &[] };
+        let peers = || tracked_peers.iter().map(|peer| peer.id);
         let missing_bytes = |peer| self.log.index.bytes_from(group.peer(), raft.progress_of(peer).1 + 1);
         ReplicaStatus {
             snapshot_peers: peers().filter(|peer| raft.progress_of(*peer).0).collect(),

@@ -40,11 +40,11 @@ pub(super) struct SyncCounters {
 
 impl SyncCounters {
     pub fn new(store: u64, life: u64, stored: StoredMarks) -> Self {
-        let others = stored.others.into_iter().filter(|_| !planted::is(Bug::MarksAreForgotten));
+        let others = if planted::is(Bug::MarksAreForgotten) { Vec::new() } else { stored.others };
         Self {
             own: Mark { store, life, opened: stored.syncs, syncs: 0 },
             written: stored.syncs,
-            others: others.map(|mark| (mark.store, mark)).collect(),
+            others: others.into_iter().map(|mark| (mark.store, mark)).collect(),
             is_confirmed: false,
         }
     }

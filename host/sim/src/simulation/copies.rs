@@ -62,8 +62,12 @@ impl Copies {
     }
 
     fn start(&mut self, world: &mut World, id: u64, recorder: &Recorder) {
-        let real = world.stores().into_iter().filter(|_| self.rng.chance(400));
-        let hints = real.map(|store| StoreInfo { id: 0, ..store }).collect();
+        let mut hints = Vec::new();
+        for store in world.stores() {
+            if self.rng.chance(400) {
+                hints.push(StoreInfo { id: 0, ..store });
+            }
+        }
         let disk = self.disks[id as usize - 1].kill_clone();
         world
             .start_copy(id, Some(disk), hints)

@@ -85,7 +85,10 @@ impl<'a> FaultInjector<'a> {
         }
         let Some(part) = self.plan.pick(FAULTS, &mut self.rng) else { return };
         let any = 1 + self.rng.below(self.stores);
-        let store = phase.filter(|_| self.rng.chance(700)).map_or(any, |(_, store)| store);
+        let store = match phase {
+            Some((_, store)) if self.rng.chance(700) => store,
+            _ => any,
+        };
         // Restore an old disk copy on only one store at a time: two such stores could not detect that the other's disk
         // is stale.
         let is_unseen = part == Part::OlderDisk

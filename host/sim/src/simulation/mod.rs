@@ -126,19 +126,36 @@ impl Plan {
 
     fn world(&self, rng: &mut Rng) -> WorldOptions {
         let (stores, replicas) = [(3, 0), (3, 0), (5, 0), (4, 3), (5, 3)][rng.below(5) as usize];
-        let cuts = [key('a', 4), key('k', 5), key('l', 5)].into_iter().filter(|_| rng.chance(500));
+        // The order of the draws is fixed: recorded seeds depend on it.
+        let mut cuts = Vec::new();
+        for cut in [key('a', 4), key('k', 5), key('l', 5)] {
+            if rng.chance(500) {
+                cuts.push(Vec::from(cut));
+            }
+        }
+        let seed = rng.next();
+        let mut old_builds = Vec::new();
+        for store in 1..=stores {
+            if rng.chance(250) && self.has(Part::OldBuilds) {
+                old_builds.push(store);
+            }
+        }
         WorldOptions {
-            cuts: cuts.map(Vec::from).collect(),
-            seed: rng.next(),
+            cuts,
+            seed,
             stores,
             replicas,
             history_ms: if self.has(Part::ShortHistory) { 3_000 } else { 900_000 },
-            old_builds: (1..=stores).filter(|_| rng.chance(250) && self.has(Part::OldBuilds)).collect(),
+            old_builds,
             old_level: 1 + rng.below(2) as u32,
             turn_ms: [1, 1, 2, 5][rng.below(4) as usize],
             split_bytes: if self.has(Part::SmallRegions) { 128 << 10 } else { u64::MAX },
             split_load: if self.has(Part::SmallRegions) { 50 } else { 0 },
-            zones: (0..stores).filter(|_| self.has(Part::Zones)).map(|_| rng.below(3).to_string()).collect(),
+            zones: if self.has(Part::Zones) {
+                (0..stores).map(|_| rng.below(3).to_string()).collect()
+            } else {
+                Vec::new()
+            },
             mem_table_bytes: 256 << 10,
             evaluator: Some(Arc::new(Appender)),
             ..WorldOptions::default()

@@ -141,7 +141,11 @@ impl Plan {
         let mut parts = Vec::new();
         for list in ALL {
             let thousandths = 300 + rng.below(500);
-            parts.extend(list.iter().filter(|_| rng.chance(thousandths)));
+            for &part in *list {
+                if rng.chance(thousandths) {
+                    parts.push(part);
+                }
+            }
         }
         Self { seed, operations, parts }
     }

@@ -112,7 +112,10 @@ impl World {
     fn turn(&mut self, id: u64) -> Result<()> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let now = node.now(self.time);
-        let Some(store) = node.store.as_mut().filter(|_| !node.is_in_turn) else { return Ok(()) };
+        let Some(store) = node.store.as_mut() else { return Ok(()) };
+        if node.is_in_turn {
+            return Ok(());
+        }
         let wait_ms = store.next_deadline_ms().map(|at_ms| at_ms.saturating_sub(now.mono_ms));
         if node.inbox.is_empty() && node.written.is_none() && !store.is_busy() && wait_ms != Some(0) {
             if wait_ms.is_some() && !std::mem::replace(&mut node.has_timer, true) {

@@ -247,7 +247,9 @@ impl VfsFile for File {
         };
         let end = offset + bytes.len() as u64;
         for page in offset / PAGE_BYTES..end.min(*original_len).div_ceil(PAGE_BYTES) {
-            if let Some(original) = self.original.as_ref().filter(|_| !copied.contains(&page)) {
+            if let Some(original) = self.original.as_ref()
+                && !copied.contains(&page)
+            {
                 let start = page * PAGE_BYTES;
                 let mut old = vec![0; PAGE_BYTES.min(*original_len - start) as usize];
                 original.read_exact_at(&mut old, start)?;

@@ -288,7 +288,14 @@ pub(crate) fn addresses(cli: &Cli) -> Result<Option<String>> {
         _ => cli.pd_addr.clone(),
     };
     let variable = || std::env::var(VARIABLE).ok().filter(|addresses| !addresses.trim().is_empty());
-    Ok(given.or_else(|| variable().filter(|_| takes_cluster(&cli.command) && !names_database(cli))))
+    if given.is_none()
+        && let Some(addresses) = variable()
+        && takes_cluster(&cli.command)
+        && !names_database(cli)
+    {
+        return Ok(Some(addresses));
+    }
+    Ok(given)
 }
 
 /// Returns whether the arguments, or their configuration file, name a directory or a process to work on.

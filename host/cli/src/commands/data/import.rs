@@ -124,7 +124,7 @@ fn may_have_header(args: &args::Import) -> bool {
 
 /// Returns how the first line of TSV input resembles a header.
 fn header(args: &args::Import, head: &Head) -> Option<tsv::Header> {
-    tsv::Header::find(head).filter(|_| may_have_header(args))
+    if may_have_header(args) { tsv::Header::find(head) } else { None }
 }
 
 /// Returns a note if the first line may be misread. An earlier release may have exported a header as a record.

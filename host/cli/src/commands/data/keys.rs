@@ -187,7 +187,9 @@ impl<B: Backend> Session<'_, B> {
             store.scan_range(range, &mut |key, value| {
                 writer.write(self.out, key, value).map_err(|e| Failure::output(&e))?;
                 printed += 1;
-                if let Some(progress) = progress.as_mut().filter(|_| printed % RECORDS_PER_TICK == 0) {
+                if let Some(progress) = progress.as_mut()
+                    && printed % RECORDS_PER_TICK == 0
+                {
                     progress.at(printed, total.map(|total| total.max(printed)));
                 }
                 Ok(if limit == Some(printed) { Walk::Stop } else { Walk::On })

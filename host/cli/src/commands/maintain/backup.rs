@@ -90,8 +90,8 @@ pub(crate) fn require_outside(address: &str, dir: &Path) -> Result<()> {
         path.ancestors()
             .find_map(|known| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?)))
     };
-    match resolved(address.as_ref()).zip(resolved(dir)).filter(|_| !is_url(address.as_ref())) {
-        Some((backup, dir)) if backup.starts_with(&dir) => Err(Failure::new(
+    match resolved(address.as_ref()).zip(resolved(dir)) {
+        Some((backup, dir)) if !is_url(address.as_ref()) && backup.starts_with(&dir) => Err(Failure::new(
             "the backup would be inside the database's directory",
             address,
             "choose another disk",
@@ -256,10 +256,10 @@ impl<B: Backend> Session<'_, B> {
             Err(error) if !nokv_archive::files::is_damage(&error) => return Err(fail(error)),
             failed => {
                 let catalog = place.archive.catalog().map_err(fail)?;
-                return Err(failed
-                    .err()
-                    .filter(|_| catalog.plan.route(at).is_some())
-                    .map_or_else(|| place.not_covered(&catalog, at), fail));
+                return Err(match failed {
+                    Err(error) if catalog.plan.route(at).is_some() => fail(error),
+                    _ => place.not_covered(&catalog, at),
+                });
             }
         };
         // Only empty directories are left there, and they do no harm.

@@ -115,9 +115,12 @@ impl<B: Backend> Session<'_, B> {
         })?;
         let regions: Option<Vec<RegionMeta>> =
             found["regions"].as_array().and_then(|regions| regions.iter().map(of_json).collect());
-        let Some(regions) = regions.filter(|_| is_original.get() && !self.json) else {
+        let Some(regions) = regions else {
             return self.answer(&found);
         };
+        if !is_original.get() || self.json {
+            return self.answer(&found);
+        }
         let head = if regions.is_empty() { "Regions: (none)" } else { "Regions:" };
         self.print(&[head.to_owned()].into_iter().chain(regions.iter().map(line)).collect::<Vec<_>>())
     }

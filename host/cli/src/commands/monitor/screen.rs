@@ -248,7 +248,9 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
         let is_key = |row: &&Map<String, Json>| is_hex_key(name, row);
         let is_text = name == "key" || values().any(|v| v.is_string() || v.is_array() || v.is_object());
         let cell = |(row, value): (&&Map<String, Json>, &Json)| {
-            if let Some(key) = row.get("key_hex").filter(|_| is_key(row)).and_then(bytes_of_hex) {
+            if is_key(row)
+                && let Some(key) = row.get("key_hex").and_then(bytes_of_hex)
+            {
                 return clip(&key, TEXT_WIDTH);
             }
             let plain = Unit::of(name) == Unit::Count && value.is_u64() && is_number_of_a_thing(name);

@@ -355,7 +355,9 @@ impl<B: Backend> Session<'_, B> {
         // Bind first, so that a server that cannot start does not create a database.
         let mut bound = bind_with(config.clone())?;
         bound.limit_requests(request_bytes);
-        if let Some(at) = bound.local_addrs().first().copied().filter(|_| self.is_gateway) {
+        if let Some(at) = bound.local_addrs().first().copied()
+            && self.is_gateway
+        {
             // A gateway's `dir` is the list of the cluster's addresses.
             bound.set_host(host::choose(&config, at.ip(), None, &dir.to_string_lossy()));
         }
@@ -389,7 +391,9 @@ impl<B: Backend> Session<'_, B> {
             let backup = backup.as_ref().map(|backup| backup.status.clone());
             serve_source(backup::status::WithBackup { source, backup }, addr, options)
         })?;
-        if let Some(caches) = store.caches().filter(|_| shares.lends) {
+        if let Some(caches) = store.caches()
+            && shares.lends
+        {
             bound.lend_to(caches);
         }
         let (backend, connector) = store.redis_with_connector()?;
@@ -416,12 +420,12 @@ impl<B: Backend> Session<'_, B> {
             () if bound.is_encrypted() => (" --tls", "rediss"),
             () => ("", "redis"),
         };
-        let how = match at.rsplit_once(':').filter(|_| !addresses.is_empty()) {
-            Some((host, port)) => {
+        let how = match at.rsplit_once(':') {
+            Some((host, port)) if !addresses.is_empty() => {
                 let host = host.trim_start_matches('[').trim_end_matches(']');
                 format!("redis-cli -h {host} -p {port}{tls}")
             }
-            None => format!("redis-cli -s {at}"),
+            _ => format!("redis-cli -s {at}"),
         };
         // Record the URL in the lock file, so that commands that find the database locked can point to this server.
         store.announce(&format!("{scheme}://{at}"));

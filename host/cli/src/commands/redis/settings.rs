@@ -95,9 +95,9 @@ pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) 
         for value in &values {
             line.push(' ');
             // A value that was passed as a single argument carries its own quoting.
-            match value.to_str().filter(|_| is_joined) {
-                Some(text) => line.push_str(text),
-                None => line.push_str(&conf_file::quoted(value.as_encoded_bytes())),
+            match value.to_str() {
+                Some(text) if is_joined => line.push_str(text),
+                _ => line.push_str(&conf_file::quoted(value.as_encoded_bytes())),
             }
         }
         out.extend([OsString::from(FLAG), line.into()]);

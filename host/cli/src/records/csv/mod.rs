@@ -252,7 +252,11 @@ impl<R: BufRead> Reader<R> {
         let cells = || (0..self.cells).map(|at| (at, self.cell(at).trim_ascii()));
         let mut alike = cells().filter(|(_, cell)| cell.eq_ignore_ascii_case(name.as_bytes()));
         let same = cells().find(|(_, cell)| *cell == name.as_bytes());
-        let found = same.or_else(|| alike.next().filter(|_| alike.next().is_none())).map(|(at, _)| at);
+        let only_alike = || {
+            let first = alike.next()?;
+            alike.next().is_none().then_some(first)
+        };
+        let found = same.or_else(only_alike).map(|(at, _)| at);
         // Some programs write the header as a comment.
         let marked = self.cell(0).strip_prefix(b"#").map(<[u8]>::trim_ascii);
         found.or_else(|| (self.cells > 1 && marked == Some(name.as_bytes())).then_some(0))

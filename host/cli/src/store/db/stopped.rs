@@ -182,7 +182,10 @@ impl Store for StoppedNode<'_> {
         let mut pairs = self.survivors.pairs(&self.range(&range)?, range.reverse);
         let is_live = self.is_live();
         while let Some((key, value)) = pairs.next().map_err(|error| self.fail(&error))? {
-            let Some(name) = space::default_key(&key).filter(|_| is_live(&value)) else { continue };
+            let Some(name) = space::default_key(&key) else { continue };
+            if !is_live(&value) {
+                continue;
+            }
             let value = if range.key_only { value } else { self.joined(&key, value)? };
             if (range.key_only || space::redis_collection(&key, &value).is_none())
                 && visit(name, &value.value)? == Walk::Stop

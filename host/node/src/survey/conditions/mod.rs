@@ -117,8 +117,9 @@ impl Survey {
                 "wait; if the lag stays, check the node's disk and network",
             ));
         }
-        if let Some(free) =
-            store.free_bytes.filter(|_| store.is_low_on_space() && store.sick < Sickness::Full)
+        if let Some(free) = store.free_bytes
+            && store.is_low_on_space()
+            && store.sick < Sickness::Full
         {
             let free = size(free);
             let reserve = size(store.reserve_bytes);

@@ -182,9 +182,12 @@ impl Group {
         }
         let declined =
             || Ok(refused(Why::Invalid("this node cannot run this coprocessor request".to_owned())));
-        let Some(evaluator) = ctx.evaluator.filter(|_| Feature::Coprocessor.is_in(ctx.level)) else {
+        let Some(evaluator) = ctx.evaluator else {
             return declined();
         };
+        if !Feature::Coprocessor.is_in(ctx.level) {
+            return declined();
+        }
         let room = self.room(ctx);
         let run_at = run_at.max(run.start);
         // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at the

@@ -52,7 +52,9 @@ impl RecentWrites {
     pub(crate) fn prepare(&mut self, token: u64, fresh: Option<u64>) {
         if self.token != Some(token) {
             self.token = fresh.map(|_| token);
-            if let Some(fresh) = fresh.filter(|_| !planted::is(Bug::EarlierWritesAreForgotten)) {
+            if let Some(fresh) = fresh
+                && !planted::is(Bug::EarlierWritesAreForgotten)
+            {
                 self.floor = self.floor.max(fresh.saturating_add(FLOOR_LEAD_MS << COUNTER_BITS));
             }
         }

@@ -204,9 +204,12 @@ impl Group {
         if start < self.applied.state().outcomes_from && !planted::is(Bug::ForgottenMeansRolledBack) {
             return Ok(Some(Why::Forgotten(start)));
         }
-        let Some(first) = first.filter(|_| start < self.applied.state().readable_from) else {
+        let Some(first) = first else {
             return Ok(None);
         };
+        if start >= self.applied.state().readable_from {
+            return Ok(None);
+        }
         let index = self.next_index();
         let overlay = &mut self.leader.overlay;
         let ops = &mut Vec::new();

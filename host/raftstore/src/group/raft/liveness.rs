@@ -23,13 +23,14 @@ impl Raft {
         while let Some(message) = raft.msgs.get(at) {
             // A heartbeat with a context belongs to a ReadIndex round.
             let is_plain = message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();
-            let is_redundant = raft.prs().get(message.to).filter(|_| is_plain).is_some_and(|progress| {
-                filter.0.push((message.to, progress.next_idx, progress.matched));
-                let has_advanced = |&(id, next, matched): &(u64, u64, u64)| {
-                    id == message.to && next < progress.next_idx && matched < progress.matched
-                };
-                progress.state == ProgressState::Replicate && before.iter().any(has_advanced)
-            });
+            let is_redundant = is_plain
+                && raft.prs().get(message.to).is_some_and(|progress| {
+                    filter.0.push((message.to, progress.next_idx, progress.matched));
+                    let has_advanced = |&(id, next, matched): &(u64, u64, u64)| {
+                        id == message.to && next < progress.next_idx && matched < progress.matched
+                    };
+                    progress.state == ProgressState::Replicate && before.iter().any(has_advanced)
+                });
             if is_redundant {
                 raft.msgs.remove(at);
             } else {

@@ -28,7 +28,10 @@ impl Raft {
     /// Applies rule 1 to an outgoing message.
     pub(super) fn shorten_probe(&self, message: &mut RaftMessage) {
         let is_probe = || {
-            let progress = self.node.raft.prs().get(message.to).filter(|_| self.leads());
+            if !self.leads() {
+                return false;
+            }
+            let progress = self.node.raft.prs().get(message.to);
             progress.is_some_and(|to| to.state == ProgressState::Probe && to.next_idx == message.index + 1)
         };
         let is_short = !message.entries.is_empty()
@@ -44,7 +47,8 @@ impl Raft {
         let kind = message.get_msg_type();
         let from = message.from;
         let index = message.index;
-        let follower = self.node.raft.prs().get(from).filter(|_| self.leads() && message.term == self.term());
+        let leads_in_term = self.leads() && message.term == self.term();
+        let follower = if leads_in_term { self.node.raft.prs().get(from) } else { None };
         let full_window = follower
             .filter(|progress| kind == MessageType::MsgHeartbeatResponse && progress.ins.full())
             .map(|progress| (progress.ins.clone(), progress.next_idx));

@@ -158,7 +158,7 @@ impl<'a> Graph<'a> {
                 }
             };
         }
-        let back = |(node, _): &(usize, Edge)| reached_by[*node].filter(|_| *node != start);
+        let back = |(node, _): &(usize, Edge)| if *node == start { None } else { reached_by[*node] };
         let steps = std::iter::successors(reached_by[start], back);
         let mut cycle: Cycle = steps.filter(|(_, edge)| *edge != Edge::Then).collect();
         cycle.reverse();

@@ -45,7 +45,10 @@ impl<B: Backend> Session<'_, B> {
             wanted = implied(&authorities, args.renew)?;
         }
         for (name, role) in wanted {
-            let authority = redis.as_ref().filter(|_| role == Role::App).unwrap_or(&cluster);
+            let authority = match &redis {
+                Some(redis) if role == Role::App => redis,
+                _ => &cluster,
+            };
             entries.push(authority.provide(&name, role, &args.hosts, args.valid, args.renew)?);
         }
         if self.json {

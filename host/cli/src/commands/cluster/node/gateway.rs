@@ -181,7 +181,9 @@ impl Gateway {
         let bound = redis::bind_with(config.clone())?;
         let first = bound.local_addrs().first().copied();
         // A restart must keep a port that the system has picked.
-        if let Some(at) = first.filter(|_| !bound.is_encrypted()) {
+        if let Some(at) = first
+            && !bound.is_encrypted()
+        {
             config.port = at.port();
         }
         let at = first.map(|at| at.to_string()).or_else(|| Some(bound.unix_socket()?.display().to_string()));

@@ -177,12 +177,13 @@ impl Launch {
         let pd = pd.map(str::to_owned).or_else(|| given(file.pd_address(scope)));
         let is_legacy = pd.is_some() || path.is_some();
         let listen = args.addr.clone().or_else(|| given(own?.listen_address(scope)));
-        let last = last.filter(|_| listen.is_none());
+        let last = if listen.is_none() { last } else { None };
         let listen = address(listen.as_deref().or(last.as_deref()).unwrap_or(ADDRESS))?;
         let is_as_in_file = args.addr.is_none() || listen.ip().is_unspecified();
+        let advertised = if is_as_in_file { own.map(|own| own.address(scope)) } else { None };
         let options = NodeOptions {
             listen,
-            address: own.filter(|_| is_as_in_file).map(|own| own.address(scope)).or(last).unwrap_or_default(),
+            address: advertised.or(last).unwrap_or_default(),
             others: others(args.peer.iter().map(|text| peer(text)).collect::<Result<Vec<_>>>()?, id),
             split_bytes: args.split_bytes,
             split_load: args.split_load,
@@ -268,11 +269,10 @@ impl Launch {
             return Err(Failure::new("this timestamp is in the future", "--ts-start", next));
         }
         let stored = StoredState::read(&dir)?;
+        let is_as_in_file = args.addr.is_none() || listen.ip().is_unspecified();
         let options = NodeOptions {
             listen,
-            address: of_file
-                .filter(|_| args.addr.is_none() || listen.ip().is_unspecified())
-                .unwrap_or_default(),
+            address: if is_as_in_file { of_file.unwrap_or_default() } else { String::new() },
             others: others(stored.stores.into_iter().map(|store| (store.id, store.address)), args.store_id),
             no_data: true,
             first_id: args.id_start,

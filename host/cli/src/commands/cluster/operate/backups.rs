@@ -237,7 +237,9 @@ impl<B: Backend> Session<'_, B> {
             match started.and_then(|started| catch_up(follower.insert(started))) {
                 Ok(at) => {
                     reports.stored(&admin.client, at, is_last);
-                    if let Some(follower) = follower.as_ref().filter(|_| !is_announced) {
+                    if let Some(follower) = follower.as_ref()
+                        && !is_announced
+                    {
                         self.announce_follower(follower)?;
                         is_announced = true;
                     }
@@ -288,8 +290,10 @@ impl<B: Backend> Session<'_, B> {
         for (index, backup) in catalog.backups.iter().enumerate() {
             let number = backup.as_ref().map(|backup| backup.number);
             let is_usable = catalog.plan.is_usable(index);
-            verified = number.filter(|_| verify && is_usable);
-            if let Some(number) = number.filter(|_| !is_usable) {
+            verified = if verify && is_usable { number } else { None };
+            if let Some(number) = number
+                && !is_usable
+            {
                 self.note(&format!("backup {number} cannot be restored: a file or an earlier backup that it needs is missing or corrupt"))?;
             }
         }

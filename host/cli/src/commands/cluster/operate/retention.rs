@@ -104,7 +104,9 @@ impl Place {
             .filter(|newest| !is_misdated(newest))
             .map_or(0, |newest| policy.base_due_ms(newest.unix_ms()));
         let is_full = self.needs_full(client, policy)?;
-        if let Some(ms) = due_ms.checked_sub(now_unix_ms()).filter(|_| !is_full) {
+        if let Some(ms) = due_ms.checked_sub(now_unix_ms())
+            && !is_full
+        {
             return Ok(Duration::from_millis(ms + 1));
         }
         let backup =

@@ -102,9 +102,9 @@ impl Row {
         for (store, value) in defaults.iter().filter_map(|(store, all)| Some((*store, setting.get(*all)?))) {
             by_flag.entry(value).or_default().push(store);
         }
-        let common = by_flag.keys().next().copied().filter(|_| by_flag.len() == 1);
+        let common = if by_flag.len() == 1 { by_flag.keys().next().copied() } else { None };
         let automatic = defaults.iter().filter_map(|(_, all)| all.automatic_split_bytes).min();
-        let automatic = automatic.filter(|_| matches!(setting, Setting::SplitSize));
+        let automatic = if matches!(setting, Setting::SplitSize) { automatic } else { None };
         let (value, source) = match (overview.0.settings.and_then(|set| setting.get(set)), flag(setting)) {
             (Some(value), _) => (Some(value), "set"),
             (None, None) if setting == Setting::ReplaceAfter => (Some(Setting::REPLACE_AFTER_MS), "default"),

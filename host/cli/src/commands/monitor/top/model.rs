@@ -39,7 +39,7 @@ impl Model {
                 let process = part(PROCESS_KEY);
                 // Do not compute rates across a restart of the process.
                 let is_same = process.get("pid") == self.process.get("pid");
-                self.before = self.now.take().filter(|_| is_same);
+                self.before = if is_same { self.now.take() } else { None };
                 self.now = Some(Sample { stats, at });
                 self.health = part(HEALTH_KEY);
                 self.process = process;
@@ -85,7 +85,9 @@ impl Model {
             return (format!("no answer: {missed}"), false);
         }
         let worst = &self.health["conditions"][0];
-        if let Some(cause) = worst["cause"].as_str().filter(|_| worst["severity"] != "warning") {
+        if let Some(cause) = worst["cause"].as_str()
+            && worst["severity"] != "warning"
+        {
             return (cause.to_owned(), false);
         }
         // Earlier releases list no conditions.

@@ -194,7 +194,9 @@ impl Status {
         facts.oldest_ms = writer.oldest_ms();
         facts.is_continuous = writer.is_continuous();
         facts.base_progress = writer.base_progress();
-        if let Some((done, bytes)) = facts.base_progress.filter(|_| facts.is_log_due()) {
+        if let Some((done, bytes)) = facts.base_progress
+            && facts.is_log_due()
+        {
             tracing::info!(target: LOG_TARGET, done, bytes, "uploading a base backup");
         }
         facts.prune_failure = writer

@@ -23,8 +23,10 @@ pub(super) fn replacement(
     host: Option<&str>,
     node: Option<&str>,
 ) -> Option<String> {
-    let path =
-        config.tls.cert.as_deref().filter(|_| config.tls.port != 0 && config.announced.host.is_empty())?;
+    if config.tls.port == 0 || !config.announced.host.is_empty() {
+        return None;
+    }
+    let path = config.tls.cert.as_deref()?;
     let names = x509::hosts_in(PemFile("tls-cert-file", path))
         .inspect_err(
             |error| tracing::warn!(target: LOG_TARGET, %error, "cannot read the names in the certificate"),
@@ -73,7 +75,7 @@ fn is_dns_name(host: &str) -> bool {
 /// A wildcard stands for exactly one label (RFC 6125).
 fn covers(names: &[String], host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
-    let parent = host.split_once('.').filter(|_| is_dns_name(&host));
+    let parent = if is_dns_name(&host) { host.split_once('.') } else { None };
     names.contains(&host) || parent.is_some_and(|(_, parent)| names.contains(&format!("*.{parent}")))
 }
 

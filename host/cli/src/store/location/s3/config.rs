@@ -118,7 +118,8 @@ fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
         builder.get_config_value(&Key::S3Endpoint).or(builder.get_config_value(&Key::Endpoint))
     {
         // The crate panics on an endpoint that is no URL.
-        let url = reqwest::Url::parse(&endpoint).ok().filter(|_| endpoint.parse::<hyper::Uri>().is_ok());
+        let url =
+            if endpoint.parse::<hyper::Uri>().is_ok() { reqwest::Url::parse(&endpoint).ok() } else { None };
         match url.as_ref().map(reqwest::Url::scheme) {
             Some("https") => {}
             Some("http") => {

@@ -75,9 +75,12 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Returns the pause before the next attempt, or `cause` if there is none.
     pub(super) fn after(&mut self, cause: Cause) -> Result<Duration, Cause> {
-        let Some(pause) = self.pause_at(self.start.elapsed()).filter(|_| cause.is_transient()) else {
+        let Some(pause) = self.pause_at(self.start.elapsed()) else {
             return Err(cause);
         };
+        if !cause.is_transient() {
+            return Err(cause);
+        }
         if pause >= PAUSE_LOGGED {
             tracing::warn!(target: LOG_TARGET, error = %cause.what, "an S3 request failed; retrying");
         }
