@@ -137,7 +137,7 @@ fn set_expiry<V: Vfs>(db: &Db<V>, op: &Op<'_>) -> Result<()> {
 }
 
 /// Applies those of the operations after `since` that the database lacks, up to the seq `until`.
-fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, (since, ops): (u64, &[u8]), until: u64) -> Result<()> {
+fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, since: u64, ops: &[u8], until: u64) -> Result<()> {
     let mut batch = WriteBatch::new();
     let applied = db.published_seq().0;
     let invalid = |what| Error::corrupt(name.file(), 0, what);
@@ -210,7 +210,7 @@ impl<D: Vfs> Archive<D> {
                 done += bytes;
                 progress(done, total);
             };
-            self.download((&base, part), (fs, &staging), advance)?;
+            self.download(&base, part, fs, &staging, advance)?;
             write_manifest(fs, &staging, &manifest)?;
             let db = Db::open_on(fs.clone(), options.clone())?;
             let first = db.published_seq().0;
@@ -225,8 +225,10 @@ impl<D: Vfs> Archive<D> {
 
     fn download<V: Vfs>(
         &self,
-        (base, part): (&Base, Part),
-        (fs, dir): (&V, &str),
+        base: &Base,
+        part: Part,
+        fs: &V,
+        dir: &str,
         advance: &mut dyn FnMut(u64),
     ) -> Attempt<()> {
         create_parents(fs, dir, base.files.iter().map(|file| &file.path))?;
@@ -295,7 +297,7 @@ impl<D: Vfs> Archive<D> {
                 )));
             }
             advance(bytes);
-            Ok(apply(db, name, (header.since, &ops), mark.seq)?)
+            Ok(apply(db, name, header.since, &ops, mark.seq)?)
         })?;
         if db.published_seq().0 == mark.seq { Ok(()) } else { Err(incomplete().into()) }
     }

@@ -113,7 +113,7 @@ pub fn run(
     let result = cluster::addresses(&cli).and_then(|addresses| {
         // This command creates the credential files, so it must run before they are loaded.
         if let Some(args) = cluster::certs::requested(&cli.command) {
-            return Session::new(backend, (out, err), cli.json, draw).certs(args);
+            return Session::new(backend, out, err, cli.json, draw).certs(args);
         }
         if is_server {
             hangup::survive()?;
@@ -125,10 +125,10 @@ pub fn run(
         }
         name.complete(&mut cli, addresses.is_some());
         match addresses {
-            Some(addresses) => cluster::run(&addresses, &cli, (out, err), draw),
+            Some(addresses) => cluster::run(&addresses, &cli, out, err, draw),
             None if cli.command.read_time().is_some() => Err(moment::needs_cluster()),
             None => {
-                Session { has_go_flags, file, ..Session::new(backend, (out, err), cli.json, draw) }.run(&cli)
+                Session { has_go_flags, file, ..Session::new(backend, out, err, cli.json, draw) }.run(&cli)
             }
         }
     });

@@ -44,7 +44,8 @@ pub(crate) struct Session<'a, B> {
 impl<'a, B: Backend> Session<'a, B> {
     pub(crate) fn new(
         backend: &'a B,
-        (out, err): (&'a mut dyn Write, &'a mut dyn Write),
+        out: &'a mut dyn Write,
+        err: &'a mut dyn Write,
         json: bool,
         draw: bool,
     ) -> Self {

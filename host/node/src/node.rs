@@ -274,7 +274,7 @@ impl Node {
                 let own = self_address(address);
                 let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
                 runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
-                super::tinykv::serve(wire(), own, all, (db.clone(), options.first_id))
+                super::tinykv::serve(wire(), own, all, db.clone(), options.first_id)
             })?;
         let own = self_address(server.address());
         let joining = match to_join {

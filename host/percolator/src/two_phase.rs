@@ -99,7 +99,7 @@ pub fn commit<R: Rows>(
         }
     }
     for (key, lock) in &locked {
-        let version = version_of(lock.kind, key, commit, &lock.value, (lock.meta, lock.expires_at));
+        let version = version_of(lock.kind, key, commit, &lock.value, lock.meta, lock.expires_at);
         if let Some(version) = version {
             rows.change(version);
         }

@@ -161,7 +161,7 @@ pub const fn expiry_of_lock(lock: &Lock) -> u64 {
 impl Mutation<'_> {
     /// Returns the MVCC version that committing this mutation writes.
     pub(crate) const fn version(&self, commit: u64) -> Option<Change<'_>> {
-        version_of(self.kind, self.key, commit, self.value, (self.meta, self.expires_at))
+        version_of(self.kind, self.key, commit, self.value, self.meta, self.expires_at)
     }
 }
 
@@ -171,7 +171,8 @@ pub(crate) const fn version_of<'a>(
     key: &'a [u8],
     commit: u64,
     value: &'a [u8],
-    (meta, expires_at): (u8, u64),
+    meta: u8,
+    expires_at: u64,
 ) -> Option<Change<'a>> {
     match kind {
         MutationKind::Put => Some(Change::Version { key, commit, value: Some(value), meta, expires_at }),

@@ -30,8 +30,10 @@ pub(crate) fn main() -> ExitCode {
         () if has("--lasting") => Plan::run_with_lasting_faults,
         () => Plan::run,
     };
-    let (next, failed) = (AtomicU64::new(first), AtomicU64::new(0));
-    let (tally, since) = (Mutex::new(Stats::default()), Instant::now());
+    let next = AtomicU64::new(first);
+    let failed = AtomicU64::new(0);
+    let tally = Mutex::new(Stats::default());
+    let since = Instant::now();
     let work = || {
         while let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed <= last
@@ -49,8 +51,8 @@ pub(crate) fn main() -> ExitCode {
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    let (tally, failed) =
-        (tally.into_inner().expect("no thread panicked while it held the statistics"), failed.into_inner());
+    let tally = tally.into_inner().expect("no thread panicked while it held the statistics");
+    let failed = failed.into_inner();
     println!("{tally}{failed} failed, in {:.1} s", since.elapsed().as_secs_f64());
     ExitCode::from(u8::from(failed > 0))
 }

@@ -140,7 +140,7 @@ impl Audit<'_> {
             }
             if let Some(first) = missing.first() {
                 let primary = if row.meta == links::AT_PRIMARY { &row.key[..] } else { first };
-                self.add_partial(primary, (start, commit), &present, &missing);
+                self.add_partial(primary, start, commit, &present, &missing);
             } else if others.iter().any(|other| other.is_empty()) {
                 self.add_unchecked(&row.key, start);
             }
@@ -158,13 +158,7 @@ impl Audit<'_> {
         self.losses.unchecked_transactions.push(UncheckedTransaction { start, primary });
     }
 
-    fn add_partial(
-        &mut self,
-        primary: &[u8],
-        (start, commit): (u64, u64),
-        present: &[&[u8]],
-        missing: &[&[u8]],
-    ) {
+    fn add_partial(&mut self, primary: &[u8], start: u64, commit: u64, present: &[&[u8]], missing: &[&[u8]]) {
         self.partial_bytes += present.iter().chain(missing).map(|key| ITEM_BYTES + key.len()).sum::<usize>();
         let id = (start, Bytes::copy_from_slice(primary));
         if self.partial_bytes > LIST_BYTES_MAX {

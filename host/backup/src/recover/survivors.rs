@@ -135,7 +135,8 @@ impl Survivors {
                         outcomes_from: state.outcomes_from,
                     });
                 } else if Some(last) > newest_control {
-                    (newest_control, window) = (Some(last), store.time_window()?);
+                    window = store.time_window()?;
+                    newest_control = Some(last);
                 }
             }
         }

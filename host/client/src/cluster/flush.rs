@@ -42,7 +42,8 @@ impl<N: Net> Cluster<N> {
     /// Deletes all rows of `spaces`, and applies `mutations` on top of that.
     pub(super) async fn commit_flush(
         &self,
-        begun: (u64, u64),
+        start: u64,
+        begun_ms: u64,
         spaces: u32,
         mut mutations: Vec<Mutation>,
         conditions: Conditions,
@@ -51,7 +52,7 @@ impl<N: Net> Cluster<N> {
         let only_flushes =
             mutations.is_empty() && !conditions.need_validation() && conditions.deadline_ms == 0;
         mutations.push(crate::delete(primary.clone()));
-        let mut pending = self.pending_txn(begun, mutations, conditions)?;
+        let mut pending = self.pending_txn(start, begun_ms, mutations, conditions)?;
         pending.lead_with(&primary);
         let backoff = &mut self.backoff();
         let decided = self.decide_flush(&pending, spaces, backoff).await;
@@ -152,7 +153,7 @@ impl<N: Net> Cluster<N> {
             if rewrites.is_empty() {
                 return Ok(());
             }
-            match self.commit_txn((start, begun_ms), rewrites, Conditions::default()).await {
+            match self.commit_txn(start, begun_ms, rewrites, Conditions::default()).await {
                 Err(error) if error.is_contention() => backoff.wait(&self.inner.net, 0, error).await?,
                 // The flush itself has not committed.
                 Err(ClusterError::OutcomeUnknown { why, .. }) => return Err(*why),

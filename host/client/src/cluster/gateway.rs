@@ -70,7 +70,7 @@ impl<N: Net> Cluster<N> {
         let begun_ms = self.inner.net.now_ms();
         // One more timestamp becomes the id of a later write.
         let asked = if count < TSO_BATCH_MAX { count + 1 } else { count };
-        let attempt = self.first_attempt(&mut run, (asked, may_be_untimed), &backoff).await;
+        let attempt = self.first_attempt(&mut run, asked, may_be_untimed, &backoff).await;
         if let (Ok((first, _)), true) = (&attempt, asked > count) {
             self.inner.stamps.keep_id(first + u64::from(count), begun_ms);
         }
@@ -83,7 +83,7 @@ impl<N: Net> Cluster<N> {
                 // A write that was sent keeps its id.
                 let run_at = if run.start == 0 { 0 } else { first };
                 run.start = if run.start == 0 { first } else { run.start };
-                self.retry_coprocessor(&mut run, (count, run_at), &mut backoff).await
+                self.retry_coprocessor(&mut run, count, run_at, &mut backoff).await
             }
             Err(why) if !run.repeated => return Err(why),
             Err(why) => Err(why),
@@ -106,7 +106,8 @@ impl<N: Net> Cluster<N> {
     async fn first_attempt(
         &self,
         run: &mut Run,
-        (count, may_be_untimed): (u32, bool),
+        count: u32,
+        may_be_untimed: bool,
         backoff: &Backoff,
     ) -> Result<(u64, Option<Ran>)> {
         self.check_shared_version()?;
@@ -128,7 +129,7 @@ impl<N: Net> Cluster<N> {
         let Some(route) = route.filter(|route| route.admits_untimed) else {
             return Ok((self.checked_timestamps(count, backoff).await?, None));
         };
-        let attempt = async { Ok(self.try_run(&route, run, (0, 0), backoff).await) };
+        let attempt = async { Ok(self.try_run(&route, run, 0, 0, backoff).await) };
         match try_join(self.checked_timestamps(count, backoff), attempt).await? {
             (first, Ok(Answer::Ran(ran))) if unix_ms(first) < ran.valid_until_ms => Ok((first, Some(ran))),
             // The attempt had no effect. The one with the timestamp meets any lasting error again.
@@ -143,7 +144,8 @@ impl<N: Net> Cluster<N> {
         &self,
         route: &Route,
         run: &Run,
-        (time_token, run_at): (u64, u64),
+        time_token: u64,
+        run_at: u64,
         backoff: &Backoff,
     ) -> impl Future<Output = std::result::Result<Answer, AttemptError>> {
         let command = Some(Command::Run(run.clone()));
@@ -159,13 +161,14 @@ impl<N: Net> Cluster<N> {
     async fn retry_coprocessor(
         &self,
         run: &mut Run,
-        (timestamps, run_at): (u32, u64),
+        timestamps: u32,
+        run_at: u64,
         backoff: &mut Backoff,
     ) -> Result<Option<Bytes>> {
         let mut time_token = 0;
         loop {
             let route = self.locate(&run.key, backoff).await?;
-            match self.try_run(&route, run, (time_token, run_at), backoff).await {
+            match self.try_run(&route, run, time_token, run_at, backoff).await {
                 Ok(answer) => {
                     // The store has executed the coprocessor request. If the request writes, report any later error as
                     // an unknown outcome, since the write may have taken effect.

@@ -135,7 +135,8 @@ impl<N: Net> Cluster<N> {
 
     /// Draws a candidate for a random key from the first region of `span`.
     pub async fn sample_key(&self, span: &Span, seed: u64) -> Result<Option<Bytes>> {
-        let (start, end) = (span.start.clone(), span.end.clone());
+        let start = span.start.clone();
+        let end = span.end.clone();
         let scan =
             Scan { start, end, sample_seed: seed.max(1), with_attached: Some(false), ..Scan::default() };
         match self.send(&span.start, &Command::Scan(scan), &mut self.backoff()).await? {

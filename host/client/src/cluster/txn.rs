@@ -318,12 +318,12 @@ impl<N: Net> Txn<N> {
             ..Mutation::default()
         });
         let mutations = writes.into_values().chain(checks).collect();
-        let begun = (reader.at, begun_ms);
+        let start = reader.at;
         let conditions = Conditions { deadline_ms, ranges, reads_checks, lease };
         if flushed == 0 {
-            cluster.commit_txn(begun, mutations, conditions).await
+            cluster.commit_txn(start, begun_ms, mutations, conditions).await
         } else {
-            Box::pin(cluster.commit_flush(begun, flushed, mutations, conditions)).await
+            Box::pin(cluster.commit_flush(start, begun_ms, flushed, mutations, conditions)).await
         }
     }
 }

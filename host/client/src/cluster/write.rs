@@ -78,7 +78,7 @@ enum Step {
 
 impl PendingWrite {
     /// Sorts and validates the mutations. Of several mutations of one key, the last one wins.
-    fn new((start, begun_ms): (u64, u64), mut mutations: Vec<Mutation>, blind: bool) -> Result<Self> {
+    fn new(start: u64, begun_ms: u64, mut mutations: Vec<Mutation>, blind: bool) -> Result<Self> {
         // The sort is stable, so mutations of the same key stay in order.
         mutations.sort_by(|a, b| a.key.cmp(&b.key));
         mutations.dedup_by(|later, earlier| {
@@ -166,24 +166,27 @@ impl<N: Net> Cluster<N> {
         if mutations.is_empty() {
             return Ok(start);
         }
-        let pending = PendingWrite::new((start, begun_ms), mutations, true)?;
+        let pending = PendingWrite::new(start, begun_ms, mutations, true)?;
         self.execute_write(PendingWrite { uses_reserve: self.uses_reserve, ..pending }, &mut backoff).await
     }
 
-    /// Commits the mutations of a transaction. `begun` is its start timestamp, and the time before that was requested.
+    /// Commits the mutations of a transaction. `begun_ms` is the time before its `start` timestamp was requested.
     pub(super) async fn commit_txn(
         &self,
-        begun: (u64, u64),
+        start: u64,
+        begun_ms: u64,
         mutations: Vec<Mutation>,
         conditions: Conditions,
     ) -> Result<u64> {
-        self.execute_write(self.pending_txn(begun, mutations, conditions)?, &mut self.backoff()).await
+        self.execute_write(self.pending_txn(start, begun_ms, mutations, conditions)?, &mut self.backoff())
+            .await
     }
 
     /// Fails if the transaction can no longer commit.
     pub(super) fn pending_txn(
         &self,
-        begun: (u64, u64),
+        start: u64,
+        begun_ms: u64,
         mutations: Vec<Mutation>,
         conditions: Conditions,
     ) -> Result<PendingWrite> {
@@ -194,7 +197,7 @@ impl<N: Net> Cluster<N> {
         Ok(PendingWrite {
             conditions,
             uses_reserve: self.uses_reserve,
-            ..PendingWrite::new(begun, mutations, false)?
+            ..PendingWrite::new(start, begun_ms, mutations, false)?
         })
     }
 

@@ -147,9 +147,11 @@ pub struct Call {
 
 impl Call {
     pub(super) fn new(
-        (request, respond): (Request<RecvStream>, SendResponse<Bytes>),
+        request: Request<RecvStream>,
+        respond: SendResponse<Bytes>,
         service: &dyn Service,
-        (caller, peer): (Caller, Arc<Actor>),
+        caller: Caller,
+        peer: Arc<Actor>,
         account: &Account,
     ) -> Self {
         Self {

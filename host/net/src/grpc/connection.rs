@@ -138,8 +138,7 @@ impl Server {
                 };
                 match self.authenticate(&request, peer, account, &mut anonymous) {
                     Ok((service, caller)) => {
-                        let call =
-                            Call::new((request, respond), service, (caller, peer.actor.clone()), account);
+                        let call = Call::new(request, respond, service, caller, peer.actor.clone(), account);
                         calls.push(call.run(service, deadline));
                     }
                     Err(status) => refuse(&mut respond, status),

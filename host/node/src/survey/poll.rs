@@ -189,7 +189,9 @@ impl<N: Net> Surveyor<N> {
             };
             waiting.remove(&address);
             let is_seed = seeds.contains(&address);
-            if let Err(error) = answer.and_then(|answer| accept(facts, &address, answer, is_seed)) {
+            if let Err(error) =
+                answer.and_then(|(status, named)| accept(facts, &address, status, named, is_seed))
+            {
                 facts.errors.insert(address, error);
             }
             let missing = facts.mentioned().filter(|store| !facts.nodes.contains_key(&store.id));
@@ -293,7 +295,8 @@ fn timed_out(address: &str, ms: u64) -> ClusterError {
 }
 
 fn request_to(cluster: u64, region: &Region, command: Command) -> Request {
-    let (region, region_version) = (region.id, region.version);
+    let region_version = region.version;
+    let region = region.id;
     Request { cluster, region, region_version, command: Some(command), ..Request::default() }
 }
 
@@ -310,7 +313,8 @@ fn is_expected(facts: &Facts, address: &str) -> bool {
 fn accept(
     facts: &mut Facts,
     address: &str,
-    (status, named): (StatusAnswer, Vec<StoreInfo>),
+    status: StatusAnswer,
+    named: Vec<StoreInfo>,
     is_seed: bool,
 ) -> Result<()> {
     if facts.cluster == 0 && status.cluster != 0 && is_seed {

@@ -60,7 +60,8 @@ pub(super) fn serve(
     wire: Wire,
     own: String,
     addresses: Vec<String>,
-    (db, first_id): (nokv_db::Db, u64),
+    db: nokv_db::Db,
+    first_id: u64,
 ) -> Vec<Box<dyn Service>> {
     let options = ClusterOptions {
         deadline_ms: REQUEST_TIMEOUT_MS,

@@ -108,7 +108,8 @@ impl Group {
                     Step::Forget(from) => self.apply_safe_point(
                         from,
                         step.outcomes_from,
-                        (step.collected_bytes, step.garbage_samples),
+                        step.collected_bytes,
+                        step.garbage_samples,
                         step.gc_progress,
                     ),
                     Step::SetTombstones(set) => {

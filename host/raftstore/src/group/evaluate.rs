@@ -50,7 +50,8 @@ pub fn push_op(
 fn push_put(
     ops: &mut Vec<u8>,
     row: (CfId, &[u8]),
-    (version, meta): (u64, u8),
+    version: u64,
+    meta: u8,
     len: usize,
     encode: impl FnOnce(&mut Vec<u8>),
 ) {
@@ -84,7 +85,7 @@ impl Evaluation<'_> {
                 };
                 let expiry_len = if expires_at == 0 { 0 } else { size_of::<u64>() };
                 let len = TAG_BYTES + value.map_or(0, |value| expiry_len + value.len());
-                push_put(self.ops, (CfId::DEFAULT, key), (commit, meta), len, |ops| version.encode(ops));
+                push_put(self.ops, (CfId::DEFAULT, key), commit, meta, len, |ops| version.encode(ops));
                 let deleted = value.is_none();
                 let value = value.map(keep).unwrap_or_default();
                 let version = Value { value, version: commit, meta: meta.into(), expires_at, deleted };
@@ -104,7 +105,7 @@ impl Evaluation<'_> {
                     FinalStatus::RolledBack => None,
                 };
                 let len = TAG_BYTES + commit.map_or(0, |commit| size_of_val(&commit)) + self.reply.len();
-                push_put(self.ops, (CfId::WRITE, key), (start, 0), len, |ops| {
+                push_put(self.ops, (CfId::WRITE, key), start, 0, len, |ops| {
                     encode_outcome(commit, ops);
                     ops.extend_from_slice(&self.reply);
                 });
@@ -165,7 +166,8 @@ impl<'a, 'b> Writing<'a, 'b> {
     /// Only versions above the timestamp `above` may affect the command's result.
     pub(super) fn new(
         rows: &'a mut Evaluation<'b>,
-        (start, mutations): (u64, &'a [Mutation]),
+        start: u64,
+        mutations: &'a [Mutation],
         above: u64,
     ) -> Self {
         let status = mutations.first().map_or(0, |first| OP_BYTES + first.key.len() + rows.reply.len());

@@ -81,7 +81,7 @@ impl RowRead {
         self.ranges.read(&*blocking)?;
         let Some(evaluator) = self.evaluator.as_deref() else { return Ok(()) };
         let rehearse = |data: &_, program: &_| {
-            coprocessor::rehearse(evaluator, (program, run.start), data, &self.state, self.time)
+            coprocessor::rehearse(evaluator, program, run.start, data, &self.state, self.time)
         };
         match (!self.is_retry).then(|| evaluator.divide(&run.program, PARTS_MAX)).flatten() {
             Some(parts) if parts.len() > 1 => self.overlap(&parts, AHEAD_BYTES_MAX, rehearse),

@@ -152,7 +152,7 @@ fn write_in_one_phase(
     let max_read_ts = if planted::is(Bug::CommitsBelowReads) { 0 } else { timestamps.max_read_ts() };
     let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
     let above = if blind { write.start.max(max_read_ts) } else { write.start };
-    let writing = &mut Writing::new(rows, (write.start, &write.mutations), above);
+    let writing = &mut Writing::new(rows, write.start, &write.mutations, above);
     let written = rules::write_before(writing, write.start, &list, blind, (max_read_ts, deadline_ms))?;
     let Some(rules::Written { commit, .. }) = written else {
         return expire(rows, write.start, list[0].key);
@@ -166,7 +166,7 @@ fn write_in_one_phase(
 
 fn prewrite_keys(rows: &mut Evaluation<'_>, prewrite: &v1::Prewrite) -> TxnResult {
     let list = mutations(&prewrite.mutations).map_err(Refusal::Invalid)?;
-    let writing = &mut Writing::new(rows, (prewrite.start, &prewrite.mutations), prewrite.start);
+    let writing = &mut Writing::new(rows, prewrite.start, &prewrite.mutations, prewrite.start);
     rules::prewrite(writing, prewrite.start, &prewrite.primary, &list, prewrite.ttl_ms)?;
     Ok(Answer::Prewritten(Prewritten {}))
 }

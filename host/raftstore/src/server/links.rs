@@ -202,7 +202,7 @@ impl Links {
         let credentials = self.credentials.clone();
         let budget = self.budget.clone();
         let task = self.network.spawn(async move {
-            if let Err(error) = transfer::send((&address, &credentials), &budget, &batch, export).await {
+            if let Err(error) = transfer::send(&address, &credentials, &budget, &batch, export).await {
                 tracing::warn!(store = to.store, %error, "failed to send a snapshot");
                 inputs.send(Input::Event(lost, None));
             } else if let Some(place) = link.reserve(&batch.messages) {

@@ -84,7 +84,7 @@ async fn run<V: Vfs, I: MemIndex>(
         // Deliver the store's last replies before noticing that it has stopped.
         biased;
         () = connection.evicted() => Status::unavailable("evicted by the connection quota"),
-        served = calls.serve_stream((&Caller::Store, &actor), &account, requests, responses) => {
+        served = calls.serve_stream(&Caller::Store, &actor, &account, requests, responses) => {
             served.err().unwrap_or_else(stopped)
         }
         () = calls.inputs.closed() => stopped(),

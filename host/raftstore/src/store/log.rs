@@ -49,7 +49,8 @@ impl Record {
     /// before them, or 0.
     pub fn entries<V: Vfs, I: MemIndex>(
         db: &Db<V, I>,
-        (peer, generation): (u64, u64),
+        peer: u64,
+        generation: u64,
         mut previous_term: u64,
         mut rest: Vec<RaftEntry>,
     ) -> impl Iterator<Item = Self> + use<V, I> {
@@ -310,7 +311,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.log.retention.forget(peer);
             let Some((vote, generation, entries)) = needed else { continue };
             let previous_term = group.map_or(0, |group| group.raft().term_before(&entries));
-            self.log.extend(Record::entries(&self.db, (peer, generation), previous_term, entries));
+            self.log.extend(Record::entries(&self.db, peer, generation, previous_term, entries));
             // ORDER: write the commit index after the entries that it covers.
             self.log.push(Record::vote(peer, vote));
         }

@@ -50,7 +50,8 @@ impl LogReads {
 /// Offers `fetch` the entries that a replica has in `spans`.
 fn read<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
-    (peer, generation): (u64, u64),
+    peer: u64,
+    generation: u64,
     spans: &[Span],
     mut fetch: Fetch,
 ) -> Outcome {
@@ -112,7 +113,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let spans = self.log.index.find(peer, fetch.next());
         let (own, slot) = Slot::pair();
         self.log.reads.running.insert(region, (peer, own));
-        let job = Box::new(move || slot.fill(Ok(read(&db, (peer, generation), &spans, fetch))));
+        let job = Box::new(move || slot.fill(Ok(read(&db, peer, generation, &spans, fetch))));
         Some(ColdRead { id: ColdReadId::of_log(region), job })
     }
 

@@ -292,7 +292,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 }
                 Ok(())
             }
-            Event::Installed(region, result) => self.installed(region, result?),
+            Event::Installed(region, result) => {
+                let (state, applied) = result?;
+                self.installed(region, state, applied)
+            }
         }
     }
 }

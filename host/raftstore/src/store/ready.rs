@@ -144,7 +144,7 @@ pub(super) fn add_records<V: Vfs, I: MemIndex>(
         _ => None,
     };
     let previous_term = group.raft().term_before(&work.entries);
-    records.extend(Record::entries(db, (peer, group.state().generation), previous_term, work.entries));
+    records.extend(Record::entries(db, peer, group.state().generation, previous_term, work.entries));
     // ORDER: persist the commit index together with a membership change entry. A replica that has such an entry in its
     // log then always knows that the previous membership change is committed.
     records.extend(commit.map(|commit| Record::vote(peer, RaftVote { commit, ..vote })));

@@ -28,11 +28,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.snapshots.drop_rejected(&self.db, &self.groups);
     }
 
-    pub(super) fn installed(
-        &mut self,
-        region: u64,
-        (state, applied): (PeerState, AppliedState),
-    ) -> Result<()> {
+    pub(super) fn installed(&mut self, region: u64, state: PeerState, applied: AppliedState) -> Result<()> {
         if let Some(range) = self.snapshots.release(region) {
             self.tombstone_replaced(&range);
         }

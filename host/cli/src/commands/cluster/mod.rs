@@ -306,7 +306,7 @@ fn names_database(cli: &Cli) -> bool {
     let mut out = std::io::sink();
     let mut err = std::io::sink();
     let mut session =
-        crate::session::Session::new(&crate::store::db::Files, (&mut out, &mut err), false, false);
+        crate::session::Session::new(&crate::store::db::Files, &mut out, &mut err, false, false);
     cli.workdir.is_some() || is_process || is_pipe || session.load_config(cli) != Ok(None)
 }
 

@@ -31,7 +31,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) fn run(
     addresses: &str,
     cli: &Cli,
-    (out, err): (&mut dyn Write, &mut dyn Write),
+    out: &mut dyn Write,
+    err: &mut dyn Write,
     draw: bool,
 ) -> Result<()> {
     if matches!(cli.command, Command::Hot(_) | Command::Pins(_)) {
@@ -51,11 +52,11 @@ pub(crate) fn run(
         ));
     }
     if let Command::Cluster(ClusterArgs { command: Some(command), .. }) = &cli.command {
-        let mut session = Session::new(&Files, (out, err), cli.json, draw);
+        let mut session = Session::new(&Files, out, err, cli.json, draw);
         return session.operate(&split_list(addresses), command);
     }
     if let Command::Top(args) = &cli.command {
-        return Session::new(&Files, (out, err), cli.json, draw).top_of_cluster(&split_list(addresses), args);
+        return Session::new(&Files, out, err, cli.json, draw).top_of_cluster(&split_list(addresses), args);
     }
     let clusters = match &cli.command {
         #[cfg(feature = "redis")]
@@ -69,7 +70,7 @@ pub(crate) fn run(
     let mut session = Session {
         #[cfg(feature = "redis")]
         is_gateway: true,
-        ..Session::new(&clusters, (out, err), cli.json, draw)
+        ..Session::new(&clusters, out, err, cli.json, draw)
     };
     session.load_config(cli)?;
     session.run_in(Path::new(addresses), &cli.command)

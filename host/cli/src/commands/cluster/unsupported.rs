@@ -13,7 +13,7 @@ pub(super) fn missing<T>(what: &str) -> Result<T> {
     Err(Failure::new("this build of nokv does not support clusters", what, next))
 }
 
-pub(crate) fn run(_: &str, _: &Cli, _: (&mut dyn Write, &mut dyn Write), _: bool) -> Result<()> {
+pub(crate) fn run(_: &str, _: &Cli, _: &mut dyn Write, _: &mut dyn Write, _: bool) -> Result<()> {
     missing("--cluster or NOKV_CLUSTER")
 }
 

@@ -87,7 +87,7 @@ impl<B: Backend> Session<'_, B> {
             Some(copy) => Ok(copy.reader()),
             None => Source::open(&args.file).map(|source| source.reader),
         };
-        let result = store_keys(&store, (Watched::new(source, &progress), reopen), &mut loaded);
+        let result = store_keys(&store, Watched::new(source, &progress), reopen, &mut loaded);
         drop(progress);
         drop(server);
         if let Err(trouble) = result {
@@ -238,7 +238,8 @@ impl Read for Spool {
 /// Stores the keys and makes them durable. `reopen` gives another reader of the input.
 fn store_keys(
     store: &impl Store,
-    (mut input, reopen): (impl Read, impl Fn() -> Result<Box<dyn BufRead>>),
+    mut input: impl Read,
+    reopen: impl Fn() -> Result<Box<dyn BufRead>>,
     loaded: &mut Loaded,
 ) -> std::result::Result<(), Trouble> {
     let refused = |failure: Failure| Trouble::Taker(Fail::text(failure.to_string()));

@@ -101,7 +101,7 @@ pub(crate) fn require_outside(address: &str, dir: &Path) -> Result<()> {
 }
 
 /// Adds a prune, or its dry run, to the answer of a command.
-pub(crate) fn add_pruned((text, json): (&mut String, &mut Json), pruned: Pruned, is_dry_run: bool) {
+pub(crate) fn add_pruned(text: &mut String, json: &mut Json, pruned: Pruned, is_dry_run: bool) {
     let (verb, key) = if is_dry_run { ("a prune would remove", "prunable") } else { ("removed", "pruned") };
     let backups = output::plural(pruned.bases, "old backup");
     let files = output::plural(pruned.files, "file");
@@ -167,7 +167,7 @@ impl<B: Backend> Session<'_, B> {
         let mut json =
             json!({"to": args.to, "unix_ms": at, "date": exact_date(at), "transferred_bytes": sent});
         if let (Ok(pruned), Some(_)) = (&pruned, args.retention) {
-            add_pruned((&mut text, &mut json), *pruned, false);
+            add_pruned(&mut text, &mut json, *pruned, false);
         }
         self.done(text, json)?;
         pruned.map(drop).map_err(|error| place.fail(&error))
@@ -194,7 +194,8 @@ impl<B: Backend> Session<'_, B> {
         if let Some(retention) = args.retention {
             self.note(&retention_note(millis_of(retention)))?;
             add_pruned(
-                (&mut text, &mut json),
+                &mut text,
+                &mut json,
                 archive.prunable(now_unix_ms(), millis_of(retention)).map_err(fail)?,
                 true,
             );

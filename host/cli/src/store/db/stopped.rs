@@ -78,7 +78,7 @@ impl<B: Backend> Session<'_, B> {
             self.note(&format!("it lacks {more} more ranges: nokv regions lists those that it has"))?;
         }
         let node = StoppedNode { survivors: &survivors, dir };
-        Session::new(&node, (&mut *self.out, &mut *self.err), self.json, self.draw).run_in(dir, command)
+        Session::new(&node, &mut *self.out, &mut *self.err, self.json, self.draw).run_in(dir, command)
     }
 }
 

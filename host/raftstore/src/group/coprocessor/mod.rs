@@ -139,7 +139,8 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
 /// It builds no range index, because it lacks the leader's progress. [`ColdRanges`] covers those rows.
 pub(super) fn rehearse(
     evaluator: &dyn Evaluator,
-    (program, start): (&Bytes, u64),
+    program: &Bytes,
+    start: u64,
     data: &Arc<dyn Applied>,
     state: &PeerState,
     time: (u64, i64),
@@ -148,7 +149,8 @@ pub(super) fn rehearse(
     overlay.tombstones.clone_from(&state.tombstones);
     let rows = CoprocessorRows::new(
         data.clone(),
-        (Arc::new(overlay), LeaderCache::default()),
+        Arc::new(overlay),
+        LeaderCache::default(),
         state,
         time,
         Room::Enough,
@@ -200,10 +202,10 @@ impl Group {
         let mut cache = std::mem::take(&mut self.leader.overlay.cache);
         cache.prepare(ctx.now.mono_ms);
         let overlay = Arc::new(std::mem::take(&mut self.leader.overlay));
-        let proposed = (overlay.clone(), cache);
         let rows = CoprocessorRows::new(
             ctx.data.applied(),
-            proposed,
+            overlay.clone(),
+            cache,
             self.applied.state(),
             (at, clock_offset_ms),
             room,
@@ -241,7 +243,7 @@ impl Group {
             }
             return Ok(answer);
         }
-        self.commit_coprocessor((run, run_at), effects, reply, ctx)
+        self.commit_coprocessor(run, run_at, effects, reply, ctx)
     }
 
     /// Returns the stored response if this coprocessor request is a retry of one that already committed or was rolled
@@ -262,7 +264,8 @@ impl Group {
 
     fn commit_coprocessor(
         &mut self,
-        (run, run_at): (&Run, u64),
+        run: &Run,
+        run_at: u64,
         Effects { mut writes, unread, replaced, mut newest, deadline_ms, .. }: Effects,
         reply: Bytes,
         ctx: &StoreContext<'_>,
@@ -295,7 +298,7 @@ impl Group {
         );
         let written = mutations(&writes).map_err(rules::Refusal::Invalid).and_then(|list| {
             rules::write_before(
-                &mut Admitted(&mut Writing::new(rows, (run.start, &writes), u64::MAX)),
+                &mut Admitted(&mut Writing::new(rows, run.start, &writes, u64::MAX)),
                 run.start,
                 &list,
                 true,

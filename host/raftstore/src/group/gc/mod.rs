@@ -166,7 +166,8 @@ impl Group {
         &mut self,
         from: u64,
         outcomes_from: u64,
-        (collected_bytes, samples): (u64, Vec<Bytes>),
+        collected_bytes: u64,
+        samples: Vec<Bytes>,
         progress: Option<GcProgress>,
     ) {
         self.applied.stage(PeerState {

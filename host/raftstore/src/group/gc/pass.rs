@@ -55,14 +55,14 @@ pub(crate) struct GcPage {
 impl GcPass {
     /// Scans until the pass is complete or the page is full. `haste` is as in [`GarbageScan`].
     pub(crate) fn next_page<V: Vfs, I: MemIndex>(self, db: &Db<V, I>, haste: u32) -> Result<GcPage> {
-        self.advance(db, (GC_PAGE_DELETES, haste), |scan, findings| scan.run(db, findings))
+        self.advance(db, GC_PAGE_DELETES, haste, |scan, findings| scan.run(db, findings))
     }
 
     /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage, or which keys expire.
     pub(super) fn next_small_page(mut self, data: &dyn Data) -> Result<GcPage> {
         self.findings.seqs.next = Seq(0);
         self.findings.expiring = ExpiringKeys::Anywhere;
-        self.advance(data, (1, 0), |scan, findings| match scan.family {
+        self.advance(data, 1, 0, |scan, findings| match scan.family {
             CfId::DEFAULT => data
                 .hidden(scan.start, scan.end, (scan.since, scan.upto), &mut findings.expires_at)
                 .inspect(|page| findings.expired_keys.extend(page.found.iter().map(|(key, _)| key.clone()))),
@@ -73,7 +73,8 @@ impl GcPass {
     fn advance(
         mut self,
         data: &dyn Data,
-        (budget, haste): (usize, u32),
+        budget: usize,
+        haste: u32,
         find: impl Fn(&GarbageScan<'_>, &mut Findings) -> Result<Page<(Vec<u8>, u64)>>,
     ) -> Result<GcPage> {
         let mut deletes = Vec::new();

@@ -64,7 +64,8 @@ impl Batch<'_> {
 
 pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
     calls: &Calls<V, I>,
-    (caller, actor): (&Caller, &Actor),
+    caller: &Caller,
+    actor: &Actor,
     mut requests: R,
     stream: mpsc::UnboundedSender<(Reply, Share)>,
 ) -> Result<(), Status> {

@@ -180,13 +180,14 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
     pub async fn serve(&self, call: &Call) -> Result<(), Status> {
         call.accept()?;
         let parcel = Parcel { call, buffer: ResponseBuffer::new(call.account()) };
-        self.serve_stream((call.caller(), &call.actor()), call.account(), call, parcel).await
+        self.serve_stream(call.caller(), &call.actor(), call.account(), call, parcel).await
     }
 
     /// Serves a stream until its requests have ended and are answered.
     pub async fn serve_stream(
         &self,
-        (caller, actor): (&Caller, &Actor),
+        caller: &Caller,
+        actor: &Actor,
         account: &Account,
         requests: impl Requests,
         responses: impl Responses,
@@ -194,7 +195,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
         // The reply channel can be unbounded, because the client stream's quota limits the commands in flight.
         let (stream, replies) = mpsc::unbounded_channel();
         tokio::try_join!(
-            admit::run(self, (caller, actor), requests, stream),
+            admit::run(self, caller, actor, requests, stream),
             respond::run(self, caller, account, replies, responses)
         )
         .map(drop)

@@ -27,7 +27,8 @@ type Pieces = mpsc::Receiver<nokv_db::Result<SnapshotPiece>>;
 
 /// Sends the data of the snapshot message in `batch`, and waits until it is durable on the receiver.
 pub async fn send<V: Vfs, I: MemIndex>(
-    (address, credentials): (&str, &Credentials),
+    address: &str,
+    credentials: &Credentials,
     budget: &Budget,
     batch: &RaftBatch,
     export: Export<V, I>,

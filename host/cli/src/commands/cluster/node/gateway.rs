@@ -252,7 +252,7 @@ impl Gateway {
         let address = self_address(node.address());
         let store = node.local_store();
         let thread = std::thread::Builder::new().name("nokv-redis".to_owned()).stack_size(STACK_BYTES);
-        let thread = thread.spawn(move || serve(bound, (&address, store), &shared, stopped))?;
+        let thread = thread.spawn(move || serve(bound, &address, store, &shared, stopped))?;
         Ok(Running { stop, thread, backend, has_metrics: false })
     }
 
@@ -278,7 +278,8 @@ impl Running {
 
 fn serve(
     bound: Bound,
-    (address, store): (&str, Arc<dyn LocalStore>),
+    address: &str,
+    store: Arc<dyn LocalStore>,
     backend: &Backend,
     mut stopped: oneshot::Receiver<()>,
 ) -> std::result::Result<(), String> {

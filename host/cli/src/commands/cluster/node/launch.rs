@@ -155,7 +155,8 @@ fn regions_lines(regions: &[RegionMeta], id: u64) -> Vec<String> {
 impl Launch {
     /// Builds the configuration for `nokv serve` from the result of [`identity`].
     pub(crate) fn of_store(
-        (id, last): (u64, Option<String>),
+        id: u64,
+        last: Option<String>,
         dir: Option<&Path>,
         pd: Option<&str>,
         args: &ServeArgs,

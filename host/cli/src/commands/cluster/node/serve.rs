@@ -155,13 +155,9 @@ impl<B: Backend> Session<'_, B> {
         pd: Option<&str>,
         args: &ServeArgs,
     ) -> Result<()> {
-        let identity = launch::identity(dir, args)?;
-        args.node.service.start_log_of_node(
-            identity.0,
-            args.raft.raft_debug_log,
-            args.node.log_file.as_deref(),
-        )?;
-        let launch = Launch::of_store(identity, dir, pd, args);
+        let (id, last_address) = launch::identity(dir, args)?;
+        args.node.service.start_log_of_node(id, args.raft.raft_debug_log, args.node.log_file.as_deref())?;
+        let launch = Launch::of_store(id, last_address, dir, pd, args);
         logged(launch.and_then(|launch| self.run_node(launch, &args.node, &args.gateway)), &args.node)
     }
 

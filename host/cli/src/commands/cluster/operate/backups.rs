@@ -188,7 +188,7 @@ impl<B: Backend> Session<'_, B> {
         let mut json = json_of(&backup);
         let pruned = place.prune(client, args.policy());
         if let Ok(Some(pruned)) = pruned {
-            add_pruned((&mut text, &mut json), pruned, false);
+            add_pruned(&mut text, &mut json, pruned, false);
         }
         self.done(text, json)?;
         pruned.map(drop).map_err(|error| place.fail(&error))
@@ -312,7 +312,7 @@ impl<B: Backend> Session<'_, B> {
             let pruned = counted("verified", |progress| {
                 backups.prune(place.trusted_cutoff_ms(now_unix_ms(), ms)?, true, progress)
             });
-            add_pruned((&mut text, &mut json), pruned.map_err(fail)?, true);
+            add_pruned(&mut text, &mut json, pruned.map_err(fail)?, true);
         }
         self.done(text, json)?;
         self.report_damage(catalog.damage.into_iter().map(fail).collect())

@@ -82,7 +82,7 @@ impl Place {
             let pruned = self.prune(client, policy);
             if let Ok(Some(pruned @ Pruned { files: 1.., .. })) = pruned {
                 let mut text = String::new();
-                add_pruned((&mut text, &mut serde_json::Value::Null), pruned, false);
+                add_pruned(&mut text, &mut serde_json::Value::Null, pruned, false);
                 note(text.trim());
             }
             let wait = taken.and_then(|wait| pruned.map(|_| wait)).unwrap_or_else(|error| {

@@ -135,7 +135,8 @@ fn value_of(write: &Mutation) -> Value {
 impl CoprocessorRows {
     pub(super) fn new(
         applied: Arc<dyn Applied>,
-        (overlay, cache): (Arc<Overlay>, LeaderCache),
+        overlay: Arc<Overlay>,
+        cache: LeaderCache,
         state: &PeerState,
         (timestamp, clock_offset_ms): (u64, i64),
         room: Room,
