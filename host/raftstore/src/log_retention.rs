@@ -7,6 +7,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use nokv_db::{Position, Seq};
 
+/// A write of a replica's applied state to the engine.
+#[derive(Debug)]
+struct AppliedWrite {
+    seq: Seq,
+    /// The applied index.
+    index: u64,
+    /// The log position of the hard state record that the write includes a copy of.
+    vote: Option<Position>,
+}
+
 #[derive(Debug, Default)]
 struct Need {
     /// For each record of the shared log that holds this replica's Raft entries: the index of its last entry, and the
@@ -15,9 +25,8 @@ struct Need {
     /// The log position of the replica's latest Raft hard state record; `None` once the engine has flushed a copy of
     /// it.
     vote: Option<Position>,
-    /// Writes of the replica's Raft apply state that the engine has not flushed yet. Each is the engine sequence
-    /// number, the applied index, and the log position of the hard state record that the write includes a copy of.
-    rows: VecDeque<(Seq, u64, Option<Position>)>,
+    /// The writes that the engine has not flushed yet.
+    rows: VecDeque<AppliedWrite>,
 }
 
 /// The log records that each replica still needs.
@@ -43,14 +52,14 @@ impl LogRetention {
     pub fn applied(&mut self, peer: u64, seq: Seq, index: u64, vote: bool) {
         let need = self.peers.entry(peer).or_default();
         let vote = if vote { need.vote } else { None };
-        need.rows.push_back((seq, index, vote));
+        need.rows.push_back(AppliedWrite { seq, index, vote });
     }
 
     /// Marks Raft log records as no longer needed once the engine has flushed all writes up to sequence number `seq`.
     pub fn flushed(&mut self, seq: Seq) {
         for need in self.peers.values_mut() {
-            while need.rows.front().is_some_and(|(at, ..)| *at <= seq) {
-                let Some((_, index, vote)) = need.rows.pop_front() else { break };
+            while need.rows.front().is_some_and(|write| write.seq <= seq) {
+                let Some(AppliedWrite { index, vote, .. }) = need.rows.pop_front() else { break };
                 while need.entries.front().is_some_and(|(last, _)| *last <= index) {
                     need.entries.pop_front();
                 }

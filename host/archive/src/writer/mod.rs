@@ -53,8 +53,9 @@ const CHANGE_FILES_PER_PIECE: u64 = 16;
 const UPLOADS_MAX: usize = 8;
 /// While the changes are behind, a job gets one of this many steps.
 const JOB_SHARE: u64 = 8;
-/// The pause after a failed base doubles from the first to the second.
-const BASE_RETRY_MS: (u64, u64) = (2000, 600_000);
+/// The pause after a failed base doubles from the minimum to the maximum.
+const BASE_RETRY_MS_MIN: u64 = 2000;
+const BASE_RETRY_MS_MAX: u64 = 600_000;
 /// How often a base records its progress.
 const RECORD_INTERVAL_MS: u64 = 2000;
 /// Listings are billed, so the end of the history is checked only after this many uploads, or a pause of the process.
@@ -82,6 +83,14 @@ enum Job<V: Vfs> {
     Prune(Box<Prune>),
 }
 
+/// Why and when the last base was given up.
+struct BaseFailure {
+    error: Error,
+    at_ms: u64,
+    /// The pause until the next attempt.
+    retry_after_ms: u64,
+}
+
 /// The one writer of an archive. Its timers compare times both ways, because the clock can step.
 pub struct Writer<D: Vfs, V: Vfs> {
     target: Target<D, V>,
@@ -99,8 +108,7 @@ pub struct Writer<D: Vfs, V: Vfs> {
     checked_ms: u64,
     /// What the last check has missed, until a base replaces it.
     loss: Option<Error>,
-    /// Why the last base was given up, when, and the pause until the next one.
-    base_failure: Option<(Error, u64, u64)>,
+    base_failure: Option<BaseFailure>,
     base_bytes: u64,
     /// The changes that the base under way includes.
     covered_bytes: u64,
@@ -210,7 +218,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
 
     /// Why bases fail, even if changes are stored.
     pub fn base_failure(&self) -> Option<&Error> {
-        self.base_failure.as_ref().map(|(error, ..)| error)
+        self.base_failure.as_ref().map(|failure| &failure.error)
     }
 
     /// A file that the latest moment lacks.
@@ -352,7 +360,11 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         }
         // A history that is ending stores its last changes first.
         let has_ended = self.history.as_ref().is_none_or(|history| history.end(&self.timeline).is_some());
-        let may_begin = self.base_failure.as_ref().is_none_or(|(_, at, pause)| now.abs_diff(*at) >= *pause)
+        let may_retry = self
+            .base_failure
+            .as_ref()
+            .is_none_or(|failure| now.abs_diff(failure.at_ms) >= failure.retry_after_ms);
+        let may_begin = may_retry
             && (self.suspension().is_none() || has_ended)
             && self.is_base_due(now)
             && present(&self.target.db)?.is_some();
@@ -394,9 +406,12 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     }
 
     fn fail_base(&mut self, error: Error) -> Error {
-        let pause_ms =
-            self.base_failure.take().map_or(BASE_RETRY_MS.0, |(_, _, ms)| BASE_RETRY_MS.1.min(2 * ms));
-        self.base_failure = Some((error.clone(), self.target.db.engine().wall_ms(), pause_ms));
+        let retry_after_ms = match self.base_failure.take() {
+            Some(previous) => BASE_RETRY_MS_MAX.min(2 * previous.retry_after_ms),
+            None => BASE_RETRY_MS_MIN,
+        };
+        let at_ms = self.target.db.engine().wall_ms();
+        self.base_failure = Some(BaseFailure { error: error.clone(), at_ms, retry_after_ms });
         error
     }
 

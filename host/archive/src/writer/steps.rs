@@ -12,10 +12,18 @@ const DOUBT_MS: u64 = 86_400_000;
 /// A clock that returns within this time was wrong meanwhile.
 const EXCURSION_MS_MAX: u64 = 600_000;
 
+/// One step of the wall clock.
+struct Step {
+    offset_before_ms: i64,
+    /// The monotonic time of the step.
+    at_ms: u64,
+    /// The histories that began since.
+    histories: Vec<u64>,
+}
+
 pub(super) struct ClockSteps {
     offset_ms: i64,
-    /// The last step: the offset before it, its monotonic time, and the histories that began since.
-    last: Option<(i64, u64, Vec<u64>)>,
+    last: Option<Step>,
     /// The lowest offset since the first step that is still in doubt.
     lowest_ms: i64,
     misdated: Vec<u64>,
@@ -33,16 +41,19 @@ impl ClockSteps {
         let offset_ms = clock_offset_ms(db);
         let steady_ms = db.engine().monotonic_ns() / 1_000_000;
         let before = std::mem::replace(&mut self.offset_ms, offset_ms);
-        self.last.take_if(|(_, at, _)| steady_ms - *at > DOUBT_MS);
+        self.last.take_if(|step| steady_ms - step.at_ms > DOUBT_MS);
         if before.abs_diff(offset_ms) > STEP_AHEAD_MS_MAX {
             match self.last.take() {
-                Some((first, at, histories))
-                    if first.abs_diff(offset_ms) <= STEP_AHEAD_MS_MAX
-                        && steady_ms - at <= EXCURSION_MS_MAX =>
+                Some(step)
+                    if step.offset_before_ms.abs_diff(offset_ms) <= STEP_AHEAD_MS_MAX
+                        && steady_ms - step.at_ms <= EXCURSION_MS_MAX =>
                 {
-                    self.misdated.extend(histories)
+                    self.misdated.extend(step.histories)
                 }
-                _ => self.last = Some((before, steady_ms, Vec::new())),
+                _ => {
+                    self.last =
+                        Some(Step { offset_before_ms: before, at_ms: steady_ms, histories: Vec::new() })
+                }
             }
         }
         self.lowest_ms = if self.last.is_some() { self.lowest_ms.min(offset_ms) } else { offset_ms };
@@ -50,7 +61,9 @@ impl ClockSteps {
     }
 
     pub(super) fn note_history(&mut self, id: u64) {
-        self.last.iter_mut().for_each(|(_, _, histories)| histories.push(id));
+        if let Some(step) = &mut self.last {
+            step.histories.push(id);
+        }
     }
 
     /// Removes the histories of an excursion, whose dates would hide or invent moments. Call it once the history `current`

@@ -43,13 +43,20 @@ pub(super) struct Part {
     pub(super) replica: Option<Replica>,
 }
 
+/// Orders replicas from stale to recent. The fields are compared in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    region_version: u64,
+    last_term: u64,
+    last_index: u64,
+}
+
 /// A replica whose log has been applied.
 #[derive(Clone)]
 pub(super) struct Replica {
     pub(super) db: Db<Overlay>,
     pub(super) range: KeyRange,
-    /// The region version, and the term and index of the last entry.
-    rank: (u64, u64, u64),
+    rank: Rank,
     pub(super) tombstones: Vec<SpaceTombstone>,
     flush_locks: Vec<FlushLock>,
     /// For each Redis space, the commit timestamp of its last flush here, or 0.
@@ -127,7 +134,11 @@ impl Survivors {
                     replicas.push(Replica {
                         db: store.db().clone(),
                         range: KeyRange { start: region.start.clone(), end: region.end.clone() },
-                        rank: (region.version, last.term, last.index),
+                        rank: Rank {
+                            region_version: region.version,
+                            last_term: last.term,
+                            last_index: last.index,
+                        },
                         tombstones: state.tombstones.clone(),
                         flush_locks: state.flushes.iter().flat_map(|of| of.locks.clone()).collect(),
                         last_flushes: std::array::from_fn(|space| last_flush(state, 1 << space)),

@@ -29,19 +29,29 @@ const ADDRESSES_MAX: usize = 4096;
 /// Maximum number of regions that one survey looks up in the cluster map.
 const LOOKUPS_MAX: usize = 1024;
 
+/// What the last survey that reached the cluster has found.
+#[derive(Clone)]
+struct KnownCluster {
+    id: u64,
+    addresses: Vec<String>,
+}
+
 /// Takes surveys of one cluster. It remembers the nodes, and so keeps working after those it began with are gone.
 pub struct Surveyor<N: Net> {
     client: Cluster<N>,
     timeout_ms: u64,
-    /// The cluster id and the addresses of the last survey that reached the cluster.
-    known: Mutex<(u64, Vec<String>)>,
+    known: Mutex<KnownCluster>,
 }
 
 impl<N: Net> Surveyor<N> {
     /// Starts from the addresses and the cluster id of `client`. A node that takes longer than `timeout_ms` to answer
     /// counts as down.
     pub fn new(client: Cluster<N>, timeout_ms: u64) -> Self {
-        Self { known: Mutex::new((client.id(), Vec::new())), client, timeout_ms }
+        Self {
+            known: Mutex::new(KnownCluster { id: client.id(), addresses: Vec::new() }),
+            client,
+            timeout_ms,
+        }
     }
 
     /// Takes a survey.
@@ -56,7 +66,7 @@ impl<N: Net> Surveyor<N> {
         hints: Vec<String>,
         is_enough: impl Fn(&Survey) -> bool + Send,
     ) -> Survey {
-        let (cluster, known) = self.known.lock().clone();
+        let KnownCluster { id: cluster, addresses: known } = self.known.lock().clone();
         let mut facts = Facts { cluster, ..Facts::default() };
         let mut seeds = [self.client.store_addresses(), hints, known].concat();
         let mut pauses = PAUSES_MS.into_iter();
@@ -99,10 +109,14 @@ impl<N: Net> Surveyor<N> {
             let addresses = addresses.map(|store| store.info.address.clone());
             let mut known = self.known.lock();
             // Without the control region, the list may come from a node that left long ago.
-            let kept =
-                if survey.control_leader().is_some() { Vec::new() } else { std::mem::take(&mut known.1) };
+            let kept = if survey.control_leader().is_some() {
+                Vec::new()
+            } else {
+                std::mem::take(&mut known.addresses)
+            };
             let all: BTreeSet<String> = addresses.chain(kept).collect();
-            *known = (survey.cluster, all.into_iter().take(ADDRESSES_MAX).collect());
+            *known =
+                KnownCluster { id: survey.cluster, addresses: all.into_iter().take(ADDRESSES_MAX).collect() };
         }
     }
 

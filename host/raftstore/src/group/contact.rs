@@ -21,8 +21,14 @@ pub(super) struct Contact {
     pub rounds: Rounds,
     heartbeats: HeartbeatFilter,
     election: Option<EarlyElection>,
-    /// The last term in which this replica was a candidate, and when that was first seen.
-    candidacy: (u64, u64),
+    candidacy: Candidacy,
+}
+
+/// The last term in which this replica was a candidate, and when that was first seen.
+#[derive(Debug, Default)]
+struct Candidacy {
+    term: u64,
+    since_ms: u64,
 }
 
 #[derive(Debug)]
@@ -51,11 +57,12 @@ impl Group {
         if !self.raft.awaits_votes() {
             return false;
         }
-        let (term, since_ms) = &mut self.role.contact.candidacy;
-        if std::mem::replace(term, self.raft.term()) != self.raft.term() {
-            *since_ms = now_ms;
+        let term = self.raft.term();
+        let candidacy = &mut self.role.contact.candidacy;
+        if candidacy.term != term {
+            *candidacy = Candidacy { term, since_ms: now_ms };
         }
-        now_ms < *since_ms + delay_ms
+        now_ms < candidacy.since_ms + delay_ms
     }
 
     /// Whether this replica has heard from a leader since it started.

@@ -20,6 +20,18 @@ use super::tally::Tally;
 use crate::planted::{self, Bug};
 use crate::tombstones::Tombstones;
 
+/// A transaction's status record that is proposed but not yet applied.
+#[derive(Debug, Clone)]
+struct ProposedStatus {
+    /// The log index of its entry.
+    index: u64,
+    /// The transaction's start timestamp.
+    start: u64,
+    status: FinalStatus,
+    /// The coprocessor's reply.
+    reply: Bytes,
+}
+
 /// The unapplied writes to one key. For an unset field, the engine has the current value.
 #[derive(Debug, Clone, Default)]
 pub struct Pending {
@@ -29,8 +41,8 @@ pub struct Pending {
     newest: Option<Value>,
     /// The key's proposed lock. `Some(None)` means that the lock is being removed.
     lock: Option<Option<Lock>>,
-    /// Status records of transactions with this primary key: log index, start timestamp, status and coprocessor reply.
-    outcomes: Vec<(u64, u64, FinalStatus, Bytes)>,
+    /// Status records of transactions with this primary key.
+    outcomes: Vec<ProposedStatus>,
 }
 
 /// Proposed but unapplied writes, by key.
@@ -116,7 +128,8 @@ impl Overlay {
     /// coprocessor request.
     pub fn outcome(&self, first_key: &[u8], start: u64) -> Option<(FinalStatus, Bytes)> {
         let outcomes = &self.keys.get(first_key)?.outcomes;
-        outcomes.iter().find(|(_, of, ..)| *of == start).map(|(.., outcome, reply)| (*outcome, reply.clone()))
+        let record = outcomes.iter().find(|record| record.start == start)?;
+        Some((record.status, record.reply.clone()))
     }
 
     /// Returns the unapplied writes to `key` for updating, and records `index` as the last log entry that writes the
@@ -164,7 +177,7 @@ impl Overlay {
         reply: Bytes,
     ) {
         self.cache.set_outcome(first_key, start);
-        self.pending(first_key, index).outcomes.push((index, start, outcome, reply));
+        self.pending(first_key, index).outcomes.push(ProposedStatus { index, start, status: outcome, reply });
     }
 
     /// Drops the writes of the entries up to `index`, which are now applied.
@@ -175,7 +188,9 @@ impl Overlay {
                 Entry::Occupied(pending) if pending.get().until == at => drop(pending.remove()),
                 // A continuously written key is never removed from the map of unapplied writes, so drop its applied
                 // transaction status records here.
-                Entry::Occupied(mut pending) => pending.get_mut().outcomes.retain(|(of, ..)| *of > index),
+                Entry::Occupied(mut pending) => {
+                    pending.get_mut().outcomes.retain(|record| record.index > index)
+                }
                 Entry::Vacant(_) => {}
             }
         }

@@ -11,13 +11,20 @@ use nokv_proto::v1::response::Answer;
 
 use super::Ticket;
 
+/// The answer to a command whose entry is proposed.
+struct HeldAnswer {
+    /// The log index that must be applied before the answer is sent.
+    index: u64,
+    ticket: Ticket,
+    answer: Answer,
+}
+
 #[derive(Default)]
 pub(super) struct Proposals {
     /// The pending Raft entry, and the answers to send once it is applied.
     entry: Vec<u8>,
     staged: Vec<(Ticket, Answer)>,
-    /// Answers of proposed entries, each with the log index that must be applied first.
-    proposed: VecDeque<(u64, Ticket, Answer)>,
+    proposed: VecDeque<HeldAnswer>,
     /// Set after a dropped proposal or a change to the region's metadata: the log index that must be applied.
     barrier: Option<Barrier>,
 }
@@ -73,7 +80,11 @@ impl Proposals {
 
     /// Records that Raft has appended the pending entry at `index`.
     pub fn appended(&mut self, index: u64) {
-        self.proposed.extend(self.staged.drain(..).map(|(ticket, answer)| (index, ticket, answer)));
+        self.proposed.extend(self.staged.drain(..).map(|(ticket, answer)| HeldAnswer {
+            index,
+            ticket,
+            answer,
+        }));
     }
 
     /// Drops the answers of the pending entry, and returns their tickets.
@@ -83,8 +94,10 @@ impl Proposals {
 
     /// Takes the next answer whose entry is at or below the applied index.
     pub fn pop_applied(&mut self, applied: u64) -> Option<(Ticket, Answer)> {
-        self.proposed.front().filter(|(index, ..)| *index <= applied)?;
-        self.proposed.pop_front().map(|(_, ticket, answer)| (ticket, answer))
+        if self.proposed.front()?.index > applied {
+            return None;
+        }
+        self.proposed.pop_front().map(|held| (held.ticket, held.answer))
     }
 
     /// The number of answers that are held.
@@ -114,6 +127,6 @@ impl Proposals {
     pub fn reset(&mut self) -> (impl Iterator<Item = Ticket> + use<>, Vec<Ticket>) {
         self.barrier = None;
         self.entry.clear();
-        (std::mem::take(&mut self.proposed).into_iter().map(|(_, ticket, _)| ticket), self.abandon_staged())
+        (std::mem::take(&mut self.proposed).into_iter().map(|held| held.ticket), self.abandon_staged())
     }
 }

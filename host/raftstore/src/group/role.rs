@@ -8,12 +8,18 @@ use nokv_proto::v1::RaftVote;
 use super::contact::Contact;
 use super::transfer::Transfer;
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Leadership {
+    leads: bool,
+    term: u64,
+}
+
 #[derive(Default)]
 pub(super) struct RoleState {
     /// The term and vote to persist.
     vote: RaftVote,
     /// Whether this replica was the leader, and in which term, at the last observation.
-    leadership: (bool, u64),
+    leadership: Leadership,
     ticks_without_leader: u64,
     /// A leader has sent a message since the replica started.
     pub has_followed: bool,
@@ -36,17 +42,18 @@ impl RoleState {
 
     /// Records Raft's role and term, and returns whether either has changed.
     pub fn observe(&mut self, leads: bool, term: u64) -> bool {
-        std::mem::replace(&mut self.leadership, (leads, term)) != (leads, term)
+        let observed = Leadership { leads, term };
+        std::mem::replace(&mut self.leadership, observed) != observed
     }
 
     /// The term at the last observation.
     pub const fn term(&self) -> u64 {
-        self.leadership.1
+        self.leadership.term
     }
 
     /// Whether the last observation found this replica the leader in `term`.
     pub fn led_in(&self, term: u64) -> bool {
-        self.leadership == (true, term)
+        self.leadership.leads && self.leadership.term == term
     }
 
     pub const fn tick(&mut self, leads: bool) {

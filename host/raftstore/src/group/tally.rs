@@ -27,6 +27,14 @@ pub(super) fn replaced(key: &Bytes, old: Option<&Value>) -> Option<Replaced> {
     ))
 }
 
+/// How one commit changed the number of keys of one space.
+#[derive(Debug, Clone, Copy)]
+struct KeyCountDelta {
+    commit: u64,
+    space: u8,
+    keys: i32,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tally {
     pub row: CounterRow,
@@ -36,8 +44,8 @@ pub(super) struct Tally {
     pub is_broken: bool,
     /// For the running command, sorted by key.
     pub replaced: Vec<Replaced>,
-    /// Commit timestamp, space and change of the number of keys. It has all commits above `recent_above`.
-    recent: VecDeque<(u64, u8, i32)>,
+    /// Has all commits above `recent_above`.
+    recent: VecDeque<KeyCountDelta>,
     recent_above: u64,
 }
 
@@ -65,15 +73,15 @@ impl Tally {
         self.is_dirty = true;
         match self.recent.back_mut() {
             _ if change.keys == 0 => {}
-            Some((at, of, keys)) if (*at, *of) == (commit, space) => *keys += change.keys as i32,
-            _ => self.recent.push_back((commit, space, change.keys as i32)),
+            Some(last) if last.commit == commit && last.space == space => last.keys += change.keys as i32,
+            _ => self.recent.push_back(KeyCountDelta { commit, space, keys: change.keys as i32 }),
         }
         self.forget_old(commit);
     }
 
     /// Bounds the remembered commits, given a current timestamp.
     pub fn forget_old(&mut self, now: u64) {
-        while let Some(&(commit, ..)) = self.recent.front()
+        while let Some(&KeyCountDelta { commit, .. }) = self.recent.front()
             && (self.recent.len() >= RECENT_MAX || unix_ms(now.saturating_sub(commit)) > RECENT_MS)
         {
             self.recent_above = self.recent_above.max(commit);
@@ -93,8 +101,8 @@ impl Tally {
     /// The totals with the numbers of keys as of `at`, unless that is too long ago.
     pub fn totals_at(&self, at: u64) -> Option<[Totals; SPACES]> {
         let mut totals = (at >= self.recent_above).then_some(self.row.totals)?;
-        for (_, space, keys) in self.recent.iter().filter(|(commit, ..)| *commit > at) {
-            totals[usize::from(*space)].keys -= i64::from(*keys);
+        for delta in self.recent.iter().filter(|delta| delta.commit > at) {
+            totals[usize::from(delta.space)].keys -= i64::from(delta.keys);
         }
         Some(totals)
     }

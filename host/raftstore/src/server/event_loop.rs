@@ -37,6 +37,13 @@ pub(super) struct Stages {
     pub read_pool: ReadPool,
 }
 
+/// A command that awaits its reply.
+struct WaitingCommand {
+    deadline: Instant,
+    to: ReplyTo,
+    quotas: Quotas,
+}
+
 struct EventLoop<V: Vfs, I: MemIndex> {
     store: Store<V, I>,
     inputs: Inputs,
@@ -47,8 +54,7 @@ struct EventLoop<V: Vfs, I: MemIndex> {
     /// Serialises the compactions that reclaim the space of removed replicas.
     reclaiming: Arc<Mutex<()>>,
     since: Duration,
-    /// Commands that await a reply, with their deadlines.
-    waiting: BTreeMap<Ticket, (Instant, ReplyTo, Quotas)>,
+    waiting: BTreeMap<Ticket, WaitingCommand>,
     /// Client commands that have timed out, each with the instant at which its permits in the request quotas are
     /// released.
     late: BTreeMap<Ticket, (Instant, Quotas)>,
@@ -199,7 +205,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             }
             Input::Call { request, to, quotas, deadline } => {
                 self.last += 1;
-                self.waiting.insert(self.last, (deadline, to, quotas));
+                self.waiting.insert(self.last, WaitingCommand { deadline, to, quotas });
                 // A timestamp must not be older than its request.
                 let now = if request.take_timestamps > 0 { self.now() } else { now };
                 self.store.step(now, Event::Call(self.last, request), out)?;
@@ -212,9 +218,9 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
     fn refuse_late(&mut self) {
         let now = Instant::now();
         self.late.retain(|_, (until, _)| *until > now);
-        let late = self.waiting.iter().filter(|(_, (deadline, ..))| *deadline <= now);
+        let late = self.waiting.iter().filter(|(_, command)| command.deadline <= now);
         for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            let Some((_, to, quotas)) = self.waiting.remove(&ticket) else { continue };
+            let Some(WaitingCommand { to, quotas, .. }) = self.waiting.remove(&ticket) else { continue };
             self.late.insert(ticket, (now + LATE_QUOTA_TIME, quotas));
             to.send(Reply::Answer(refused(Why::UnknownOutcome(true))));
         }
@@ -225,7 +231,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         let raft_batches = self.store.take_raft_batches(now, &mut out);
         for (ticket, reply) in out.replies {
             match self.waiting.remove(&ticket) {
-                Some((_, to, _)) => to.send(reply),
+                Some(WaitingCommand { to, .. }) => to.send(reply),
                 None => drop(self.late.remove(&ticket)),
             }
         }
@@ -250,7 +256,7 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
     }
 
     fn refuse_all(&mut self, error: &Error) {
-        for (_, (_, to, _)) in std::mem::take(&mut self.waiting) {
+        for (_, WaitingCommand { to, .. }) in std::mem::take(&mut self.waiting) {
             to.send(Reply::Answer(refused(Why::Failed(error.to_string()))));
         }
     }

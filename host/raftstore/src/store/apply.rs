@@ -23,12 +23,18 @@ struct ApplyStage<'a, V: Vfs, I: MemIndex> {
     shared: Shared<'a, V, I>,
 }
 
+/// A replica has applied its log up to `index`, in the engine's write `seq`.
+struct AppliedUpTo {
+    peer: u64,
+    seq: Seq,
+    index: u64,
+}
+
 #[derive(Default)]
 struct Output {
     replies: Vec<(Ticket, Reply)>,
     messages: Vec<GroupMessage>,
-    /// For each replica that applied entries: its peer id, the engine's sequence number and the applied index.
-    applied: Vec<(u64, Seq, u64)>,
+    applied: Vec<AppliedUpTo>,
     applied_bytes: u64,
     /// Whether the engine accepted the last batch; `None` if there was none.
     is_accepted: Option<bool>,
@@ -79,7 +85,7 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
                 output.applied_bytes += batch.bytes() as u64;
                 for (at, last) in included {
                     groups[at].applied(last, &ctx)?;
-                    output.applied.push((groups[at].peer(), seq, last.index));
+                    output.applied.push(AppliedUpTo { peer: groups[at].peer(), seq, index: last.index });
                 }
             }
         }
@@ -141,7 +147,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for output in run_stage(&stage, &mut self.groups, active.keys().copied(), workers)? {
             merge(&mut out.replies, output.replies);
             merge(&mut out.messages, output.messages);
-            for (peer, seq, index) in output.applied {
+            for AppliedUpTo { peer, seq, index } in output.applied {
                 self.log.retention.applied(peer, seq, index, true);
             }
             self.activity.applied_bytes += output.applied_bytes;

@@ -48,6 +48,13 @@ const WITNESS_MS: u64 = 3000;
 /// timestamp would make writes wait until that time.
 const LEAD_MS: u64 = 500;
 
+/// A new leader's wait for the wall clocks of other stores.
+#[derive(Debug, Clone, Copy)]
+struct WitnessWait {
+    since_ms: u64,
+    term: u64,
+}
+
 /// A store's estimate of cluster time.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
@@ -58,7 +65,7 @@ pub(super) struct Clock {
     source_heard_ms: u64,
     /// The monotonic time and the term since which this store has led the control region without having started the
     /// TSO's clock.
-    waits_since: Option<(u64, u64)>,
+    witness_wait: Option<WitnessWait>,
     /// An upper bound on the timestamps that the TSO has issued. It never decreases.
     limit: u64,
 }
@@ -122,8 +129,11 @@ impl Clock {
             Some(estimate) if estimate.term >= last.term => estimate.time_ms.max(last.time_ms),
             Some(_) => last.time_ms,
             None => {
-                let since_ms = self.waits_since.filter(|(_, of)| *of == term).map_or(mono_ms, |(ms, _)| ms);
-                self.waits_since = Some((since_ms, term));
+                let since_ms = match self.witness_wait {
+                    Some(wait) if wait.term == term => wait.since_ms,
+                    _ => mono_ms,
+                };
+                self.witness_wait = Some(WitnessWait { since_ms, term });
                 if wall_clocks.is_disputed() && mono_ms < since_ms + WITNESS_MS {
                     return None;
                 }

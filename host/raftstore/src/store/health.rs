@@ -51,6 +51,21 @@ struct PeerHealth {
     is_reachable: bool,
 }
 
+/// The times of the first and the latest write that the engine rejected in one stall.
+#[derive(Clone, Copy)]
+struct WriteStall {
+    since_ms: u64,
+    last_ms: u64,
+}
+
+/// A window for averaging the latency of disk syncs.
+#[derive(Default)]
+struct SyncWindow {
+    since_ms: u64,
+    syncs: u64,
+    total_ms: u64,
+}
+
 #[derive(Default)]
 pub(super) struct Health {
     state: Sickness,
@@ -66,11 +81,8 @@ pub(super) struct Health {
     remembers_until_ms: u64,
     /// The start time of the sync in progress.
     pub syncing_ms: Option<u64>,
-    /// The times, in milliseconds, of the first and the latest write that the engine rejected in the current stall.
-    refusing: Option<(u64, u64)>,
-    /// The current window for averaging disk sync latency: its start time (ms), number of syncs and total sync time
-    /// (ms).
-    window: (u64, u64, u64),
+    stall: Option<WriteStall>,
+    window: SyncWindow,
     sync_ms: u64,
     slow_windows: u32,
     /// The consecutive windows with a mean of at least [`LONG_SYNC_MS`].
@@ -88,15 +100,13 @@ impl Health {
     /// Records the latency of the sync that has just finished, if any, and updates slow-disk detection.
     pub fn synced(&mut self, now_ms: u64) {
         let Some(began_ms) = self.syncing_ms.take() else { return };
-        let (since_ms, count, sum_ms) = self.window;
-        let count = count + 1;
-        let sum_ms = sum_ms + now_ms.saturating_sub(began_ms);
-        self.window = (since_ms, count, sum_ms);
-        if now_ms < since_ms + WINDOW_MS {
+        self.window.syncs += 1;
+        self.window.total_ms += now_ms.saturating_sub(began_ms);
+        if now_ms < self.window.since_ms + WINDOW_MS {
             return;
         }
-        self.window = (now_ms, 0, 0);
-        self.sync_ms = sum_ms / count;
+        self.sync_ms = self.window.total_ms / self.window.syncs;
+        self.window = SyncWindow { since_ms: now_ms, syncs: 0, total_ms: 0 };
         self.long_windows =
             if self.sync_ms >= LONG_SYNC_MS { self.long_windows.saturating_add(1) } else { 0 };
         let is_slow = self.is_slow(self.sync_ms);
@@ -134,9 +144,11 @@ impl Health {
 
     /// Records whether the engine accepted a batch of committed entries, for stall detection.
     pub fn applied(&mut self, is_taken: bool, now_ms: u64) {
-        let goes_on = self.refusing.filter(|(_, last_ms)| now_ms < last_ms + STALL_MS);
-        let since_ms = goes_on.map_or(now_ms, |(since_ms, _)| since_ms);
-        self.refusing = (!is_taken).then_some((since_ms, now_ms));
+        let since_ms = match self.stall {
+            Some(stall) if now_ms < stall.last_ms + STALL_MS => stall.since_ms,
+            _ => now_ms,
+        };
+        self.stall = if is_taken { None } else { Some(WriteStall { since_ms, last_ms: now_ms }) };
         if !is_taken && now_ms >= since_ms + STALL_MS {
             self.recovering = Some((Sickness::Stalled, now_ms + RECOVERY_MS));
         }

@@ -191,14 +191,20 @@ impl Scheduled {
     }
 }
 
+/// An event for one incarnation of a store.
+struct QueuedEvent {
+    to: u64,
+    incarnation: u64,
+    event: Scheduled,
+}
+
 /// A simulated cluster: stores, disks, network and clocks, all driven by one seed.
 pub struct World {
     options: WorldOptions,
     rng: Rng,
     time: u64,
-    /// The simulator's event queue, ordered by simulated time and then by insertion. Each entry is (store id, the
-    /// store's incarnation number, event).
-    due: BTreeMap<u64, VecDeque<(u64, u64, Scheduled)>>,
+    /// The simulator's event queue, ordered by simulated time and then by insertion.
+    due: BTreeMap<u64, VecDeque<QueuedEvent>>,
     nodes: BTreeMap<u64, Node>,
     /// Blocked network links, as (sender, receiver).
     cuts: BTreeSet<(u64, u64)>,
@@ -376,7 +382,7 @@ impl World {
 
     fn push(&mut self, after: u64, to: u64, due: Scheduled) {
         let incarnation = self.nodes.get(&to).map_or(0, |node| node.incarnation);
-        self.due.entry(self.time + after).or_default().push_back((to, incarnation, due));
+        self.due.entry(self.time + after).or_default().push_back(QueuedEvent { to, incarnation, event: due });
     }
 
     /// Sends a request to a store.
@@ -431,7 +437,8 @@ impl World {
             return false;
         };
         let time = *entry.key();
-        let (to, incarnation, due) = entry.get_mut().pop_front().expect("no list is empty");
+        let QueuedEvent { to, incarnation, event: due } =
+            entry.get_mut().pop_front().expect("no list is empty");
         if entry.get().is_empty() {
             entry.remove();
         }

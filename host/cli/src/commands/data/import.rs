@@ -107,7 +107,11 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
         }
     };
     let first = match reader.next() {
-        Ok(first) => first.map(|record| (record.key.to_vec(), record.value.to_vec(), record.line)),
+        Ok(first) => first.map(|record| OwnedRecord {
+            key: record.key.to_vec(),
+            value: record.value.to_vec(),
+            line: record.line,
+        }),
         Err(ReadError { line, what, next }) => {
             let next = format!("{next} (nothing was stored)");
             return Err(Failure::new(what, format!("{name} line {line}"), next));
@@ -140,11 +144,18 @@ pub(crate) fn header_note(args: &args::Import, head: &Head) -> Option<&'static s
     }
 }
 
+/// A [`Record`] that outlives the reader's buffer.
+struct OwnedRecord {
+    key: Vec<u8>,
+    value: Vec<u8>,
+    line: u64,
+}
+
 /// Wraps a reader whose first record was read ahead. Also limits the number of records relative to the input size.
 struct FirstRead {
-    first: Option<(Vec<u8>, Vec<u8>, u64)>,
+    first: Option<OwnedRecord>,
     /// Owns the first record while the caller borrows it.
-    given: Option<(Vec<u8>, Vec<u8>, u64)>,
+    given: Option<OwnedRecord>,
     reader: Box<dyn RecordReader>,
     records: u64,
     /// Input bytes consumed so far, before decompression.
@@ -155,7 +166,7 @@ impl RecordReader for FirstRead {
     fn next(&mut self) -> std::result::Result<Option<Record<'_>>, ReadError> {
         self.given = self.first.take();
         let record = match &self.given {
-            Some((key, value, line)) => Some(Record { key, value, line: *line }),
+            Some(OwnedRecord { key, value, line }) => Some(Record { key, value, line: *line }),
             None => self.reader.next()?,
         };
         if let Some(record) = &record {

@@ -2,11 +2,18 @@
 
 use std::ops::Range;
 
+/// The positions of a unit's lowest and highest key in `Touched::keys`.
+struct UnitKeys {
+    lowest: Range<usize>,
+    highest: Range<usize>,
+    has_written: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Touched {
     keys: Vec<u8>,
-    /// For each unit that accessed a key, the positions of its lowest and highest one in `keys`, and whether it wrote.
-    units: Vec<(Range<usize>, Range<usize>, bool)>,
+    /// One element for each unit that accessed a key.
+    units: Vec<UnitKeys>,
     /// Whether the last element of `units` belongs to the running unit.
     is_open: bool,
 }
@@ -20,8 +27,8 @@ impl Touched {
     pub(super) fn add(&mut self, key: &[u8]) {
         let at = self.keys.len()..self.keys.len() + key.len();
         if !std::mem::replace(&mut self.is_open, true) {
-            self.units.push((at.clone(), at, false));
-        } else if let Some((lowest, highest, _)) = self.units.last_mut() {
+            self.units.push(UnitKeys { lowest: at.clone(), highest: at, has_written: false });
+        } else if let Some(UnitKeys { lowest, highest, .. }) = self.units.last_mut() {
             if key < &self.keys[lowest.clone()] {
                 *lowest = at;
             } else if key > &self.keys[highest.clone()] {
@@ -35,7 +42,7 @@ impl Touched {
 
     /// Records that the running unit wrote one of its keys.
     pub(super) fn note_write(&mut self) {
-        if let Some((.., has_written)) = self.units.last_mut() {
+        if let Some(UnitKeys { has_written, .. }) = self.units.last_mut() {
             *has_written |= self.is_open;
         }
     }
@@ -44,13 +51,13 @@ impl Touched {
     pub(super) fn read_keys(&self) -> impl Iterator<Item = &[u8]> {
         self.units
             .iter()
-            .filter(|(.., has_written)| !has_written)
-            .map(|(lowest, ..)| &self.keys[lowest.clone()])
+            .filter(|unit| !unit.has_written)
+            .map(|UnitKeys { lowest, .. }| &self.keys[lowest.clone()])
     }
 
     pub(super) fn units(&self) -> Vec<(&[u8], &[u8])> {
         let key = |at: &Range<usize>| &self.keys[at.clone()];
-        self.units.iter().map(|(lowest, highest, _)| (key(lowest), key(highest))).collect()
+        self.units.iter().map(|UnitKeys { lowest, highest, .. }| (key(lowest), key(highest))).collect()
     }
 }
 

@@ -6,10 +6,18 @@ use raft::{ProgressState, StateRole};
 
 use super::{Raft, convert};
 
+/// A follower's progress when its last heartbeat was due.
+#[derive(Debug, Clone, Copy)]
+struct FollowerProgress {
+    id: u64,
+    next_idx: u64,
+    matched: u64,
+}
+
 /// For each follower, as of the last heartbeat: its id, the next index to send to it, and the last that it
 /// acknowledged.
 #[derive(Debug, Default)]
-pub(crate) struct HeartbeatFilter(Vec<(u64, u64, u64)>);
+pub(crate) struct HeartbeatFilter(Vec<FollowerProgress>);
 
 impl Raft {
     /// Ticks, but sends no heartbeat to a follower that was sent entries and has acknowledged entries since the last
@@ -25,9 +33,15 @@ impl Raft {
             let is_plain = message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();
             let is_redundant = is_plain
                 && raft.prs().get(message.to).is_some_and(|progress| {
-                    filter.0.push((message.to, progress.next_idx, progress.matched));
-                    let has_advanced = |&(id, next, matched): &(u64, u64, u64)| {
-                        id == message.to && next < progress.next_idx && matched < progress.matched
+                    filter.0.push(FollowerProgress {
+                        id: message.to,
+                        next_idx: progress.next_idx,
+                        matched: progress.matched,
+                    });
+                    let has_advanced = |old: &FollowerProgress| {
+                        old.id == message.to
+                            && old.next_idx < progress.next_idx
+                            && old.matched < progress.matched
                     };
                     progress.state == ProgressState::Replicate && before.iter().any(has_advanced)
                 });
