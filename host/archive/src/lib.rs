@@ -30,7 +30,7 @@ mod writer;
 pub use self::{
     catalog::Catalog,
     format::{Archive, BASE_SUFFIX, ENCRYPTED},
-    restore::{Restored, STAGING_DIR},
+    restore::{Restored, STAGING_DIR, is_target_occupied},
     writer::{
         Claim, Destination, Outcome, Policy, Standing, Timeline, UNMOUNTED, Wait, Writer, is_taken,
         of_another_database,

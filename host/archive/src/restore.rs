@@ -67,6 +67,13 @@ fn create_parents<'p>(
     dirs.iter().try_for_each(|dir| create_dir(fs, dir)).map(|()| dirs)
 }
 
+const OCCUPIED_TARGET_ADVICE: &str = "restore into a new directory";
+
+/// Whether a restore has failed because its target directory holds other files.
+pub fn is_target_occupied(error: &Error) -> bool {
+    matches!(error, Error::InvalidArgument(what) if what.ends_with(OCCUPIED_TARGET_ADVICE))
+}
+
 /// Fails unless `dir` is empty or holds an unfinished restore.
 fn check_target(fs: &impl Vfs, dir: &str) -> Result<()> {
     let names = Vec::from_iter(list(fs, dir)?.into_iter().map(|entry| entry.name));
@@ -76,7 +83,7 @@ fn check_target(fs: &impl Vfs, dir: &str) -> Result<()> {
         () if names.iter().all(|name| name == "LOCK" || name == "lost+found") => return Ok(()),
         () => "is not empty",
     };
-    Err(Error::InvalidArgument(format!("{dir} {what}; restore into a new directory")))
+    Err(Error::InvalidArgument(format!("{dir} {what}; {OCCUPIED_TARGET_ADVICE}")))
 }
 
 /// Step a. It also removes the files of an earlier attempt.

@@ -52,6 +52,7 @@ use take::is_damage;
 pub mod internal {
     pub use crate::archive::{Point, last_timestamp_of};
     pub use crate::catalog::Catalog;
+    pub use crate::recover::CREATE_SCRATCH_FILE;
     pub use crate::restore::{Wanted, abandon_restore};
     pub use crate::take::is_damage;
 }

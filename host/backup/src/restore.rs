@@ -374,10 +374,9 @@ impl<V: Vfs> Backups<V> {
 
 /// Adds the second cause to the error for a cluster version that is too low: a node may cap the version.
 fn with_version_cap(error: ClusterError) -> ClusterError {
-    match error {
-        ClusterError::Invalid(why) if why.contains("needs cluster version") => {
-            ClusterError::Invalid(format!("{why}, and restart any that have --cluster-version without it"))
-        }
-        other => other,
+    if nokv_client::internal::is_cluster_version_too_low(&error) {
+        ClusterError::Invalid(format!("{error}, and restart any that have --cluster-version without it"))
+    } else {
+        error
     }
 }

@@ -13,6 +13,7 @@ pub use crate::store::conditions::{disk_condition, heartbeat_condition};
 pub use crate::store::log::LogBatch;
 pub use crate::store::read_watch::{ReadWatch, WatchedRead};
 pub use crate::store::split_policy::AutomaticSplits;
+pub use crate::store::sync_counters::is_stale_disk;
 pub use crate::store::workers::{Job, Workers};
 pub use crate::tombstones::{Tombstones, tombstones_of_flush};
 

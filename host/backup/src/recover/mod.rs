@@ -28,7 +28,7 @@ mod overlay;
 mod read;
 mod survivors;
 
-pub use survivors::Survivors;
+pub use survivors::{CREATE_SCRATCH_FILE, Survivors};
 
 /// A range of cluster keys.
 #[derive(Debug, Clone, PartialEq, Eq)]

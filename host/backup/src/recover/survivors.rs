@@ -23,6 +23,9 @@ use super::super::{BackupError, Result};
 use super::overlay::Overlay;
 use super::{KeyRange, push_range};
 
+/// The operation of the I/O error for an unusable scratch directory.
+pub const CREATE_SCRATCH_FILE: &str = "create a scratch file in";
+
 /// The data in the directories of stopped nodes of one cluster. Nothing in those directories is changed.
 pub struct Survivors {
     /// The key space without the control region, in order and without gaps.
@@ -94,10 +97,7 @@ impl Survivors {
     pub fn open_on<V: Vfs>(dirs: &[(V, &str)], (scratch, scratch_dir): (V, &str)) -> Result<Self> {
         let overlay = |(fs, dir): &(V, &str)| {
             let overlay = Overlay::new(fs.clone(), scratch.clone(), scratch_dir);
-            Ok((
-                overlay.map_err(|e| Error::io("create a scratch file in", scratch_dir, e))?,
-                (*dir).to_owned(),
-            ))
+            Ok((overlay.map_err(|e| Error::io(CREATE_SCRATCH_FILE, scratch_dir, e))?, (*dir).to_owned()))
         };
         Self::replay(dirs.iter().map(overlay).collect::<Result<_>>()?)
     }

@@ -122,6 +122,17 @@ pub enum ClusterError {
     Closed,
 }
 
+/// Whether the peer accepted the connection but does not speak HTTP/2. `tonic` reports that only in its message.
+pub fn is_wrong_protocol(error: &ClusterError) -> bool {
+    matches!(error, ClusterError::Unreachable { why, .. } if why.contains("h2 protocol error"))
+}
+
+/// Whether a command was refused because the cluster version is too low. The protocol has no code for that, and released
+/// stores send this phrase, so it cannot change.
+pub fn is_cluster_version_too_low(error: &ClusterError) -> bool {
+    matches!(error, ClusterError::Invalid(why) if why.contains("needs cluster version"))
+}
+
 /// How a caller should react to a [`ClusterError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NextStep {

@@ -47,6 +47,7 @@ use self::raft::{BadMessage, LogPosition, Raft, Role};
 use crate::data::Data;
 use crate::limits;
 use crate::refusal::refused;
+use crate::store::sync_counters::OLDER_COPY;
 
 mod applied;
 mod apply;
@@ -381,7 +382,7 @@ impl Group {
                 Ok(())
             }
             Err(bad @ BadMessage::LostLog { .. }) => Err(Error::InvalidArgument(format!(
-                "region {}: {bad}. This disk is an older copy: restore the newest directory of the node, or start a new \
+                "region {}: {bad}. This disk is an {OLDER_COPY}: restore the newest directory of the node, or start a new \
                  node with a new id",
                 self.region().id
             ))),

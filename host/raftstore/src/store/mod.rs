@@ -132,7 +132,7 @@ mod split_key;
 pub(crate) mod split_policy;
 mod stamps;
 mod status;
-mod sync_counters;
+pub(crate) mod sync_counters;
 mod utilization;
 mod watchdog;
 pub(crate) mod workers;

@@ -117,10 +117,18 @@ fn lost(reported: &Mark, known: &Mark) -> u64 {
     known.syncs.saturating_sub(reported.opened)
 }
 
+/// Stands in every error about a disk that has lost synced writes.
+pub(crate) const OLDER_COPY: &str = "older copy";
+
+/// Whether a store has stopped because its disk has lost synced writes.
+pub fn is_stale_disk(error: &Error) -> bool {
+    matches!(error, Error::InvalidArgument(what) if what.contains(OLDER_COPY))
+}
+
 /// Builds the fatal error of a store that has lost the writes of `lost` log syncs.
 pub(super) fn refusal(store: u64, lost: u64) -> Error {
     Error::InvalidArgument(format!(
-        "the disk of node {store} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Restore the node's \
+        "the disk of node {store} lacks its last {lost} syncs: it is an {OLDER_COPY}, or its log is damaged. Restore the node's \
          newest directory, or start a new node with a new id"
     ))
 }

@@ -451,7 +451,7 @@ impl World {
             // A store error is fatal, as it is for a real store process.
             self.log(format!("store {to} exits: {error}"));
             if self.nodes.get(&to).is_some_and(|node| node.set_aside.is_some())
-                && error.to_string().contains("older copy")
+                && nokv_raftstore::internal::is_stale_disk(&error)
             {
                 self.counts.refused_disks += 1;
             } else {

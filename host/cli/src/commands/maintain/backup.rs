@@ -251,8 +251,8 @@ impl<B: Backend> Session<'_, B> {
         });
         let restored = match restored {
             Ok(Some(restored)) => restored,
-            Err(Error::InvalidArgument(what)) if what.ends_with("restore into a new directory") => {
-                return Err(Failure::new(what, "--workdir", ""));
+            Err(error) if nokv_archive::is_target_occupied(&error) => {
+                return Err(Failure::new(error.to_string(), "--workdir", ""));
             }
             Err(error) if !nokv_archive::files::is_damage(&error) => return Err(fail(error)),
             failed => {

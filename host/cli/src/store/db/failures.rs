@@ -16,6 +16,9 @@ use crate::store::{Failure, Finding, Result};
 const DAMAGE_ADVICE: &str =
     "keep a copy of the directory; nokv check lists all damage, nokv repair shows what can be saved";
 
+/// Begins the advice for a database that a Redis server has open.
+const HELD_BY_REDIS: &str = "it is a Redis server";
+
 /// The lock file of a database.
 const LOCK: &str = "LOCK";
 
@@ -128,8 +131,8 @@ fn beside_holder(file: &str, pid: Option<u32>) -> String {
     let kill = pid.map_or_else(String::new, |pid| format!(" (kill {pid})"));
     let note = StdFs::new().lock_note(file).unwrap_or_default();
     let ask = match note.split_once("://") {
-        Some(("redis", at)) => format!("it is a Redis server, so use {} get KEY,", redis_cli(at, "")),
-        Some(("rediss", at)) => format!("it is a Redis server, so use {} get KEY,", redis_cli(at, " --tls")),
+        Some(("redis", at)) => format!("{HELD_BY_REDIS}, so use {} get KEY,", redis_cli(at, "")),
+        Some(("rediss", at)) => format!("{HELD_BY_REDIS}, so use {} get KEY,", redis_cli(at, " --tls")),
         Some(("nokv", at)) => {
             format!("it is a node of a cluster, so use --cluster {at} instead of --workdir,")
         }
@@ -140,9 +143,9 @@ fn beside_holder(file: &str, pid: Option<u32>) -> String {
 
 /// Adapts the hint about a running Redis server to a command that copies the database.
 pub(crate) fn advise_live_copy(mut failure: Failure) -> Failure {
-    if failure.next.starts_with("it is a Redis server") {
+    if failure.next.starts_with(HELD_BY_REDIS) {
         failure.next =
-            "it is a Redis server: set nokv-backup, use nokv checkpoint --redis-addr, or stop it".into();
+            format!("{HELD_BY_REDIS}: set nokv-backup, use nokv checkpoint --redis-addr, or stop it");
     }
     failure
 }
@@ -155,6 +158,11 @@ fn redis_cli(at: &str, tls: &str) -> String {
         "" | "127.0.0.1" | "0.0.0.0" | "::" => format!("redis-cli -p {port}{tls}"),
         host => format!("redis-cli -h {host} -p {port}{tls}"),
     }
+}
+
+/// Whether the advice names `nokv repair`, which works only on a directory.
+pub(crate) fn advises_repair(failure: &Failure) -> bool {
+    failure.next.contains("nokv repair")
 }
 
 /// Converts an engine error for the database in `dir` into a [`Failure`].

@@ -31,7 +31,9 @@ use super::{Access, Backend, CheckReport, RepairReport, RepairStep, Result, Stor
 use crate::output::progress::Progress;
 #[cfg(feature = "cluster")]
 pub(crate) use failures::announce;
-pub(crate) use failures::{advise_live_copy, failure, is_database, is_running_node, node_failure, text_of};
+pub(crate) use failures::{
+    advise_live_copy, advises_repair, failure, is_database, is_running_node, node_failure, text_of,
+};
 use failures::{cut_note, finding, in_use, no_database, not_a_database, notes_of};
 #[cfg(feature = "cluster")]
 pub(crate) use key_names::{is_internal_value, key_text};

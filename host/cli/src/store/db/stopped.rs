@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use nokv_backup::internal::CREATE_SCRATCH_FILE;
 use nokv_backup::{BackupError, KeyRange, Survivors};
 use nokv_client::internal::Chunks;
 use nokv_client::{Bytes, Value, space};
@@ -38,7 +39,7 @@ pub(crate) fn open_survivors(dirs: &[impl AsRef<Path>]) -> Result<Survivors> {
     }
     meter::during("replaying logs", || Survivors::open(dirs)).map_err(|error| match error {
         BackupError::Files(Error::Io { op, source, .. })
-            if source.kind == IoErrorKind::NoSpace || op.contains("scratch") =>
+            if source.kind == IoErrorKind::NoSpace || op == CREATE_SCRATCH_FILE =>
         {
             let next = "set TMPDIR to a writable directory with room for a copy of the nodes' logs";
             let what = format!("cannot write a scratch file ({source})");

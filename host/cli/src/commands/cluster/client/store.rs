@@ -93,7 +93,7 @@ pub(crate) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: 
 pub(crate) fn next_step(error: &ClusterError) -> &'static str {
     match error {
         ClusterError::NoCluster(_) => "bootstrap the cluster first with nokv cluster init",
-        ClusterError::Unreachable { .. } if error.to_string().contains("h2 protocol error") => {
+        ClusterError::Unreachable { .. } if nokv_client::internal::is_wrong_protocol(error) => {
             "this may be a Redis, metrics or TLS port: --cluster takes the --addr of a running node"
         }
         ClusterError::Unreachable { .. } => "check that the node runs and that --cluster is its address",

@@ -127,7 +127,7 @@ fn in_copy(source: &Source, command: &mut dyn FnMut(&Path, Option<u32>) -> Resul
         rename(&mut failure.what, copy.path(), source);
         rename(&mut failure.place, copy.path(), source);
         // The advice for a directory does not apply to an image.
-        if failure.next.contains("nokv repair") {
+        if crate::store::db::advises_repair(&failure) {
             failure.next = REPAIR.to_owned();
         }
         failure.next = failure.next.replace("nokv scan", "nokv flash scan");

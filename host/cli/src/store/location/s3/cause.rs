@@ -84,6 +84,11 @@ impl Cause {
     }
 }
 
+/// Whether a read asked for bytes that the object lacks. `object_store` gives the status only in its message.
+pub(super) fn is_range_unsatisfiable(error: &Error) -> bool {
+    error.to_string().contains("416 Range Not Satisfiable")
+}
+
 /// Describes an error in one line.
 pub(super) fn describe(error: &Error) -> String {
     summary(&text_of(error))

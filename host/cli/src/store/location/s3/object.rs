@@ -10,6 +10,7 @@ use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore};
 use parking_lot::Mutex;
 
+use super::cause::is_range_unsatisfiable;
 use super::upload::Upload;
 use super::{Bucket, TEMPORARY, UNSUPPORTED};
 
@@ -53,7 +54,7 @@ impl Object {
         let found = bucket.request(|| async {
             let found = match bucket.0.clients.store.get_opts(&key, options.clone()).await {
                 // An empty object satisfies no range.
-                Err(error) if error.to_string().contains("416 Range Not Satisfiable") => return Ok(None),
+                Err(error) if is_range_unsatisfiable(&error) => return Ok(None),
                 found => found?,
             };
             let meta = found.meta.clone();
