@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_goes_there_and_back_and_other_families_are_refused() {
+    fn a_key_round_trips_and_other_families_are_rejected() {
         let key = cluster_key(CfId(199), b"k").expect("the last family");
         assert_eq!((&key[..], &user_key(&key)[..]), (&[200, b'k'][..], &b"k"[..]));
         assert_eq!(default_key(&key), None);

@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn other_machines_are_let_in_on_request_only() {
+    fn non_loopback_addresses_require_an_opt_in() {
         for text in ["0.0.0.0:1", "[::]:1", "192.0.2.7:1", "[::ffff:192.0.2.7]:1"] {
             assert!(matches!(parse(text, false), Err(ServeError::NotLoopback(_))), "{text}");
             assert!(parse(text, true).is_ok(), "{text}");
@@ -56,14 +56,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_an_error() {
+    fn an_invalid_address_is_an_error() {
         for text in ["", ":", "65536", ":70000", "127.0.0.1", "127.0.0.1:", "host:port", "[::1]", "::1"] {
             assert!(matches!(parse(text, true), Err(ServeError::Address { .. })), "{text}");
         }
     }
 
     #[test]
-    fn hosts_that_a_page_cannot_fake() {
+    fn is_local_host_accepts_localhost_and_loopback_but_no_lookalikes() {
         for host in ["localhost", "LOCALHOST:80", "127.0.0.1", "127.0.0.1:9090", "[::1]:9090", "[::1]"] {
             assert!(is_local_host(host), "{host}");
         }

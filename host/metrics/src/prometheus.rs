@@ -294,7 +294,7 @@ nokv_flushes_completed_total 18446744073709551615
     }
 
     #[test]
-    fn names_are_proper() {
+    fn metric_names_are_unique_and_follow_prometheus_conventions() {
         let mut seen = std::collections::BTreeSet::new();
         for metric in METRICS.iter().copied().flatten() {
             let name = metric.name;

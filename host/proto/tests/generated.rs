@@ -40,7 +40,7 @@ fn the_generated_code_is_up_to_date() {
 }
 
 #[test]
-fn so_is_that_for_the_clients_of_nokv_0_7() {
+fn the_generated_code_for_nokv_0_7_is_up_to_date() {
     check("pb", &["pb/region", "pb/mutation", "pb/errors", "pb/tinykv", "pb/pd"]);
 }
 
@@ -69,7 +69,7 @@ fn lists(message: &MessageDescriptor, depth: usize) -> String {
 }
 
 #[test]
-fn so_is_the_table_of_lists_in_requests() {
+fn the_generated_table_of_request_lists_is_up_to_date() {
     let mut compiler =
         protox::Compiler::new([concat!(env!("CARGO_MANIFEST_DIR"), "/proto")]).expect("a folder");
     compiler

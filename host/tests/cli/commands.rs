@@ -114,7 +114,7 @@ fn tail_of(path: &Path) -> String {
 }
 
 #[test]
-fn set_get_del_and_what_is_missing() {
+fn set_get_and_del_work_and_report_missing_keys() {
     let dir = Dir::new();
     let db = dir.path("db");
     assert_eq!(ok(&["set", "--workdir", &db, "k", "v"]), "");
@@ -152,7 +152,7 @@ fn set_get_del_and_what_is_missing() {
 }
 
 #[test]
-fn set_survives_in_the_log_alone() {
+fn set_is_recovered_from_the_wal_without_a_flush() {
     // What `set` wrote is there for a process that never saw a clean close of it: copied while it is open.
     let dir = Dir::new();
     let db = dir.path("db");
@@ -240,7 +240,7 @@ fn scan_and_export_in_key_order() {
 }
 
 #[test]
-fn what_only_looks_writes_nothing_and_the_answers_are_json() {
+fn inspection_commands_write_nothing_and_print_json() {
     let dir = Dir::new();
     let db = dir.path("db");
     let input = dir.file("in.tsv", tsv(0..500));
@@ -370,7 +370,7 @@ fn repair_plans_first_and_then_the_database_opens() {
 }
 
 #[test]
-fn a_log_that_is_missing_is_damage_and_can_be_given_up() {
+fn a_missing_wal_is_corruption_that_repair_can_discard() {
     let dir = Dir::new();
     let db = dir.path("db");
     ok(&["set", "--workdir", &db, "k", "v"]);
@@ -402,7 +402,7 @@ fn a_log_that_is_missing_is_damage_and_can_be_given_up() {
 }
 
 #[test]
-fn what_is_in_the_log_only_is_shown_by_check_and_what_is_cut_of_it_by_repair_too() {
+fn check_reports_unflushed_writes_and_repair_reports_truncated_ones() {
     let dir = Dir::new();
     let db = dir.path("db");
     let mut import = open_import(&db);
@@ -434,7 +434,7 @@ fn what_is_in_the_log_only_is_shown_by_check_and_what_is_cut_of_it_by_repair_too
 }
 
 #[test]
-fn wal_dump_of_the_vectors() {
+fn wal_dump_decodes_the_test_vectors() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat/vectors/walfs");
     let list: Json =
         serde_json::from_str(&fs::read_to_string(root.join("vectors.json")).expect("the vectors"))
@@ -534,7 +534,7 @@ fn kill_in_the_middle_of_an_import_leaves_a_prefix() {
 }
 
 #[test]
-fn one_process_at_a_time_and_looks_beside_it() {
+fn a_locked_database_refuses_a_second_process_but_allows_inspection() {
     let dir = Dir::new();
     let db = dir.path("db");
     ok(&["set", "--workdir", &db, "before", "1"]);
@@ -568,7 +568,7 @@ fn one_process_at_a_time_and_looks_beside_it() {
 }
 
 #[test]
-fn a_reader_that_leaves_ends_the_command_quietly() {
+fn a_closed_output_pipe_ends_the_command_quietly() {
     let dir = Dir::new();
     let db = dir.path("db");
     // Much more than a pipe and our own buffer hold.

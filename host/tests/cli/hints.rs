@@ -123,7 +123,7 @@ fn the_manual_is_a_page_that_man_shows() {
 }
 
 #[test]
-fn beside_a_redis_server_commands_say_how_to_ask_it() {
+fn commands_on_a_served_directory_suggest_redis_cli() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let dir = dir.path();
     let mut server = Command::new(env!("CARGO_BIN_EXE_nokv"))

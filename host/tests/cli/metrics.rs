@@ -175,7 +175,7 @@ fn the_server_lets_go_of_the_database_when_its_guard_is_dropped() {
 }
 
 #[test]
-fn only_what_is_there_is_answered_and_only_by_get() {
+fn unknown_paths_and_unsupported_methods_are_rejected() {
     let (_dir, db) = database();
     let server = serve(&db, "0").expect("a server");
     let at = server.local_addr();
@@ -195,7 +195,7 @@ fn only_what_is_there_is_answered_and_only_by_get() {
 }
 
 #[test]
-fn a_page_of_another_name_is_not_answered_on_loopback() {
+fn a_foreign_host_header_is_rejected_on_loopback() {
     let (_dir, db) = database();
     let request = b"GET /debug/vars HTTP/1.1\r\nHost: rebound.example\r\n\r\n";
     let server = serve(&db, "0").expect("a server");
@@ -206,7 +206,7 @@ fn a_page_of_another_name_is_not_answered_on_loopback() {
 }
 
 #[test]
-fn other_machines_are_let_in_on_request_only() {
+fn non_loopback_addresses_require_an_opt_in() {
     let (_dir, db) = database();
     assert!(matches!(serve(&db, "0.0.0.0:0"), Err(ServeError::NotLoopback(_))));
     let server = serve_with(&db, "0.0.0.0:0", MetricsOptions { allow_remote: true }).expect("a server");
@@ -217,7 +217,7 @@ fn other_machines_are_let_in_on_request_only() {
 }
 
 #[test]
-fn requests_that_are_too_large_or_no_http_do_no_harm() {
+fn the_server_survives_oversized_and_non_http_requests() {
     let (_dir, db) = database();
     let server = serve(&db, "0").expect("a server");
     let at = server.local_addr();
@@ -253,7 +253,7 @@ fn send_and_close(at: SocketAddr, request: &[u8]) -> Option<Answer> {
 }
 
 #[test]
-fn silent_connections_are_given_up() {
+fn silent_connections_time_out() {
     let (_dir, db) = database();
     let server = serve(&db, "0").expect("a server");
     let at = server.local_addr();
@@ -290,7 +290,7 @@ fn browsers_get_a_page_and_all_others_the_paths() {
 }
 
 #[test]
-fn the_page_finds_all_that_it_loads() {
+fn every_resource_of_the_page_is_served() {
     let (_dir, db) = database();
     let server = serve(&db, "0").expect("a server");
     let at = server.local_addr();

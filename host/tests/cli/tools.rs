@@ -338,7 +338,7 @@ fn hot_and_pins_ask_the_process() {
 }
 
 #[test]
-fn an_answer_that_is_not_ours_is_a_clear_error() {
+fn a_response_from_another_kind_of_server_is_a_clear_error() {
     for (answer, says) in [
         ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", "has no NoKV.Stats"),
         ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nhi!", "is not JSON"),
@@ -366,14 +366,14 @@ fn an_answer_that_is_not_ours_is_a_clear_error() {
 }
 
 #[test]
-fn looks_beside_a_process_that_changes_its_files_all_the_time_never_fail() {
+fn inspection_succeeds_while_another_process_keeps_replacing_files() {
     // Several flushes for each look. Then the writer waits, so that a look on a slow machine ends too.
     look_beside_a_writer(2_000);
 }
 
 #[test]
 #[ignore = "slow: .ci/full slow"]
-fn looks_beside_a_writer_that_never_waits_never_fail() {
+fn inspection_succeeds_during_continuous_writes() {
     look_beside_a_writer(u64::MAX);
 }
 
@@ -433,7 +433,7 @@ fn look_beside_a_writer(writes_per_look: u64) {
 }
 
 #[test]
-fn a_look_writes_nothing() {
+fn inspecting_an_open_database_changes_no_file() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().to_str().expect("text");
     let db = Db::open(Options::new(dir.path())).expect("a database");

@@ -109,7 +109,7 @@ fn append_takes_lines_values_and_hex_and_prints_their_positions() {
 }
 
 #[test]
-fn a_record_that_does_not_fit_ends_the_command_behind_the_ones_before() {
+fn append_stops_at_an_oversized_record_and_keeps_earlier_ones() {
     let dir = Dir::new();
     let log = dir.path("log");
     let input = format!("fits\n{}\nnever read\n", "x".repeat(2000));
@@ -124,7 +124,7 @@ fn a_record_that_does_not_fit_ends_the_command_behind_the_ones_before() {
 }
 
 #[test]
-fn log_indexes_go_on_unless_told_otherwise() {
+fn append_continues_the_log_index_unless_one_is_given() {
     let dir = Dir::new();
     let log = dir.path("log");
     ok(&["wal", "append", &log, "--index", "7", "--value", "a", "--value", "b"]);
@@ -158,7 +158,7 @@ fn one_appender_at_a_time() {
 }
 
 #[test]
-fn a_torn_end_is_a_note_to_verify_and_dump_and_append_goes_on_behind_it() {
+fn verify_and_dump_note_a_torn_tail_and_append_continues() {
     let dir = Dir::new();
     let log = dir.path("log");
     // A process that is killed leaves its records unclaimed, so damage of the last one is a torn append.
@@ -232,7 +232,7 @@ fn verify_shows_every_segment_and_ends_with_1_on_damage() {
 }
 
 #[test]
-fn the_vectors_verify_as_what_they_are() {
+fn verify_gives_the_expected_exit_code_for_each_test_vector() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat/vectors/walfs");
     for (name, code) in [
         ("basic", 0),
@@ -292,7 +292,7 @@ fn a_directory_without_segments_is_named_as_such() {
 
 #[test]
 #[cfg(any(feature = "art", feature = "skiplist"))] // it opens a database
-fn the_directory_of_a_database_is_no_log_and_what_asks_for_one_is_told_where_it_is() {
+fn wal_commands_on_a_database_directory_point_to_its_wal() {
     let dir = Dir::new();
     let db = dir.path("db");
     ok(&["set", "--workdir", &db, "k", "v"]);
@@ -356,7 +356,7 @@ fn a_lower_index_replaces_what_is_at_and_above_it() {
 }
 
 #[test]
-fn what_is_no_directory_is_called_so() {
+fn a_path_that_is_not_a_directory_is_reported() {
     let dir = Dir::new();
     let file = dir.path("letter.txt");
     fs::write(&file, "dear").expect("a writable directory");

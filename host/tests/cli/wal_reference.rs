@@ -163,12 +163,12 @@ fn check_whole(segments: &BTreeMap<u32, Vec<u8>>, lines: u64, first_index: u64) 
 }
 
 #[test]
-fn the_check_value_of_the_crc() {
+fn the_reference_crc_gives_the_standard_check_value() {
     assert_eq!(Crc::new().of(b"123456789"), 0xe306_9283);
 }
 
 #[test]
-fn a_reader_of_the_published_text_decodes_what_append_wrote() {
+fn a_reader_built_from_the_specification_decodes_appended_records() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     for (name, args, first_index) in [
         ("plain", &["--segment-bytes", "65536"][..], 0),
@@ -333,12 +333,12 @@ fn records_from(crc: &Crc, log: &Path, segment: u32) -> u64 {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs SIGSTOP and /proc")]
-fn the_header_and_what_it_claims_hold_at_every_instant_synced() {
+fn segment_headers_are_valid_whenever_a_syncing_appender_is_paused() {
     stopped_at_many_instants("synced", &["--segment-bytes", "65536", "--sync"], 150);
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs SIGSTOP and /proc")]
-fn the_header_and_what_it_claims_hold_at_every_instant() {
+fn segment_headers_are_valid_whenever_the_appender_is_paused() {
     stopped_at_many_instants("unsynced", &["--segment-bytes", "16384"], 60);
 }

@@ -40,7 +40,7 @@ fn members_start_in_any_order_whatever_their_hints() {
 }
 
 #[test]
-fn a_directory_knows_its_id_and_address() {
+fn a_node_restarts_with_the_id_and_address_stored_in_its_directory() {
     let mut nodes = Nodes::new("127.0.0.82");
     let legacy = format!("serve --pd-addr @2 --workdir {}", nodes.workdir(1).display());
     let refusal = nodes.run(&legacy).expect_err("it is new");

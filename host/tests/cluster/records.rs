@@ -18,7 +18,7 @@ fn file(at: &Path) -> String {
 }
 
 #[test]
-fn a_file_comes_out_as_it_went_in_also_when_a_node_dies_and_when_all_do() {
+fn import_and_export_round_trip_despite_the_crash_of_one_or_all_nodes() {
     let dir = tempfile::tempdir().expect("a directory");
     let records = dir.path().join("records.tsv");
     let text = file(&records);

@@ -13,7 +13,7 @@ fn redis(at: &str, command: &str) -> String {
 }
 
 #[test]
-fn a_key_of_one_door_is_found_at_the_other_and_after_a_restart() {
+fn redis_and_native_clients_see_each_others_keys_also_after_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = Supervisor::start(dir.path());
     assert!(cluster.greeting[0].contains("3 nodes"), "{:?}", cluster.greeting);
@@ -33,7 +33,7 @@ fn a_key_of_one_door_is_found_at_the_other_and_after_a_restart() {
 }
 
 #[test]
-fn directories_of_nodes_and_clusters_that_are_down_lead_to_the_cluster() {
+fn errors_for_node_and_stopped_cluster_directories_point_to_the_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = Supervisor::start(dir.path());
     let node = dir.path().join("node-1");
@@ -83,7 +83,7 @@ fn a_node_refuses_the_directory_of_another_one_and_other_machines() {
 }
 
 #[test]
-fn a_cluster_starts_without_a_broken_node_and_is_not_called_well() {
+fn a_cluster_starts_without_a_broken_node_and_is_not_reported_healthy() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = Supervisor::start(dir.path());
     ok(&["cluster", "status", "--wait", "--pd-addr", &cluster.addresses()]);

@@ -242,7 +242,7 @@ fn the_script_starts_the_example_and_goes_on_with_its_data() {
 }
 
 #[test]
-fn the_tools_answer_in_the_words_of_the_original() {
+fn the_tools_print_the_output_of_nokv_0_7() {
     let site = Site::new("127.0.0.73");
     site.ends(0, "nokv-config manifest -workdir s -region-id 1 -end-key m -peer 1:101 -peer 2:201");
     assert_eq!(
@@ -279,7 +279,7 @@ fn the_tools_answer_in_the_words_of_the_original() {
 }
 
 #[test]
-fn the_file_names_first_leaders() {
+fn the_topology_file_sets_the_initial_leaders() {
     let site = Site::new("127.0.0.74");
     let path = site.dir.path().join("raft_config.example.json");
     let mut file: Json = serde_json::from_slice(&fs::read(&path).expect("the file")).expect("JSON");

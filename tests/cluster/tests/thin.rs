@@ -61,7 +61,7 @@ fn get(world: &mut World, key: &'static str) -> Vec<u8> {
 }
 
 #[test]
-fn a_write_is_on_three_stores_and_outlives_each() {
+fn a_write_reaches_three_stores_and_survives_the_loss_of_each() {
     let mut world = World::new(WorldOptions::default());
     set(&mut world, "\x01a", "1");
     assert!(world.time() < 2000, "the first write took {} ms", world.time());

@@ -273,7 +273,7 @@ fn new_expiries_upload_no_values_even_if_a_restart_repeats_the_upload() {
 }
 
 #[test]
-fn a_backlog_that_is_larger_than_a_base_gives_way_to_one() {
+fn a_backlog_larger_than_a_base_is_replaced_by_a_new_base() {
     let mut server = server(HOURLY);
     let before = server.store.bytes_written();
     for _ in 0..60 {
@@ -292,7 +292,7 @@ fn a_backlog_that_is_larger_than_a_base_gives_way_to_one() {
 }
 
 #[test]
-fn the_oldest_moment_follows_the_prunes() {
+fn pruning_advances_the_oldest_restorable_time() {
     let mut server = server(Policy { retention_ms: Some(2 * HOUR_MS), ..HOURLY });
     let first = server.writer.oldest_ms().unwrap();
     for _ in 0..5 {

@@ -127,7 +127,7 @@ fn an_offline_compaction_ends_the_history_only_if_a_redis_key_had_expired() {
 }
 
 #[test]
-fn a_machine_that_is_reverted_with_its_memory_stops_and_leaves_the_undone_time() {
+fn a_writer_reverted_to_a_vm_snapshot_stops_and_keeps_the_later_backup() {
     // Its clock may show the pause, or go on where it was.
     for pause_ms in [50_000, 0] {
         let mut reverted = server(HOURLY);

@@ -79,7 +79,7 @@ mod tests {
     use crate::args::help::command;
 
     #[test]
-    fn one_dash_is_as_good_as_two_for_the_commands_of_the_original() {
+    fn go_compatible_commands_accept_long_flags_with_one_dash() {
         let of = |line: &str| {
             let args = take(&command(), line.split(' ').map(OsString::from));
             args.iter().map(|arg| arg.to_string_lossy()).collect::<Vec<_>>().join(" ")

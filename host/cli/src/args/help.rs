@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_command_leads_to_the_right_one() {
+    fn a_mistyped_command_gets_the_right_suggestion() {
         for (word, meant) in
             [("gte", "get"), ("put", "set"), ("delete", "del"), ("impotr", "import"), ("optoins", "options")]
         {

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_mean_several_times_is_refused() {
+    fn an_ambiguous_time_is_rejected() {
         for text in [
             "",
             "7",

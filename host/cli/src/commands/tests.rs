@@ -71,7 +71,7 @@ fn escaped_arguments_name_any_bytes() {
 }
 
 #[test]
-fn missing_databases_and_wrong_calls_are_code_2() {
+fn missing_databases_and_usage_errors_exit_with_2() {
     let db = MapBackend::default();
     for args in [
         &["get", "--workdir", "none", "k"][..],
@@ -173,7 +173,7 @@ fn inspection_in_text_and_json() {
 }
 
 #[test]
-fn what_a_running_process_tells_needs_its_address() {
+fn commands_that_query_a_running_process_require_its_address() {
     let db = MapBackend::default();
     ok(&db, &["set", "--workdir", "d", "k", "v"]);
     for command in ["hot", "pins"] {
@@ -221,7 +221,7 @@ fn a_workload_is_the_same_for_the_same_seed() {
 }
 
 #[test]
-fn a_torn_tail_is_a_note_of_check() {
+fn check_reports_a_torn_tail_as_a_note() {
     let db = MapBackend::default();
     let torn = nokv(&db, &["check", "--workdir", "torn"]);
     assert_eq!((torn.exit.code(), torn.out.as_str()), (0, "files  1\nno damage\n"));
@@ -235,7 +235,7 @@ fn a_torn_tail_is_a_note_of_check() {
 }
 
 #[test]
-fn a_key_that_is_not_there_as_it_stands_may_be_an_escape() {
+fn get_of_a_missing_key_with_an_escape_suggests_the_escaped_flag() {
     let db = MapBackend::default();
     ok(&db, &["set", "--workdir", "d", "k", "v"]);
     for (key, more, hint) in [
@@ -251,7 +251,7 @@ fn a_key_that_is_not_there_as_it_stands_may_be_an_escape() {
 }
 
 #[test]
-fn logs_offer_and_take_no_flags_of_databases() {
+fn wal_commands_neither_list_nor_accept_database_flags() {
     let db = MapBackend::default();
     for args in [
         &["wal", "--help"][..],
@@ -280,7 +280,7 @@ fn logs_offer_and_take_no_flags_of_databases() {
 }
 
 #[test]
-fn damage_is_code_1() {
+fn finding_corruption_exits_with_1() {
     let db = MapBackend::default();
     let found = nokv(&db, &["check", "--workdir", "bad"]);
     assert_eq!((found.exit.code(), found.out.as_str()), (1, "1.sst: byte 9: bad checksum\nfiles  1\n"));

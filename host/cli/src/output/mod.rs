@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_see_fields_tables_and_units() {
+    fn text_output_has_fields_tables_and_units() {
         let value = serde_json::json!({
             "a": 1, "log_bytes": 1_572_864, "empty": [], "on": true,
             "levels": [{"level": 0, "tables": 12}, {"level": 10, "bytes": 5}],
@@ -311,7 +311,7 @@ inner:
     }
 
     #[test]
-    fn tables_fit_a_terminal_and_sizes_stand_there_once() {
+    fn tables_fit_a_terminal_and_show_each_size_once() {
         let table = |n: u64| {
             serde_json::json!({
                 "level": 6, "ingest": false, "file": format!("tables/{n:012}.sst"), "file_bytes": 36_858_802 + n,
@@ -341,12 +341,12 @@ inner:
     }
 
     #[test]
-    fn one_of_a_thing_has_no_s() {
+    fn plural_is_singular_for_a_count_of_one() {
         assert_eq!(["0 records", "1 record", "2 records"], [0, 1, 2].map(|n| plural(n, "record")));
     }
 
     #[test]
-    fn units_of_bytes() {
+    fn byte_counts_are_formatted_with_units() {
         assert_eq!(bytes(0), "0 B");
         assert_eq!(bytes(1023), "1023 B");
         assert_eq!(bytes(1024), "1.0 KiB (1024)");

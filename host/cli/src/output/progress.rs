@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_things_are_whole() {
+    fn progress_shows_counts_as_grouped_integers() {
         assert_eq!([0, 999, 130_893, 1_000_000].map(whole), ["0", "999", "130,893", "1,000,000"]);
         assert_eq!((whole(999_999_999), whole(2_500_000_000)), ("999,999,999".into(), "2.50 G".into()));
         let line = drawn(Unit::Records, 7, Some(10));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn length_may_come_late_and_go() {
+    fn progress_total_can_be_set_late_and_cleared() {
         let progress = Progress::hidden();
         progress.at(1, None);
         assert_eq!(progress.bar.length(), None);

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_in_units() {
+    fn numbers_are_formatted_in_their_units() {
         for (number, unit, shown) in [
             (0.0, Unit::Count, "0"),
             (999_999.0, Unit::Count, "999,999"),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn no_number_is_wider_than_its_place() {
+    fn no_formatted_number_exceeds_its_column_width() {
         let units =
             [Unit::Count, Unit::Bytes, Unit::Millis, Unit::Nanos, Unit::Seconds, Unit::Share, Unit::Moment];
         for unit in units {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn units_by_name() {
+    fn the_unit_is_inferred_from_the_field_name() {
         for (name, unit) in [
             ("entries", Unit::Count),
             ("queue_bytes", Unit::Bytes),

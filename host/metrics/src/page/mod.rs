@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_names_html_gets_it() {
+    fn html_is_served_only_if_the_accept_header_names_it() {
         let is_wanted =
             |accept: &str| is_wanted(&HeaderMap::from_iter([(ACCEPT, accept.parse().expect("a header"))]));
         for accept in ["text/html", "application/json, Text/HTML;level=1;q=0.5", "text/html ; q=1.000"] {

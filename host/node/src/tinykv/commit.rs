@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_ends_after_its_start() {
+    fn commit_timestamp_must_exceed_a_nonzero_start_timestamp() {
         let of = |start, commit| check_timestamps(start, commit).map(|error| !error.abort.is_empty());
         assert_eq!([of(0, 5), of(5, 5), of(5, 4), of(5, 6)], [Some(true), Some(true), Some(true), None]);
     }

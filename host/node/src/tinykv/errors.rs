@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_told_with_the_keys_of_the_client() {
+    fn a_lock_error_reports_keys_in_the_clients_encoding() {
         let found = locked(&lock(b"\x01p"), None).locked.expect("a lock");
         assert_eq!((&found.key[..], &found.primary_lock[..]), (&b"k"[..], &b"p"[..]));
         assert_eq!((found.lock_version, found.lock_ttl), (9, 30));

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn regions_are_cut_to_the_family() {
+    fn region_bounds_are_clipped_to_the_column_family() {
         for (start, end, shown) in [
             (&b"\x01"[..], &b""[..], Some((&b""[..], &b""[..]))),
             (b"", b"", Some((b"", b""))),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_go_there_and_back() {
+    fn keys_round_trip_through_the_cluster_encoding() {
         for key in [&b""[..], b"a", b"\xff\x00"] {
             assert_eq!(&to_client_key(&to_cluster_key(key).expect("a key"))[..], key);
         }

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn none_is_one_and_too_many_are_refused() {
+    fn a_count_of_zero_means_one_and_an_excessive_count_is_rejected() {
         let of = |count| count_of(count).ok();
         assert_eq!((of(0), of(1), of(65_536)), (Some(1), Some(1), Some(65_536)));
         assert_eq!((of(65_537), of(u64::MAX)), (None, None));

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_way_is_left_out_or_looked_for_in_halves() {
+    fn a_refused_prewrite_drops_the_named_key_or_is_bisected() {
         let conflict = |key: &'static str| Refused::Conflict(Conflict { key: key.into(), version: 9 });
         let (rest, failed) = without(&conflict("1"), open(0..3, 1));
         assert_eq!((indexes(&rest), indexes(&[failed])), (vec![vec![0, 2]], vec![vec![1]]));

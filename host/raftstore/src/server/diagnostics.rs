@@ -280,7 +280,7 @@ mod tests {
     use crate::refusal::refused;
 
     #[test]
-    fn recent_figures_forget_what_the_totals_keep() {
+    fn old_samples_leave_the_recent_window_but_stay_in_the_totals() {
         let start = Instant::now();
         let diagnostics = Diagnostics::new(start);
         let key = |count| BusyKey { key: "hot".into(), region: 2, count };

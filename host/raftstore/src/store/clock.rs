@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_starts_as_the_table_says() {
+    fn a_new_leader_picks_its_start_time_by_the_documented_rules() {
         let last = TimeWindow { term: 3, time_ms: 5_000, wall_ms: YEAR, ..TimeWindow::default() };
         let start = |estimate: Option<ClockReading>, wall_clocks: WallClocks| {
             let mut clock = Clock::default();

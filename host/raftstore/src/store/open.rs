@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_entry_replaces_all_behind_it() {
+    fn replaying_an_overwritten_index_truncates_the_entries_after_it() {
         assert_eq!(replayed(&[&[(1, 4), (1, 5), (1, 6)], &[(2, 5)]]), [(1, 4), (2, 5)]);
         assert_eq!(replayed(&[&[(1, 4)], &[(1, 9)]]), [(1, 9)]);
     }

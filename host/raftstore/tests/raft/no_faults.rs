@@ -60,7 +60,7 @@ fn history(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn one_seed_is_one_history() {
+fn the_same_seed_gives_the_same_history() {
     let histories: Vec<Vec<String>> = (0..10).map(history).collect();
     for (seed, before) in histories.iter().enumerate() {
         assert!(before.len() > 200, "only {} events", before.len());

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broken_promise_is_named() {
+    fn the_checker_names_each_violated_lease_guarantee() {
         let none = &Outages::default();
         let first = write(1, 100);
         assert_eq!(symptom(&[first, write(2, 600)], &[read(Some(1), 1_600), read(None, 2_000)], none), None);

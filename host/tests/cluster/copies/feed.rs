@@ -114,7 +114,7 @@ fn a_feed_goes_on_after_a_flush_and_after_a_restart() {
 }
 
 #[test]
-fn a_page_that_takes_longer_than_a_try_comes_all_the_same() {
+fn a_feed_page_slower_than_the_attempt_timeout_is_still_delivered() {
     let world = World::for_copies(1);
     let begin = Position::after(world.now());
     // Above 100,000 keys the store also cuts the range into parts.
@@ -153,7 +153,7 @@ fn an_open_feed_holds_its_position_and_a_lost_one_is_an_error() {
 }
 
 #[test]
-fn the_command_goes_on_behind_any_line() {
+fn changes_resumes_from_the_position_of_any_output_line() {
     let world = World::for_copies(1);
     let since =
         |line: &serde_json::Value| world.json(&["changes", "--since", line["position"].as_str().unwrap()]);

@@ -205,7 +205,7 @@ fn old_request(d: &mut Generator) -> (&'static str, Vec<u8>) {
 }
 
 #[test]
-fn so_is_every_absurd_request_of_nokv_0_7() {
+fn every_absurd_request_of_nokv_0_7_is_answered() {
     let site = Site::start();
     let d = &mut Generator::new(0);
     run(async {

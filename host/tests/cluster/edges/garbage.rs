@@ -82,7 +82,7 @@ fn a_node_survives_any_bytes() {
 }
 
 #[test]
-fn so_does_a_gateway() {
+fn a_gateway_survives_any_bytes() {
     let site = Site::start();
     let gateway = Process::start(&format!("redis --pd-addr {}", site.address));
     let address = gateway.address(" -p ");

@@ -111,13 +111,13 @@ fn leave_unread(path: &str, value_bytes: usize, requests: impl FnOnce(&Site) -> 
 }
 
 #[test]
-fn so_do_unread_answers_to_reads() {
+fn unread_responses_to_reads_take_bounded_memory() {
     leave_unread(CALLS, 7 * MIB, |site| framed(&get(site, "\x01large", 1)).repeat(100));
     leave_unread(CALLS, 4 * MIB, |site| framed(&get(site, "\x01large", 9)).repeat(100));
 }
 
 #[test]
-fn so_do_unread_answers_to_programs() {
+fn unread_coprocessor_responses_take_bounded_memory() {
     leave_unread(CALLS, MIB, |site| {
         assert!(wait_for_programs(site).len() > MIB);
         let program =
@@ -127,7 +127,7 @@ fn so_do_unread_answers_to_programs() {
 }
 
 #[test]
-fn so_do_unread_answers_of_nokv_0_7() {
+fn unread_responses_of_nokv_0_7_take_bounded_memory() {
     let region_epoch = Some(pb::RegionEpoch { conf_ver: 1, version: 1 });
     let context = Some(pb::Context { region_id: 2, region_epoch, peer: None });
     let requests = vec![pb::GetRequest { key: "large".into(), version: u64::MAX }; 16];

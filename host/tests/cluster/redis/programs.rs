@@ -60,7 +60,7 @@ fn send(world: &World, run: &Run) -> String {
 }
 
 #[test]
-fn a_repeated_program_gets_its_first_reply_after_a_split_a_leader_change_and_a_merge() {
+fn a_retried_coprocessor_request_gets_its_first_reply_after_split_failover_and_merge() {
     let world = World::for_redis(3);
     let once = |lines| send(&world, &new_run(&world, lines));
     let first = new_run(&world, "incr a\nincr z\nrpush l x y\nlpop l");

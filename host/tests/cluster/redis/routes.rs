@@ -67,7 +67,7 @@ fn a_flush_deletes_exactly_the_keys_that_its_transaction_has_counted() {
 }
 
 #[test]
-fn a_read_that_blocks_in_vain_creates_its_consumer() {
+fn a_blocking_group_read_that_times_out_creates_its_consumer() {
     let world = World::for_redis(1);
     let server = world.server();
     let mut redis = server.connect();

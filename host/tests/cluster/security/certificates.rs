@@ -62,7 +62,7 @@ fn a_node_with_wrong_files_does_not_start() {
 }
 
 #[test]
-fn neither_a_certificate_nor_a_token_of_a_client_makes_a_store() {
+fn client_credentials_cannot_authenticate_a_store() {
     let certs = CertDir::new();
     let without_tokens = Node::start(certs.options(1)).expect("a node");
     certs.token("boss", &["admin"]);

@@ -226,7 +226,7 @@ fn a_prewrite_locks_what_it_can_and_reports_the_rest() {
 }
 
 #[test]
-fn a_commit_is_repeated_freely_and_refused_once_the_transaction_is_over() {
+fn commit_is_idempotent_and_refused_once_the_transaction_is_over() {
     World::for_tinykv(1).run(async |old| {
         let (start, commit) = old.write(vec![put("a", "1"), put("b", "1")], &["a", "b"]).await;
         assert_eq!(old.commit(start, commit, &["b", "a"]).await.error, None);
@@ -321,7 +321,7 @@ fn a_lock_that_these_clients_cannot_ask_about_is_removed_for_them() {
 }
 
 #[test]
-fn pd_gives_rising_numbers() {
+fn pd_allocates_increasing_numbers() {
     World::for_tinykv(1).run(async |old| {
         let many = old.pd.tso(TsoRequest { count: 100 }).await.expect("timestamps").into_inner();
         assert_eq!(many.count, 100);

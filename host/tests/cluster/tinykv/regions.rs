@@ -53,7 +53,7 @@ fn a_stale_epoch_is_answered_with_the_current_region() {
 }
 
 #[test]
-fn a_request_without_sense_is_an_error_of_grpc() {
+fn an_invalid_request_gets_a_grpc_error() {
     World::for_tinykv(1).run(async |old| {
         let region = context(&region_of(old, b"a").await);
         let store = old.stores.get_mut(&1).expect("a store");

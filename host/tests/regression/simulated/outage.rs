@@ -110,17 +110,17 @@ fn only_its_units_wait(victim: &str) {
 }
 
 #[test]
-fn the_first_region_is_lost() {
+fn other_regions_stay_available_without_the_first_region() {
     only_its_units_wait("a");
 }
 
 #[test]
-fn a_middle_region_is_lost() {
+fn other_regions_stay_available_without_a_middle_region() {
     only_its_units_wait("b");
 }
 
 #[test]
-fn the_last_region_is_lost() {
+fn other_regions_stay_available_without_the_last_region() {
     only_its_units_wait("d");
 }
 

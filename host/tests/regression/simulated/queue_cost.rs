@@ -88,7 +88,7 @@ fn assert_steady(setup: &[&str], job: &'static [&'static str]) {
 }
 
 #[test]
-fn a_list() {
+fn a_list_used_as_a_queue_has_a_steady_cost() {
     assert_steady(
         &[&in_rows("RPUSH jobs")],
         &["RPUSH jobs NEW", "LINDEX jobs 0", "LRANGE jobs 0 -1", "LPOP jobs"],
@@ -97,13 +97,13 @@ fn a_list() {
 
 #[test]
 #[ignore = "long: .ci/run runs it"]
-fn a_stream_that_is_trimmed() {
+fn a_trimmed_stream_has_a_steady_cost() {
     assert_steady(&[], &["XADD jobs NEW-0 job 1", "XRANGE jobs - + COUNT 1", "XTRIM jobs MAXLEN 10"]);
 }
 
 #[test]
 #[ignore = "long: .ci/run runs it"]
-fn a_stream_with_a_consumer_group() {
+fn a_stream_with_a_consumer_group_has_a_steady_cost() {
     assert_steady(
         &["XGROUP CREATE jobs workers 0 MKSTREAM"],
         &[
@@ -118,13 +118,13 @@ fn a_stream_with_a_consumer_group() {
 
 #[test]
 #[ignore = "long: .ci/run runs it"]
-fn a_set() {
+fn a_set_used_as_a_queue_has_a_steady_cost() {
     assert_steady(&[&in_rows("SADD jobs")], &["SADD jobs job-NEW", "SPOP jobs"]);
 }
 
 #[test]
 #[ignore = "long: .ci/run runs it"]
-fn a_sorted_set() {
+fn a_sorted_set_used_as_a_queue_has_a_steady_cost() {
     assert_steady(
         &[&in_rows("ZADD jobs 0")],
         &["ZADD jobs NEW job-NEW", "ZRANGEBYSCORE jobs -inf +inf LIMIT 0 1", "ZPOPMIN jobs"],

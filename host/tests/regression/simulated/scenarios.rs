@@ -85,7 +85,7 @@ pub fn late_news_of_a_swap(read: &str) -> Verdict {
 }
 
 #[test]
-fn a_swap_holds_at_a_gateway_that_has_not_heard_of_it() {
+fn swapdb_applies_at_a_gateway_that_was_not_notified() {
     assert_eq!(["EXISTS a", "EXISTS a d"].map(late_news_of_a_swap), [Ok(()), Ok(())]);
 }
 

@@ -82,7 +82,7 @@ fn a_restarted_store_counts_only_once_it_has_caught_up() {
 }
 
 #[test]
-fn that_also_holds_beside_stores_of_an_older_release() {
+fn a_restarted_store_counts_only_once_caught_up_in_a_mixed_version_cluster() {
     for old_builds in [vec![2], vec![1, 2, 3]] {
         rolling_restart(WorldOptions { old_builds, old_level: 4, ..WorldOptions::default() });
     }

@@ -349,7 +349,7 @@ pub fn a_write_of_a_deposed_leader_is_sent_again() -> Outcome {
 }
 
 /// A store comes back with an empty disk, and those that know nothing of the last write with it. They are no majority.
-pub fn an_emptied_disk_makes_no_majority() -> Outcome {
+pub fn a_wiped_disk_does_not_count_for_a_quorum() -> Outcome {
     let mut lab = Lab::new();
     let leader = lab.leader(DATA);
     let [away, emptied] = [1, 2].map(|step| (leader - 1 + step) % 3 + 1);
@@ -406,7 +406,7 @@ pub fn timestamps_do_not_jump_with_a_clock() -> Outcome {
 }
 
 /// More is written than one segment of the log and one table hold, and then all stores lose their power.
-pub fn what_was_applied_outlives_its_log() -> Outcome {
+pub fn applied_entries_survive_log_truncation() -> Outcome {
     let mut lab = Lab::new();
     let keys: Vec<Bytes> = (0..400).map(|at| format!("\x01v{at:03}").into()).collect();
     for (round, some) in (1..).zip(keys.chunks(20)) {
@@ -430,7 +430,7 @@ pub fn what_was_applied_outlives_its_log() -> Outcome {
 }
 
 /// A follower's flushes hang. So it applies entries to a memtable that is younger than their segments of the log.
-pub fn what_was_applied_late_outlives_its_log() -> Outcome {
+pub fn entries_applied_during_a_flush_stall_survive_log_truncation() -> Outcome {
     let mut lab = Lab::with(WorldOptions { mem_table_bytes: 512 << 10, ..WorldOptions::default() });
     for rounds in [40, 42, 44] {
         let late = lab.leader(DATA) % 3 + 1;
@@ -452,7 +452,7 @@ pub fn what_was_applied_late_outlives_its_log() -> Outcome {
 }
 
 /// A reader was served at a timestamp, then another leader came. It must not commit below that.
-pub fn a_new_leader_respects_what_the_old_one_served() -> Outcome {
+pub fn a_new_leader_commits_above_the_reads_of_the_old_one() -> Outcome {
     let mut lab = Lab::new();
     let (start, at) = (lab.times(2), lab.times(1));
     let old = lab.leader(DATA);
@@ -507,7 +507,7 @@ pub fn a_snapshot_leaves_no_old_log_behind_it() -> Outcome {
 
 /// A replica was split off, and its store lost its power before that was in a table. Meanwhile the old region's log was cut, so that its
 /// replica gets a snapshot: what the new one rests on must be made first.
-pub fn a_split_is_not_forgotten() -> Outcome {
+pub fn an_unflushed_split_survives_a_power_failure_and_a_parent_snapshot() -> Outcome {
     let mut lab = Lab::new();
     let cluster = lab.0.client(ClusterOptions::default());
     let split = lab.0.wait(20_000, async move {

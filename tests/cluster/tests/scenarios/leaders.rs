@@ -57,7 +57,7 @@ pub fn a_new_leader_hands_out_higher_timestamps() -> Outcome {
 }
 
 /// The safe point moves with each beat, and a step takes so long that other stores beat meanwhile.
-pub fn leaders_come_to_rest() -> Outcome {
+pub fn leader_balancing_converges() -> Outcome {
     let cuts = (1..8).map(|at| vec![1, at]).collect();
     let mut world = World::new(WorldOptions {
         stores: 5,

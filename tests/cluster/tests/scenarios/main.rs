@@ -51,12 +51,12 @@ scenarios! {
     the_retained_log_stays_short_while_a_rollback_is_possible
     a_failed_log_read_keeps_the_later_entries
     an_overwritten_entry_is_never_served
-    an_emptied_disk_makes_no_majority
-    an_older_disk_makes_no_majority
+    a_wiped_disk_does_not_count_for_a_quorum
+    a_stale_disk_does_not_count_for_a_quorum
     a_refused_disk_stays_refused_until_all_are_trusted
     an_older_disk_votes_only_before_witnesses
     a_witness_that_has_moved_stops_two_older_disks
-    a_manifest_that_lost_its_end_makes_no_majority
+    a_store_with_a_truncated_manifest_does_not_count_for_a_quorum
     a_damaged_disk_gives_no_wrong_answer
     copies_neither_stop_nor_capture_the_real_stores
     copies_that_ran_on_cannot_accuse_the_real_stores
@@ -65,35 +65,35 @@ scenarios! {
     timestamps_do_not_jump_with_a_clock
     a_timestamp_waits_until_cluster_time_reaches_it
     timestamps_do_not_jump_with_a_new_leader
-    what_was_applied_outlives_its_log
-    what_was_applied_late_outlives_its_log
-    a_new_leader_respects_what_the_old_one_served
+    applied_entries_survive_log_truncation
+    entries_applied_during_a_flush_stall_survive_log_truncation
+    a_new_leader_commits_above_the_reads_of_the_old_one
     a_snapshot_leaves_no_old_log_behind_it
-    a_split_is_not_forgotten
+    an_unflushed_split_survives_a_power_failure_and_a_parent_snapshot
     a_lock_that_comes_after_its_rollback_is_refused
     a_reader_that_passed_a_lock_keeps_its_snapshot
-    a_frozen_region_answers_nobody
-    a_merged_region_respects_what_the_right_one_served
+    a_region_frozen_for_a_merge_serves_no_requests
+    a_merged_region_commits_above_the_reads_of_its_right_half
     a_merge_outlives_a_loss_of_power_at_any_moment
     a_merge_that_a_store_misses_is_given_up
     a_store_that_skips_a_merge_catches_up
-    stores_finish_what_a_dead_client_left
-    a_removed_outcome_is_not_called_a_rollback
-    a_follower_that_lags_serves_nothing_old
-    a_leader_respects_what_its_followers_served
+    stores_resolve_the_locks_of_a_dead_client
+    a_collected_transaction_status_is_not_reported_as_a_rollback
+    a_lagging_follower_serves_no_stale_read
+    a_leader_commits_above_the_reads_of_its_followers
     a_read_waits_for_a_write_below_its_timestamp
     a_new_leader_applies_before_it_evaluates
     a_new_leader_hands_out_higher_timestamps
     a_deposed_leader_is_not_confirmed
     a_learner_confirms_no_leader
     a_snapshot_brings_all_rows_and_leaves_no_others
-    a_snapshot_that_nobody_installs_goes
-    leaders_come_to_rest
+    an_uninstalled_snapshot_is_deleted
+    leader_balancing_converges
     a_learner_wakes_an_idle_group
     a_lock_outlasts_a_new_control_leader
     corrected_clocks_move_absolute_times_and_no_expiry
     one_wrong_clock_changes_nothing_and_is_reported
-    a_full_stop_is_measured_by_most_clocks
+    cluster_downtime_is_measured_by_a_majority_of_clocks
     no_request_moves_the_time
     an_invented_timestamp_does_not_count_as_handed_out
     a_lone_voter_does_not_go_by_its_own_clock
@@ -163,7 +163,7 @@ fn simulations_refuse_older_disks() {
 }
 
 #[test]
-fn simulations_are_not_hurt_by_copies() {
+fn simulations_pass_while_cloned_nodes_run() {
     let run = |seed| Plan::from_seed(seed, 400).run_with_copies().unwrap_or_else(|what| panic!("{what}"));
     let seeds = sampled(1, 4);
     let copies: u64 = (1..=seeds).map(|seed| run(seed).tally.get("fault: Copy")).sum();

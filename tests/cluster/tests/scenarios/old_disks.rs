@@ -65,7 +65,7 @@ impl Outage {
 }
 
 /// Yesterday's files, and those of another store, are refused. The store's own newest ones are taken.
-pub fn an_older_disk_makes_no_majority() -> Outcome {
+pub fn a_stale_disk_does_not_count_for_a_quorum() -> Outcome {
     let mut outage = Outage::new();
     let disks = [&outage.older, &outage.disks[2].1, &outage.disks[1].1].map(MemFs::kill_clone);
     let answers = disks.into_iter().map(|disk| outage.answers_with(disk)).collect::<Result<Vec<_>, _>>()?;
@@ -158,7 +158,7 @@ fn overwrite(disk: &MemFs, path: &str, bytes: &[u8]) {
 }
 
 /// The log is whole, but the tables that hold the replicas are forgotten.
-pub fn a_manifest_that_lost_its_end_makes_no_majority() -> Outcome {
+pub fn a_store_with_a_truncated_manifest_does_not_count_for_a_quorum() -> Outcome {
     // No compactions: a manifest that names deleted tables is refused for that alone.
     let mut world = World::new(WorldOptions { seed: 3, ..WorldOptions::default() });
     (1..=3).for_each(|store| world.set_disk(store, Disk::Stalled));

@@ -92,7 +92,7 @@ impl Lab {
 }
 
 /// The left region may have taken over already, and may have newer values.
-pub fn a_frozen_region_answers_nobody() -> Outcome {
+pub fn a_region_frozen_for_a_merge_serves_no_requests() -> Outcome {
     let mut lab = Lab::with(two_regions());
     lab.freeze()?;
     let leader = lab.leader(RIGHT);
@@ -103,7 +103,7 @@ pub fn a_frozen_region_answers_nobody() -> Outcome {
 }
 
 /// A reader is served on the right. After the merge comes a write that started before it.
-pub fn a_merged_region_respects_what_the_right_one_served() -> Outcome {
+pub fn a_merged_region_commits_above_the_reads_of_its_right_half() -> Outcome {
     let mut lab = Lab::with(two_regions());
     lab.client(async |cluster| cluster.write(vec![put(LEFT_KEY, "")]).await)?;
     let (start, at, right) = (lab.times(2), lab.times(1), lab.leader(RIGHT));
@@ -173,7 +173,7 @@ pub fn a_store_that_skips_a_merge_catches_up() -> Outcome {
 }
 
 /// A client dies before or after it commits its first key. Nobody reads the other one until all outcomes are removed.
-pub fn stores_finish_what_a_dead_client_left() -> Outcome {
+pub fn stores_resolve_the_locks_of_a_dead_client() -> Outcome {
     for (commits, wanted) in [(true, "1"), (false, "0")] {
         let mut lab = Lab::with(WorldOptions { history_ms: 4000, ..two_regions() });
         let start = lab.times(2);
@@ -213,7 +213,7 @@ pub fn stores_finish_what_a_dead_client_left() -> Outcome {
 }
 
 /// A write is sent again after its outcome was removed. "Rolled back" would make its client write it a second time.
-pub fn a_removed_outcome_is_not_called_a_rollback() -> Outcome {
+pub fn a_collected_transaction_status_is_not_reported_as_a_rollback() -> Outcome {
     let mut lab = Lab::with(WorldOptions { history_ms: 4000, ..WorldOptions::default() });
     let (start, leader) = (lab.times(2), lab.leader(DATA));
     lab.ask(leader, DATA, write_of(start, "1", true));
@@ -225,7 +225,7 @@ pub fn a_removed_outcome_is_not_called_a_rollback() -> Outcome {
 }
 
 /// A follower missed an acknowledged write, and is asked before it has caught up.
-pub fn a_follower_that_lags_serves_nothing_old() -> Outcome {
+pub fn a_lagging_follower_serves_no_stale_read() -> Outcome {
     let mut lab = Lab::new();
     let follower = lab.follower([CONTROL, DATA]);
     lab.cut_off(follower);
@@ -235,7 +235,7 @@ pub fn a_follower_that_lags_serves_nothing_old() -> Outcome {
 }
 
 /// A reader is served by a follower. Then comes a write that started before it.
-pub fn a_leader_respects_what_its_followers_served() -> Outcome {
+pub fn a_leader_commits_above_the_reads_of_its_followers() -> Outcome {
     let mut lab = Lab::new();
     let (start, at) = (lab.times(2), lab.times(1));
     let (leader, follower) = (lab.leader(DATA), lab.follower([CONTROL, DATA]));

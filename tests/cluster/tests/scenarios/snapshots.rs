@@ -38,7 +38,7 @@ fn snapshot_without(gone: Bytes) -> Outcome {
 }
 
 /// The data of a snapshot arrives, and its message never does.
-pub fn a_snapshot_that_nobody_installs_goes() -> Outcome {
+pub fn an_uninstalled_snapshot_is_deleted() -> Outcome {
     let mut lab = Lab::new();
     let db = lab.0.world.store(2).ok_or("no store")?.db();
     Receive::new(db, 999, 1).and_then(Receive::finish).map_err(|error| error.to_string())?;

@@ -133,7 +133,7 @@ pub fn one_wrong_clock_changes_nothing_and_is_reported() -> Outcome {
 }
 
 /// All stores are off for a minute. One comes back with a wrong clock, and another one a second late.
-pub fn a_full_stop_is_measured_by_most_clocks() -> Outcome {
+pub fn cluster_downtime_is_measured_by_a_majority_of_clocks() -> Outcome {
     let mut lab = Lab::new();
     lab.0.world.step_clocks(HOUR_MS);
     lab.0.run(2_000);

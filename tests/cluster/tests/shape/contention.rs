@@ -23,7 +23,7 @@ async fn append(cluster: &Cluster<SimNet>, think_ms: u64) -> Result<Option<u64>,
 }
 
 #[test]
-fn rivals_all_get_their_turn() {
+fn contending_transactions_do_not_starve() {
     for rivals in [2, 8, 32] {
         let mut clients = regions(1, WorldOptions::default());
         let (tries, found) = with(&mut clients, async move |cluster| {

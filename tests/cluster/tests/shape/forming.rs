@@ -115,7 +115,7 @@ fn a_founder_that_is_down_is_waited_for() {
 }
 
 #[test]
-fn stores_that_are_only_named_by_others_count() {
+fn init_counts_stores_that_only_its_peers_name() {
     let mut clients = empty(1, 3);
     (1..=3).for_each(|store| clients.world.kill(store));
     let first = vec![info(&clients.world, 1)];
@@ -174,7 +174,7 @@ fn members_start_without_hints_and_with_wrong_ones() {
 }
 
 #[test]
-fn members_that_moved_meet_through_one_that_stayed_or_through_hints() {
+fn members_with_new_addresses_reconnect_through_an_unmoved_member_or_hints() {
     comes_back(&[1, 2, 3, 4], |_, _| Vec::new());
     comes_back(&[1, 2, 3, 4, 5], |world, _| world.stores());
     comes_back(&[1, 2, 3, 4, 5], |world, _| vec![StoreInfo { id: 0, ..info(world, 4) }]);

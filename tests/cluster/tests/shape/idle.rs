@@ -36,7 +36,7 @@ fn idle_regions_find_leaders_and_catch_up_though_nobody_asks() {
 }
 
 #[test]
-fn an_idle_leader_that_was_replaced_while_it_stood_still_goes() {
+fn an_idle_leader_replaced_during_a_pause_is_removed_on_its_return() {
     let mut clients = regions(4, WorldOptions { stores: 4, founders: 3, ..WorldOptions::default() });
     clients.run(20_000);
     let away = (2..=4).find(|store| led(&clients.world, *store) > 0).expect("leaders are spread");

@@ -16,7 +16,7 @@ fn write(clients: &mut Clients) {
 }
 
 #[test]
-fn entries_go_when_all_members_have_them_and_not_before() {
+fn log_entries_are_released_only_once_all_members_have_them() {
     let mut clients = regions(1, WorldOptions::default());
     let are_empty = |world: &World| (1..=3).all(|store| log_bytes(world, store) < 1000);
     write(&mut clients);

@@ -179,7 +179,7 @@ fn a_split_outlives_a_loss_of_power_of_all_stores() {
 }
 
 #[test]
-fn versions_that_nobody_can_read_go() {
+fn gc_deletes_versions_that_no_reader_can_see() {
     let mut clients = Clients::new(World::new(WorldOptions { history_ms: 5_000, ..WorldOptions::default() }));
     let cluster = clients.client(ClusterOptions::default());
     let written = clients.wait(60_000, async move {
@@ -332,7 +332,7 @@ fn gc_deletes_values_that_expire_in_turn_between_permanent_ones() {
 }
 
 #[test]
-fn a_value_goes_that_expires_long_after_the_last_write() {
+fn gc_deletes_a_value_that_expires_long_after_the_last_write() {
     let mut clients = regions(1, WorldOptions { history_ms: 2_000, ..WorldOptions::default() });
     let expiring = |now: u64| vec![nokv_client::Mutation { expires_at: now + 25_000, ..put(key(1), "") }];
     with(&mut clients, async move |cluster| cluster.write_with(expiring).await).expect("written");

@@ -50,7 +50,7 @@ fn traffic_of_reads(options: WorldOptions) -> (u64, u64) {
 }
 
 #[test]
-fn reads_of_all_regions_share_one_question_to_one_store() {
+fn reads_of_all_regions_share_one_read_index_message_to_one_store() {
     let (messages, batches) = traffic_of_reads(WorldOptions::default());
     assert_eq!(messages, 0);
     // The reads arrive in two iterations, each with one question and one answer. The rest is periodic.

@@ -71,7 +71,7 @@ fn set(clients: &mut Clients, store: u64, state: StoreState) {
 }
 
 #[test]
-fn votes_are_given_two_at_a_time() {
+fn learners_are_promoted_in_pairs() {
     let mut clients = cluster(1, 5, 5);
     grows(&mut clients, 2);
     settles(&mut clients, &[1], &[2]);
@@ -118,7 +118,7 @@ fn the_only_voter_can_be_drained() {
 }
 
 #[test]
-fn votes_follow_each_other_to_one_store() {
+fn sole_voters_of_all_regions_converge_on_one_store() {
     let mut clients = cluster(2, 2, 0);
     with(&mut clients, async |cluster| cluster.move_replica(3, 1, 2).await).expect("moved");
     assert!(roles(&clients.world).iter().any(|(voters, _)| *voters == [2]));

@@ -361,7 +361,7 @@ fn packages_have_versions_and_a_licence() {
 }
 
 #[test]
-fn no_arrow_runs_back() {
+fn packages_depend_only_on_lower_layers() {
     let places: BTreeMap<&str, u8> = PACKAGES.iter().map(|(_, package, place)| (*package, *place)).collect();
     for (folder, package, place) in PACKAGES {
         for (name, _) in dependencies(folder) {
@@ -384,7 +384,7 @@ fn no_arrow_runs_back() {
 }
 
 #[test]
-fn set_dependencies_are_declared_where_the_table_says() {
+fn design_dependencies_are_declared_only_by_the_listed_packages() {
     let set: BTreeSet<&str> = SET_DEPENDENCIES.iter().map(|(name, _, _)| *name).collect();
     let mut declared = BTreeSet::new();
     for (folder, _, _) in PACKAGES {

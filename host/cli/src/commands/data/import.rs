@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_says_how_far_the_import_came_and_how_to_go_on() {
+    fn import_on_a_full_disk_reports_its_progress_and_how_to_resume() {
         let records = 2 * BATCH_RECORDS_MAX + 100;
         let lines: String = (0..records).map(|i| format!("{i:05}\tv\n")).collect();
         for (batches, is_unknown, said) in [

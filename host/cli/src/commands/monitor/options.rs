@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_from_the_default_is_marked() {
+    fn options_that_differ_from_the_default_are_marked() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = dir.path().join("c.toml");
         std::fs::write(&config, "block_bytes = \"8KiB\"\n").expect("a writable directory");
@@ -284,7 +284,7 @@ mod tests {
 
     /// `nokv options --toml > o.toml; nokv set --config o.toml a b` was refused: the default directory counted as none.
     #[test]
-    fn a_directory_that_the_file_names_counts_also_if_it_is_the_default_one() {
+    fn work_dir_from_the_file_applies_even_if_it_equals_the_default() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = dir.path().join("o.toml");
         let of = |text: &str| {

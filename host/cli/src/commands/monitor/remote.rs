@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_as_people_write_them() {
+    fn common_url_forms_are_parsed() {
         for (text, url) in [
             ("9090", "http://127.0.0.1:9090/debug/vars"),
             (":9090", "http://127.0.0.1:9090/debug/vars"),

@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_tables_and_what_is_zero() {
+    fn stats_render_as_groups_and_tables_with_zeros_summarized() {
         let value = json!({
             "entries": 1_234_567,
             "flush": {"pending": 0, "wait_ms": 0.0},
@@ -377,7 +377,7 @@ all 0: flush
     }
 
     #[test]
-    fn what_is_shown_below_is_not_called_zero_and_rows_keep_what_they_are_about() {
+    fn zero_summary_spares_nested_tables_and_identifying_columns() {
         let value = json!({
             "engine": {"pins": {
                 "snapshots": 0, "iterators": 0,
@@ -413,7 +413,7 @@ all 0: flush, flush.stages";
     }
 
     #[test]
-    fn a_unit_of_time_is_told_once() {
+    fn a_time_unit_appears_in_the_name_or_the_value_but_not_both() {
         let value = json!({
             "recovery": {"duration_ms": 86, "avg_apply_ms": 0.000637, "debt_bytes_per_second": 2048},
             "engine": {"latency": {"get": {"count": 2, "p99_ns": 1200}}},

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_has_the_number_and_goes() {
+    fn pid_file_holds_the_pid_and_is_removed_on_drop() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("pid");
         let file = PidFile::write(Some(&path));

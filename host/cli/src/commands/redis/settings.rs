@@ -143,7 +143,7 @@ mod tests {
     use crate::args::help;
 
     #[test]
-    fn settings_are_taken_and_flags_are_left() {
+    fn redis_settings_are_extracted_from_arguments_and_flags_are_kept() {
         for (given, expected) in [
             ("nokv redis --workdir db --port 7000", "nokv redis --workdir db --setting [port 7000]"),
             (

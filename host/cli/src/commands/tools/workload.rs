@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mixes() {
+    fn mix_parses_weights_and_rejects_invalid_ones() {
         let mix: Mix = "read=1,scan=3".parse().unwrap();
         assert_eq!(mix, Mix { read: 1, scan: 3, ..Mix::default() });
         for text in ["", "read", "read=", "read=-1", "jump=1", "read=0", "read=70000", "read=1;write=1"] {

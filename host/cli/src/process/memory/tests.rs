@@ -80,7 +80,7 @@ fn a_large_machine_keeps_the_defaults() {
 }
 
 #[test]
-fn explicit_sizes_win_and_the_rest_makes_room() {
+fn explicit_sizes_are_kept_and_the_other_parts_shrink() {
     let mut given = NodeOptions { client_bytes: Some(300 << 20), max_clients: Some(20), ..node() };
     (given.database.block_cache_bytes, given.database.mem_table_bytes) = (700 << 20, 100 << 20);
     let explicit = ["block_cache_bytes", "mem_table_bytes"];

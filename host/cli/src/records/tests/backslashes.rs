@@ -8,7 +8,7 @@ fn read(text: &str, escapes: Option<Escapes>, had_mark: bool) -> Result<Vec<Owne
 }
 
 #[test]
-fn a_path_is_kept_or_asked_about() {
+fn a_windows_path_in_tsv_requires_the_escapes_flag() {
     for path in ["C:\\temp", "see C:\\new", "\"d:\\reports", "\\\\server\\temp"] {
         let text = format!("a\t{path}\n");
         let error = read(&text, None, false).unwrap_err();
@@ -21,7 +21,7 @@ fn a_path_is_kept_or_asked_about() {
 }
 
 #[test]
-fn escapes_without_doubt_need_no_flag() {
+fn unambiguous_escapes_need_no_flag() {
     let released = "a\tName:\\tx\\n b:\\n c\\\\d\\r\\x00\\\\temp\n";
     let value = "Name:\tx\n b:\n c\\d\r\0\\temp";
     assert_eq!(read(released, None, false).unwrap(), [record("a", value, 1)]);
@@ -31,7 +31,7 @@ fn escapes_without_doubt_need_no_flag() {
 }
 
 #[test]
-fn quotes_around_both_are_asked_about() {
+fn a_quoted_key_and_value_require_the_escapes_flag() {
     let text = "\"a\"\t\"1\"\n";
     let error = read(text, None, false).unwrap_err();
     assert!(error.contains("may be in quotes") && error.contains("--escapes"), "{error}");
@@ -45,7 +45,7 @@ fn quotes_around_both_are_asked_about() {
 }
 
 #[test]
-fn lines_of_blanks_are_passed_over() {
+fn whitespace_only_lines_are_skipped() {
     assert_eq!(
         read("a\t1\n   \n \r\nb\t2\n", None, false).unwrap(),
         [record("a", "1", 1), record("b", "2", 4)]
@@ -54,7 +54,7 @@ fn lines_of_blanks_are_passed_over() {
 
 proptest! {
     #[test]
-    fn what_looks_like_a_path_is_exported_without_doubt(
+    fn path_like_values_are_exported_unambiguously(
         key in "[C:\\\\t\t\n\r a.\u{feff}]{0,12}",
         value in "[C:\\\\nr\t\n\r s-]{0,20}",
     ) {

@@ -12,7 +12,7 @@ fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 }
 
 #[test]
-fn a_mark_is_no_part_of_the_first_key() {
+fn a_byte_order_mark_is_stripped_from_the_first_key() {
     let source = open("\u{feff}a\t\u{feff}1\n".as_bytes()).unwrap();
     assert!(source.head.had_mark);
     assert_eq!(drain(tsv::Reader::new(source.reader, None, true)).unwrap(), [record("a", "\u{feff}1", 1)]);
@@ -46,19 +46,19 @@ fn half_a_character_of_utf16_is_an_error_with_its_line() {
 }
 
 #[test]
-fn a_short_first_line_is_not_all_that_is_judged() {
+fn format_detection_reads_past_a_short_first_line() {
     for text in ["sep=,\nid,name\n7,Ada\n", "id\n7\n8\n", "k,v\n"] {
         assert_eq!(open(text.as_bytes()).unwrap().head.bytes, text.as_bytes());
     }
 }
 
 #[test]
-fn utf32_is_named() {
+fn utf32_input_is_rejected_by_name() {
     assert_eq!(open(b"\xff\xfe\0\0a\0\0\0").err().unwrap(), "the text is in UTF-32");
 }
 
 #[test]
-fn bytes_that_are_no_text_stay_as_they_are() {
+fn binary_input_is_not_transcoded() {
     let lines: [&[u8]; 4] = [
         b"caf\xe9\t\xff\xfe\n",
         b"\0\0\0\x01\t\0\0\0\x05\n\0\0\0\x02\t\0\0\0\x06\n",
@@ -73,7 +73,7 @@ fn bytes_that_are_no_text_stay_as_they_are() {
 }
 
 #[test]
-fn lines_of_an_old_macintosh_are_lines() {
+fn a_lone_carriage_return_ends_a_line() {
     let source = open(b"a\t1\rb\t2\r").unwrap();
     let all = drain(tsv::Reader::new(source.reader, None, false)).unwrap();
     assert_eq!(all, [record("a", "1", 1), record("b", "2", 2)]);

@@ -56,7 +56,7 @@ proptest! {
     }
 
     #[test]
-    fn readers_are_total(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn readers_never_panic_on_arbitrary_input(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = drain(jsonl::Reader::new(&bytes[..], None));
         let _ = drain(jsonl::Reader::new(&bytes[..], Some("a")));
         let _ = drain(tsv::Reader::new(&bytes[..], None, false));
@@ -99,7 +99,7 @@ fn deb822_takes_fields_of_any_case_and_several_lines() {
 }
 
 #[test]
-fn line_ends_of_windows_belong_to_no_value() {
+fn crlf_line_endings_are_stripped_from_values() {
     let all =
         drain(deb822::Reader::new(&b"Package: a\r\nSize: 1\r\n\r\nPackage: b\r\n"[..], "Package")).unwrap();
     assert_eq!(all, [record("a", "Package: a\nSize: 1", 1), record("b", "Package: b", 4)]);
@@ -138,7 +138,7 @@ fn keyed_json_lines_are_kept_whole() {
 }
 
 #[test]
-fn json_complaints_name_line_and_column() {
+fn json_errors_name_line_and_column() {
     let keyed = |text: &str| drain(jsonl::Reader::new(text.as_bytes(), Some("id"))).unwrap_err().to_string();
     assert!(keyed("{\"id\":1}\n{\"a\":1}").starts_with("line 2: there is no field id"));
     assert!(keyed("{\"id\":null}").starts_with("line 1: the field id is neither a string nor a number"));
@@ -182,7 +182,7 @@ fn json_pairs_print_as_scripts_expect() {
 }
 
 #[test]
-fn tsv_escapes_and_complaints() {
+fn tsv_decodes_escapes_and_reports_invalid_lines() {
     let text = b"a\\tb\t\\x00\\xFF\\\\\r\nraw\xff\tx\n";
     let all = drain(tsv::Reader::new(&text[..], None, false)).unwrap();
     assert_eq!(pairs(all), [(b"a\tb".to_vec(), b"\0\xff\\".to_vec()), (b"raw\xff".to_vec(), b"x".to_vec())]);
@@ -200,7 +200,7 @@ fn tsv_escapes_and_complaints() {
 }
 
 #[test]
-fn limits_are_complaints() {
+fn oversized_keys_and_lines_are_errors() {
     let long = format!("{}\tv\n", "k".repeat(KEY_BYTES_MAX + 1));
     let error = drain(tsv::Reader::new(long.as_bytes(), None, false)).unwrap_err();
     assert_eq!(error.what, "the key of 65536 bytes is above the limit of 65535");
@@ -223,7 +223,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn gzip_is_found_by_its_bytes_and_may_have_members() {
+fn gzip_is_detected_by_magic_bytes_and_may_have_several_members() {
     let packed = [gzip(b"a\t1\n"), gzip(b"b\t2\n")].concat();
     let total = packed.len() as u64;
     let source = source::Source::new(std::io::Cursor::new(packed.clone()), "x".into(), None).ok().unwrap();
@@ -238,7 +238,7 @@ fn gzip_is_found_by_its_bytes_and_may_have_members() {
 }
 
 #[test]
-fn short_input_is_no_magic() {
+fn input_shorter_than_a_magic_number_is_read_as_plain() {
     for text in ["", "a", "a\tb"] {
         let mut source = source::Source::new(text.as_bytes(), "x".into(), None).ok().unwrap();
         let mut all = String::new();

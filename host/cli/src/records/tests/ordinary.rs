@@ -112,7 +112,7 @@ fn unclear_files_name_the_cause() {
 }
 
 #[test]
-fn words_above_numbers_get_a_note() {
+fn a_likely_header_row_gets_a_note() {
     let flags = Flags::parse_from(["import"]);
     for (text, has_note) in [
         ("city\tpeople\nRome\t2.7\nOslo\t0.7\n", true),

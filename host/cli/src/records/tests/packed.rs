@@ -23,7 +23,7 @@ fn read(packed: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 #[test]
-fn each_packer_is_found_by_its_bytes_and_parts_follow_each_other() {
+fn each_compression_format_is_detected_and_concatenated_streams_are_read() {
     for (name, hex) in PACKED {
         let mut packed = Vec::new();
         assert!(read_hex(hex, &mut packed), "{name}");
@@ -50,7 +50,7 @@ fn zeros_after_the_last_stream_are_padding() {
 }
 
 #[test]
-fn a_packed_file_that_was_cut_or_damaged_is_an_error() {
+fn a_truncated_or_corrupt_compressed_file_is_an_error() {
     for (name, hex) in PACKED {
         let mut packed = Vec::new();
         assert!(read_hex(hex, &mut packed), "{name}");
@@ -67,7 +67,7 @@ fn a_packed_file_that_was_cut_or_damaged_is_an_error() {
 }
 
 #[test]
-fn a_header_cannot_claim_memory() {
+fn a_zstd_header_with_a_huge_window_is_rejected() {
     // A window of 1 GiB, for one byte of text.
     let error = read(&[0x28, 0xb5, 0x2f, 0xfd, 0x00, 0xa0, 0x09, 0, 0, b'a']).unwrap_err();
     assert!(error.starts_with("the input cannot be read"), "{error}");

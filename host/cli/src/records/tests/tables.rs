@@ -29,7 +29,7 @@ fn a_row_becomes_an_object_with_any_separator() {
 }
 
 #[test]
-fn what_spreadsheets_put_around_a_table_is_passed_over() {
+fn spreadsheet_extras_around_a_table_are_skipped() {
     let text = "sep=;\nStaff 2024;;;\n;;;\nid; name;;\n1;Ada;;\n;;;\n2;Bo;;\n";
     let all = table(text, Some("id")).unwrap();
     let ada = "{\"id\":\"1\",\"name\":\"Ada\"}";
@@ -105,7 +105,7 @@ fn a_key_may_be_inside_an_object() {
 }
 
 #[test]
-fn formats_are_found_where_they_are_clear() {
+fn unambiguous_formats_are_detected() {
     for (text, field, format) in [
         ("{\"id\":1}\n{\"id\":2}\n", Some("id"), Some(InputFormat::Jsonl)),
         ("{\n  \"id\": 1\n}\n", Some("id"), Some(InputFormat::Json)),

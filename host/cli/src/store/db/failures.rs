@@ -284,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_records_behind_a_cut_are_worth_a_copy() {
+    fn torn_tail_note_advises_a_copy_only_if_whole_records_follow() {
         let cut = |records| Cut {
             at: Position { segment: 1, offset: 64 },
             broken_at: Position { segment: 1, offset: 64 },
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_serves_the_database_says_how_to_ask_it() {
+    fn lock_error_explains_how_to_query_the_serving_process() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let dir = dir.path().to_str().expect("text");
         let _held = StdFs::new().lock(&join(dir, LOCK)).expect("a free lock");
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_of_clusters_lead_to_the_cluster() {
+    fn errors_for_cluster_directories_point_to_the_cluster() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let node = dir.path().join("node-1");
         assert!(node_failure(&node).next.starts_with("use --cluster with the address"));
@@ -352,12 +352,12 @@ mod tests {
 
     #[test]
     #[cfg(feature = "cluster")]
-    fn the_family_of_nodes_is_that_of_the_store() {
+    fn node_family_name_matches_the_raft_store() {
         assert_eq!(NODE_FAMILY, nokv_raftstore::rows::FAMILY_NAME);
     }
 
     #[test]
-    fn a_database_is_known_by_its_names() {
+    fn a_database_is_recognized_by_its_file_names() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         assert!(!is_database(dir.path()) && !is_database(&dir.path().join("none")));
         std::fs::create_dir(dir.path().join("CURRENT")).expect("a writable directory");

@@ -302,7 +302,7 @@ mod tests {
     use nokv_db::{CfId, Expiry};
 
     #[test]
-    fn a_merge_takes_what_expired_unless_a_master_decides() {
+    fn compaction_drops_expired_keys_except_on_a_redis_replica() {
         for is_replica in [true, false] {
             let dir = tempfile::tempdir().expect("a directory");
             let options = Options { keep_expired: true, ..Options::new(dir.path()) };

@@ -21,7 +21,7 @@ fn a_problem_says_what_a_lagging_store_has_yet_to_receive() {
 }
 
 #[test]
-fn troubles_name_what_is_missing() {
+fn problem_reports_name_what_is_missing() {
     let mut survey = four();
     stop(&mut survey, 2);
     assert!(survey.problems()[0].contains("last heard of at least 0 s ago"));

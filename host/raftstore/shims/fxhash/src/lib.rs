@@ -45,13 +45,13 @@ mod tests {
     }
 
     #[test]
-    fn neighbouring_ids_get_different_places() {
+    fn consecutive_ids_hash_to_different_buckets() {
         let places: BTreeSet<u64> = (1000..1064).map(|id| hash(|h| h.write_u64(id)) % 1024).collect();
         assert!(places.len() > 56, "{} places for 64 ids", places.len());
     }
 
     #[test]
-    fn order_and_length_of_bytes_count() {
+    fn the_hash_depends_on_byte_order_and_length() {
         let hashes: BTreeSet<u64> =
             [&b"ab"[..], b"ba", b"a", b"aa", b"b"].iter().map(|bytes| hash(|h| h.write(bytes))).collect();
         assert_eq!(hashes.len(), 5);

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn only_several_steps_or_a_wish_need_both_halves() {
+    fn joint_consensus_is_entered_only_for_several_changes_or_on_request() {
         let change = |steps: u64, transition| {
             let mut change = ConfChangeV2::default();
             change.set_transition(transition);

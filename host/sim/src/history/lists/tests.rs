@@ -118,7 +118,7 @@ fn parse(text: &str) -> Vec<Txn> {
 }
 
 #[test]
-fn wrong_histories_are_refused_by_name() {
+fn anomalous_histories_are_rejected_with_the_anomalys_name() {
     for (name, text) in WRONG {
         let said = check(&parse(text)).expect_err(text).to_string();
         assert!(said.starts_with(&format!("{name}: ")) && said.contains("\n  T"), "{text}: {said}");
@@ -220,7 +220,7 @@ fn draw_sloppy(rng: &mut Rng) -> Vec<Txn> {
 }
 
 #[test]
-fn brute_force_agrees() {
+fn the_checker_agrees_with_a_brute_force_search() {
     let agreed = |history: &[Txn]| {
         let txns: Vec<&Txn> = history.iter().collect();
         let expected = brute_force(&txns, &mut vec![(End::Aborted, Lists::new())]);

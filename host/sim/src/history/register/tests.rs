@@ -31,7 +31,7 @@ fn linearizable_histories_are_accepted() {
 }
 
 #[test]
-fn other_histories_are_rejected() {
+fn non_linearizable_histories_are_rejected() {
     for text in [
         "w1 0-1, w2 2-3, r1 4-5",
         "w1 0-9, r1 2-3, r0 4-5",
@@ -77,7 +77,7 @@ fn draw(rng: &mut Rng, ops: u64, values: u64, overlap: u64) -> Vec<Op> {
 }
 
 #[test]
-fn brute_force_agrees() {
+fn the_checker_agrees_with_a_brute_force_search() {
     let mut right = 0;
     for seed in 0..5000 {
         let (mut rng, values) = (Rng::new(seed), 2 + seed % 3);

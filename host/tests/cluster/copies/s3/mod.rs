@@ -242,7 +242,7 @@ fn a_recovered_backup_is_restored(server: &Server) {
 }
 
 #[test]
-fn without_credentials_or_with_a_bad_address_nobody_is_asked() {
+fn missing_credentials_or_a_bad_address_fail_before_any_request() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let list = |variables: &[(&str, &str)], address, words| {

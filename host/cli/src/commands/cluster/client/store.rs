@@ -445,7 +445,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_that_nobody_listens_for_is_given_up_early() {
+    fn connecting_fails_early_if_no_node_listens() {
         let two = TcpListener::bind("127.0.0.1:0").expect("a port");
         let at_two = two.local_addr().expect("its address").to_string();
         let closed = TcpListener::bind("127.0.0.1:0").expect("a port");

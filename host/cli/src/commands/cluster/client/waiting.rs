@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_long_wait_is_worth_a_note() {
+    fn only_a_long_wait_prints_a_note() {
         let ago = |time| Instant::now().checked_sub(time).expect("the machine runs for longer");
         let state = State { from: ago(2 * NOTE_AFTER), since: AtomicU64::new(0) };
         let now = state.now();

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_counted_in_the_ticks_of_the_store() {
+    fn raft_timing_flags_are_converted_to_store_ticks() {
         let of = |ms, election_tick, is_legacy| {
             let raft_tick_interval = Some(Duration::from_millis(ms));
             let args = RaftArgs { raft_tick_interval, election_tick, ..RaftArgs::default() };

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_text_or_digits() {
+    fn topology_keys_parse_as_text_or_hex() {
         for (text, bytes) in
             [("", &b""[..]), ("-", b""), ("m", b"m"), ("hex:00fF", b"\x00\xff"), ("hex:", b"")]
         {

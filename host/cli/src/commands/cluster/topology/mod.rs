@@ -204,7 +204,7 @@ mod tests {
     }"#;
 
     #[test]
-    fn stores_and_regions_are_lines_of_words() {
+    fn config_prints_one_line_per_store_and_region() {
         let topology = Topology::parse(TEXT).expect("a topology");
         let stores: Vec<String> = topology.stores.iter().map(|store| store_line(&topology, store)).collect();
         let regions: Vec<String> = topology.regions.iter().map(region_line).collect();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn pd_is_told_for_this_machine_and_for_containers() {
+    fn config_prints_the_pd_address_for_host_and_docker_scopes() {
         let topology = Topology::parse(TEXT).expect("a topology");
         let of = |scope, field| of_pd(&topology, scope, field);
         assert_eq!(of(Scope::Host, Field::Addr), "127.0.0.1:2379");

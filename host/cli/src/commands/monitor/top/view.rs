@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_usual_screen() {
+    fn typical_stats_render_the_expected_screen() {
         let hot = json!([{"key": "user/1", "count": 900}, {"key_hex": "00ff", "count": 20}]);
         let stats = |writes: u64| {
             json!({
@@ -263,7 +263,7 @@ user/1                             900  w                                    5
     }
 
     #[test]
-    fn text_has_no_keys_no_empty_end_and_no_title_without_numbers() {
+    fn plain_output_omits_key_help_trailing_blanks_and_empty_sections() {
         let text = text(&model(&[json!({})]), 24, 0);
         assert!(text.len() < 24 && text.last().is_some_and(|line| !line.is_empty()), "{text:#?}");
         assert!(text.iter().all(|line| !line.contains("quits") && !line.starts_with("p50")), "{text:#?}");
@@ -282,7 +282,7 @@ user/1                             900  w                                    5
     }
 
     #[test]
-    fn trouble_stands_in_the_status_line() {
+    fn problems_appear_in_the_status_line() {
         let mut model = model(&[json!({"engine": {"stall": {"state": "stop"}}})]);
         assert_eq!(shown(&model)[1], "write stall: waiting for compactions");
         model.miss("the process is gone".to_owned());
@@ -337,7 +337,7 @@ user/1                             900  w                                    5
     }
 
     #[test]
-    fn tiny_terminals_do_no_harm() {
+    fn rendering_on_a_tiny_terminal_does_not_panic() {
         for (width, height) in [(0, 0), (1, 1), (5, 3), (200, 2), (3, 60)] {
             let shown = lines(&model(&[json!({})]), width, height, 0);
             assert!(shown.len() <= height && shown.iter().all(|(text, _)| text.len() <= width));

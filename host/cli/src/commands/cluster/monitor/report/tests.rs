@@ -130,7 +130,7 @@ fn status_and_metrics_show_full_disks_as_unavailable() {
 }
 
 #[test]
-fn a_warning_replaces_all_is_well() {
+fn status_shows_a_warning_instead_of_the_healthy_summary() {
     let mut report = Report(four());
     report.0.stopped_followers_ms = vec![30_000];
     assert!(!text(|out| report.status(out)).contains("all is well"));

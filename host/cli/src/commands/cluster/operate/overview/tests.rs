@@ -49,7 +49,7 @@ fn four() -> Overview {
 }
 
 #[test]
-fn a_store_leaves_only_where_another_one_has_room() {
+fn draining_is_stuck_unless_another_store_can_take_the_replicas() {
     let mut overview = four();
     assert_eq!((overview.regions_on(1), overview.regions_on(4)), (Some(3), Some(0)));
     assert_eq!((overview.stuck(1), overview.stuck(4)), (None, None));
