@@ -123,14 +123,14 @@ impl<D: Vfs> Archive<D> {
     }
 
     /// A writer adds and prunes files meanwhile, which can look like damage.
-    fn without_races(&self, mut look: impl FnMut() -> Result<Catalog>) -> Result<Catalog> {
-        let mut catalog = look()?;
+    fn without_races(&self, mut read_catalog: impl FnMut() -> Result<Catalog>) -> Result<Catalog> {
+        let mut catalog = read_catalog()?;
         for _ in 0..3 {
             let has_losses = catalog.plan.after_losses().next().is_some();
             if catalog.damage.is_empty() || (!has_losses && self.base_names()?.starts_with(&catalog.bases)) {
                 break;
             }
-            if std::mem::replace(&mut catalog, look()?).damage == catalog.damage {
+            if std::mem::replace(&mut catalog, read_catalog()?).damage == catalog.damage {
                 break;
             }
         }

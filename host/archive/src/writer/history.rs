@@ -213,7 +213,7 @@ impl History {
     }
 
     /// Ends the history if a base would reach the present sooner than its changes.
-    fn give_way_if_far_behind<V: Vfs>(&mut self, db: &Db<V>, timeline: &Timeline) {
+    fn end_if_far_behind<V: Vfs>(&mut self, db: &Db<V>, timeline: &Timeline) {
         let now_ms = db.engine().monotonic_ns() / 1_000_000;
         self.behind_since_ms = self.is_behind.then(|| self.behind_since_ms.unwrap_or(now_ms));
         let Some(oldest) = timeline.0.lock().waiting.front().cloned() else { return };
@@ -331,7 +331,7 @@ impl History {
         target.write(&files)?;
         self.stored_ms = self.unsent.drain(..).map(|file| file.name.to_ms).fold(self.stored_ms, u64::max);
         target.db.engine().retain_changes(Seq(self.seq), RETAINED_BYTES);
-        self.give_way_if_far_behind(&target.db, timeline);
+        self.end_if_far_behind(&target.db, timeline);
         Ok(())
     }
 

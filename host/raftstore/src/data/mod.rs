@@ -155,16 +155,30 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         (since, from): (u64, u64),
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>> {
-        let scan =
-            GarbageScan { family: CfId::DEFAULT, start, end, since, upto: from, budget: PAGE_ROWS, haste: 0 };
+        let scan = GarbageScan {
+            family: CfId::DEFAULT,
+            start,
+            end,
+            since,
+            upto: from,
+            budget: PAGE_ROWS,
+            speedup_shift: 0,
+        };
         let mut findings = Findings::new(*expires_at);
         scan.run(self, &mut findings).inspect(|_| *expires_at = findings.expires_at)
     }
 
     fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
         let upto = from.saturating_sub(1);
-        let scan =
-            GarbageScan { family: CfId::WRITE, start, end, since: 0, upto, budget: PAGE_ROWS, haste: 0 };
+        let scan = GarbageScan {
+            family: CfId::WRITE,
+            start,
+            end,
+            since: 0,
+            upto,
+            budget: PAGE_ROWS,
+            speedup_shift: 0,
+        };
         scan.run(self, &mut Findings::new(u64::MAX))
     }
 

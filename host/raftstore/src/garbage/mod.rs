@@ -49,7 +49,7 @@ pub(crate) struct GarbageScan<'a> {
     /// The page ends when it has cost this many deletes.
     pub budget: usize,
     /// How many times the cost of deletes is halved. The cost of reading is not, so the read rate stays bounded.
-    pub haste: u32,
+    pub speedup_shift: u32,
 }
 
 /// What a scan has learned beside its page.
@@ -222,7 +222,7 @@ impl GarbageScan<'_> {
     }
 
     const fn cost(&self, deletes: usize, steps: usize) -> usize {
-        (deletes >> self.haste) + steps / ENTRIES_PER_DELETE
+        (deletes >> self.speedup_shift) + steps / ENTRIES_PER_DELETE
     }
 
     /// Returns the highest version of `key` that is garbage.

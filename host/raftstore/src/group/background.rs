@@ -39,7 +39,7 @@ impl<T> Slot<T> {
 /// A scan that only reads. Its result is dropped if the leadership or the region's range has changed meanwhile.
 #[derive(Debug)]
 pub(crate) enum BackgroundScan {
-    /// The next page of a GC pass, with the region's haste.
+    /// The next page of a GC pass, with the region's `speedup_shift`.
     Gc(Box<GcPass>, u32, Slot<GcPage>),
     DeadKeys(Probe, Vec<SpaceTombstone>, Slot<Option<DeadKeys>>),
     /// Counts the Redis keys of the replica with this peer id.
@@ -50,7 +50,7 @@ pub(crate) enum BackgroundScan {
 impl BackgroundScan {
     pub(crate) fn run<V: Vfs, I: MemIndex>(self, db: &Db<V, I>) {
         match self {
-            Self::Gc(pass, haste, slot) => slot.fill(pass.next_page(db, haste)),
+            Self::Gc(pass, speedup_shift, slot) => slot.fill(pass.next_page(db, speedup_shift)),
             Self::DeadKeys(probe, tombstones, slot) => slot.fill(probe.run(db, &tombstones)),
             Self::Recount(peer, slot) => {
                 let found = recount(db, peer, || slot.is_shared());

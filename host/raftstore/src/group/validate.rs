@@ -19,7 +19,7 @@ const RESERVE_VALUE_BYTES_MAX: usize = 256;
 
 /// The disk space that a quorum of a region's voters has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Room {
+pub(super) enum DiskSpace {
     Enough,
     /// Less than the reserve.
     Full,
@@ -27,7 +27,7 @@ pub(super) enum Room {
     Exhausted,
 }
 
-impl Room {
+impl DiskSpace {
     /// Whether the mutations may be written. `uses_reserve` is [`Request::uses_reserve`].
     pub(super) fn admits(self, list: &[v1::Mutation], uses_reserve: bool) -> bool {
         match (self, uses_reserve) {
@@ -79,7 +79,7 @@ impl Group {
         }
         if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
             command
-            && !self.room(ctx).admits(mutations, request.uses_reserve)
+            && !self.disk_space(ctx).admits(mutations, request.uses_reserve)
         {
             return Err(Why::DisksFull(true));
         }
@@ -91,11 +91,11 @@ impl Group {
         self.leader.is_exhausted = !stores.is_empty() && self.blocks_quorum(stores);
     }
 
-    pub(super) fn room(&self, ctx: &StoreContext<'_>) -> Room {
+    pub(super) fn disk_space(&self, ctx: &StoreContext<'_>) -> DiskSpace {
         match (self.blocks_quorum(ctx.full), self.leader.is_exhausted) {
-            (false, _) => Room::Enough,
-            (true, false) => Room::Full,
-            (true, true) => Room::Exhausted,
+            (false, _) => DiskSpace::Enough,
+            (true, false) => DiskSpace::Full,
+            (true, true) => DiskSpace::Exhausted,
         }
     }
 

@@ -66,7 +66,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns whether a snapshot of the region `range` may replace the local replica `group`, because the replica's
     /// region was merged into `range`.
-    pub(super) fn gives_way(&self, group: &Group, range: &Region) -> bool {
+    pub(super) fn is_superseded(&self, group: &Group, range: &Region) -> bool {
         let old = group.region();
         replaces(range, old)
             && range.start < old.start

@@ -143,7 +143,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // the new region's data. One that arrives before the log is reapplied after a crash could skip a split that
             // another local replica depends on.
             if !snapshot::is_here(&self.db, to.id, offer.file)
-                || !self.is_free(region, &range, |group| self.gives_way(group, &range))
+                || !self.is_free(region, &range, |group| self.is_superseded(group, &range))
                 || self.snapshots.reserved().contains_key(&region)
                 || self
                     .groups
@@ -264,10 +264,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Returns whether `range` overlaps no other local replica or incoming snapshot, ignoring replicas for which
-    /// `gives_way` is true.
-    fn is_free(&self, region: u64, range: &Region, gives_way: impl Fn(&Group) -> bool) -> bool {
-        let here =
-            self.groups.iter().filter(|(_, group)| !gives_way(group)).map(|(id, group)| (id, group.region()));
+    /// `is_superseded` is true.
+    fn is_free(&self, region: u64, range: &Region, is_superseded: impl Fn(&Group) -> bool) -> bool {
+        let here = self
+            .groups
+            .iter()
+            .filter(|(_, group)| !is_superseded(group))
+            .map(|(id, group)| (id, group.region()));
         here.chain(self.snapshots.reserved()).all(|(id, other)| *id == region || !overlap(other, range))
             || planted::is(Bug::SnapshotsOverlap)
     }

@@ -20,13 +20,13 @@ use crate::store::location::{KEY_HINT, Location, is_url};
 use crate::store::{Access, Backend, Failure, Result, Store};
 
 /// The backups of an embedded database at one address.
-pub(crate) struct Place {
+pub(crate) struct BackupTarget {
     address: String,
     location: Location,
     pub(crate) archive: Archive<Location>,
 }
 
-impl Place {
+impl BackupTarget {
     pub(crate) fn open(address: &str, key_file: Option<&Path>) -> Result<Self> {
         let location = Location::with_key(address, key_file)?;
         Ok(Self { address: address.to_owned(), archive: Archive::new(location.clone(), address), location })
@@ -151,7 +151,7 @@ const UNFINISHED: &str =
 impl<B: Backend> Session<'_, B> {
     pub(crate) fn back_up(&mut self, dir: &Path, args: &Backup) -> Result<()> {
         require_outside(&args.to, dir)?;
-        let place = Place::open(&args.to, args.key.encryption_key.as_deref())?;
+        let place = BackupTarget::open(&args.to, args.key.encryption_key.as_deref())?;
         let store = self.open_records(dir, Access::Write)?;
         let db = store.database().ok_or_else(crate::session::unnamed)?;
         let policy = Policy { base_interval_ms: u64::MAX, retention_ms: args.retention.map(millis_of) };
@@ -174,7 +174,7 @@ impl<B: Backend> Session<'_, B> {
     }
 
     pub(crate) fn list_backups(&mut self, args: &Backups) -> Result<()> {
-        let place = Place::open(&args.from, args.key.encryption_key.as_deref())?;
+        let place = BackupTarget::open(&args.from, args.key.encryption_key.as_deref())?;
         let archive = &place.archive;
         let fail = |error: Error| place.fail(&error);
         let catalog = if args.verify {
@@ -225,7 +225,7 @@ impl<B: Backend> Session<'_, B> {
             return Err(Failure::new("a database needs a local directory", "--workdir", "name a directory"));
         }
         let dir = crate::store::db::text_of(&dir)?;
-        let place = Place::open(&args.from, args.key.encryption_key.as_deref())?;
+        let place = BackupTarget::open(&args.from, args.key.encryption_key.as_deref())?;
         let fail = |error: Error| place.fail(&error);
         if args.at.is_none() && !place.archive.exists().map_err(fail)? {
             return self.restore_checkpoint(&place.location, &args.from, dir);

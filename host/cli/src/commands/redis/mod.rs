@@ -193,7 +193,7 @@ pub(crate) fn database_of(config: &Config) -> Option<PathBuf> {
     let dir = Some(&config.dir).filter(|dir| !dir.as_os_str().is_empty())?;
     let files = [&config.acl_file, &config.log_file, &config.pid_file, &config.unix_socket];
     let has_others = files.into_iter().flatten().any(|file| file.parent() == Some(dir));
-    Some(crate::store::db::beside_others(dir, has_others))
+    Some(crate::store::db::server_database_dir(dir, has_others))
 }
 
 /// Sets the bind address and port from `HOST:PORT`.

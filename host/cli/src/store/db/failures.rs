@@ -127,7 +127,7 @@ pub(crate) fn announce(dir: &str, url: &str) {
 }
 
 /// Returns the hint for a database whose lock `file` is held by another process.
-fn beside_holder(file: &str, pid: Option<u32>) -> String {
+fn lock_holder_advice(file: &str, pid: Option<u32>) -> String {
     let kill = pid.map_or_else(String::new, |pid| format!(" (kill {pid})"));
     let note = StdFs::new().lock_note(file).unwrap_or_default();
     let ask = match note.split_once("://") {
@@ -205,7 +205,7 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
         }
         Error::Locked { file, pid } => {
             let what = format!("{} has the database open", holder(*pid));
-            Failure::new(what, file.clone(), beside_holder(file, *pid))
+            Failure::new(what, file.clone(), lock_holder_advice(file, *pid))
         }
         Error::ReadOnly(cause) if cause.contains(" is damaged") => {
             Failure::new(error.to_string(), dir, beside(DAMAGE_ADVICE))

@@ -68,7 +68,7 @@ fn stamp(dir: &str) -> Vec<(std::ffi::OsString, u64, Option<SystemTime>)> {
 /// Chooses the database directory when `dir` may hold other files: `dir` itself, or its subdirectory `nokv`. An
 /// existing database in `dir` stays there.
 #[cfg(feature = "redis")]
-pub(crate) fn beside_others(dir: &Path, has_others: bool) -> std::path::PathBuf {
+pub(crate) fn server_database_dir(dir: &Path, has_others: bool) -> std::path::PathBuf {
     let Some(name) = dir.to_str() else { return dir.to_owned() };
     let is_free = match probe(&StdFs::new(), name) {
         Ok(is_database) => is_database || !has_others,

@@ -32,7 +32,7 @@ use super::call::RequestOptions;
 use super::evaluate::{Evaluation, Writing};
 use super::overlay::Overlay;
 use super::txn::mutations;
-use super::validate::Room;
+use super::validate::DiskSpace;
 use super::{Group, StoreContext, control};
 use crate::refusal::{refusal_of, refused};
 
@@ -153,7 +153,7 @@ pub(super) fn rehearse(
         LeaderCache::default(),
         state,
         time,
-        Room::Enough,
+        DiskSpace::Enough,
     )
     .without_index_builds();
     let Some((rows, _)) = evaluator.run(program, start, rows) else { return Ok(()) };
@@ -190,7 +190,7 @@ impl Group {
         if !Feature::Coprocessor.is_in(ctx.level) {
             return declined();
         }
-        let room = self.room(ctx);
+        let disk_space = self.disk_space(ctx);
         let run_at = run_at.max(run.start);
         // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at the
         // newest one can then still commit at its start timestamp + 1.
@@ -208,7 +208,7 @@ impl Group {
             cache,
             self.applied.state(),
             (at, clock_offset_ms),
-            room,
+            disk_space,
         )
         .counted_by(self.stats.hot_keys.clone());
         let result = evaluator.run(&run.program, run_at, rows).map(|(rows, reply)| (rows.finish(), reply));

@@ -44,7 +44,7 @@ mod pass;
 /// The deletes of one page, and of all regions of a store in one tick, while GC keeps up.
 pub(crate) const GC_PAGE_DELETES: usize = 2000;
 /// A region whose GC falls behind doubles the deletes of its pages up to this many times.
-const HASTE_MAX: u32 = 5;
+const SPEEDUP_SHIFT_MAX: u32 = 5;
 /// The most passes for expired values per GC lifetime. It is one more than the safe points that normally arrive in that
 /// time, so that none of those comes too early.
 const FULL_PASSES_MAX: u64 = 5;
@@ -64,7 +64,7 @@ pub(super) struct GcState {
     pass: Option<GcPass>,
     scan: Option<Slot<GcPage>>,
     /// How many times the deletes of a page are doubled.
-    haste: u32,
+    speedup_shift: u32,
     /// The monotonic time at which the last pass over all expiring keys began.
     full_pass_ms: u64,
     /// The bytes that this leader has deleted and not yet reported.
@@ -179,7 +179,8 @@ impl Group {
         self.gc.collected_bytes = self.gc.collected_bytes.saturating_add(collected_bytes);
         self.gc.collected_samples.extend(samples);
         self.gc.is_due = true;
-        self.gc.haste = (self.gc.haste + u32::from(self.gc.is_in_pass())).min(HASTE_MAX);
+        self.gc.speedup_shift =
+            (self.gc.speedup_shift + u32::from(self.gc.is_in_pass())).min(SPEEDUP_SHIFT_MAX);
     }
 
     /// Takes the number of bytes that GC has deleted in this replica since the last call, and their samples.
@@ -250,7 +251,7 @@ impl Group {
         let pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
         let (ours, theirs) = Slot::pair();
         self.gc.scan = Some(ours);
-        Some(BackgroundScan::Gc(Box::new(pass), self.gc.haste, theirs))
+        Some(BackgroundScan::Gc(Box::new(pass), self.gc.speedup_shift, theirs))
     }
 
     /// If this replica is the leader and a GC pass is due, scans the next page on the calling thread and deletes its
@@ -305,7 +306,7 @@ impl Group {
         }
         if pass.families.is_empty() {
             self.gc.collected = pass.to;
-            self.gc.haste = self.gc.haste.saturating_sub((!self.gc.is_due).into());
+            self.gc.speedup_shift = self.gc.speedup_shift.saturating_sub((!self.gc.is_due).into());
         } else {
             self.gc.pass = Some(pass);
         }

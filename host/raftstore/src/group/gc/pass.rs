@@ -53,9 +53,9 @@ pub(crate) struct GcPage {
 }
 
 impl GcPass {
-    /// Scans until the pass is complete or the page is full. `haste` is as in [`GarbageScan`].
-    pub(crate) fn next_page<V: Vfs, I: MemIndex>(self, db: &Db<V, I>, haste: u32) -> Result<GcPage> {
-        self.advance(db, GC_PAGE_DELETES, haste, |scan, findings| scan.run(db, findings))
+    /// Scans until the pass is complete or the page is full. `speedup_shift` is as in [`GarbageScan`].
+    pub(crate) fn next_page<V: Vfs, I: MemIndex>(self, db: &Db<V, I>, speedup_shift: u32) -> Result<GcPage> {
+        self.advance(db, GC_PAGE_DELETES, speedup_shift, |scan, findings| scan.run(db, findings))
     }
 
     /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage, or which keys expire.
@@ -74,7 +74,7 @@ impl GcPass {
         mut self,
         data: &dyn Data,
         budget: usize,
-        haste: u32,
+        speedup_shift: u32,
         find: impl Fn(&GarbageScan<'_>, &mut Findings) -> Result<Page<(Vec<u8>, u64)>>,
     ) -> Result<GcPage> {
         let mut deletes = Vec::new();
@@ -97,8 +97,15 @@ impl GcPass {
                 let end = stop.as_deref().or(end);
                 let (since, since_seq) = if reads_all { (0, Seq(0)) } else { (self.since, self.since_seq) };
                 self.findings.seqs.known = since_seq;
-                let scan =
-                    GarbageScan { family, start: &self.key, end, since, upto, budget: budget - cost, haste };
+                let scan = GarbageScan {
+                    family,
+                    start: &self.key,
+                    end,
+                    since,
+                    upto,
+                    budget: budget - cost,
+                    speedup_shift,
+                };
                 self.findings.seqs.next_since = self.oldest_lock;
                 let page = find(&scan, &mut self.findings)?;
                 deletes.extend(page.found.into_iter().map(|(key, version)| (family, key, version)));

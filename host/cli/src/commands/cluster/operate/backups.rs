@@ -32,13 +32,13 @@ use crate::store::{Backend, Exit, Failure, Result};
 
 /// The backups at one address.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct BackupTarget {
     address: String,
     location: Location,
     pub(super) backups: Backups<Location>,
 }
 
-impl Place {
+impl BackupTarget {
     pub(super) fn open(address: &str, key: &KeyArgs) -> Result<Self> {
         let location = Location::with_key(address, key.encryption_key.as_deref())?;
         Ok(Self { address: address.to_owned(), backups: Backups::on(location.clone(), address), location })
@@ -165,7 +165,7 @@ pub(super) fn pause(time: Duration, stop: &AtomicBool) {
 impl<B: Backend> Session<'_, B> {
     pub(super) fn backup(&mut self, admin: &Admin, args: &BackupArgs) -> Result<()> {
         let client = &admin.client;
-        let place = Place::open(&args.dir, &args.key)?;
+        let place = BackupTarget::open(&args.dir, &args.key)?;
         args.retention.map_or(Ok(()), |period| self.note(&retention_note(millis_of(period))))?;
         if args.follow {
             return self.follow(admin, &place, args);
@@ -207,7 +207,7 @@ impl<B: Backend> Session<'_, B> {
         self.note("storing all changes until Ctrl-C or SIGTERM")
     }
 
-    fn follow(&mut self, admin: &Admin, place: &Place, args: &BackupArgs) -> Result<()> {
+    fn follow(&mut self, admin: &Admin, place: &BackupTarget, args: &BackupArgs) -> Result<()> {
         // Held by whichever thread takes a backup.
         let turn = Arc::new(parking_lot::Mutex::new(()));
         let start = |is_full| {
@@ -275,7 +275,7 @@ impl<B: Backend> Session<'_, B> {
         verify: bool,
         retention: Option<Duration>,
     ) -> Result<()> {
-        let place = Place::open(dir, key)?;
+        let place = BackupTarget::open(dir, key)?;
         let backups = &place.backups;
         let fail = |error| place.fail(&error);
         let catalog =
@@ -338,7 +338,7 @@ impl<B: Backend> Session<'_, B> {
         number: Option<u64>,
         at: Option<Moment>,
     ) -> Result<()> {
-        let place = Place::open(dir, key)?;
+        let place = BackupTarget::open(dir, key)?;
         let backups = &place.backups;
         let fail = |error| place.fail(&error);
         let (timestamp, asked) = at.map(|moment| place.timestamp(moment)).transpose().map_err(fail)?.unzip();

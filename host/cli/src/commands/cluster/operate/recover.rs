@@ -6,7 +6,7 @@ use nokv_backup::{KeyRange, Losses, PartialTransaction, Recovery, UncheckedTrans
 use nokv_client::{Bytes, space};
 use serde_json::{Value as Json, json};
 
-use super::backups::{Place, json_of};
+use super::backups::{BackupTarget, json_of};
 use super::data::counted;
 use crate::args::moment::date;
 use crate::commands::maintain::args::KeyArgs;
@@ -19,7 +19,7 @@ use crate::store::{Backend, Failure, Result};
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn recover(&mut self, dirs: &[PathBuf], out: &str, key: &KeyArgs) -> Result<()> {
-        let place = Place::open(out, key)?;
+        let place = BackupTarget::open(out, key)?;
         if let Some(dir) = dirs.iter().find(|dir| !is_url(out.as_ref()) && is_inside(out.as_ref(), dir)) {
             let what = format!("the backup would be inside {}, which must stay unchanged", dir.display());
             return Err(Failure::new(what, out, "use another directory"));

@@ -8,7 +8,7 @@ use nokv_archive::plan::{Pruned, trusted_now_ms};
 use nokv_backup::{Backup, Result};
 use nokv_client::Client;
 
-use super::backups::{Place, pause, text_of};
+use super::backups::{BackupTarget, pause, text_of};
 use super::data::counted;
 use crate::args::moment::{millis_of, now_unix_ms};
 use crate::commands::cluster::subcommands::data::BackupArgs;
@@ -39,7 +39,7 @@ fn is_misdated(backup: &Backup) -> bool {
     backup.unix_ms() > now_unix_ms() + millis_of(DAY)
 }
 
-impl Place {
+impl BackupTarget {
     /// A prune can only cut before a full backup, so each retention period has one.
     pub(super) fn needs_full(&self, client: &Client, policy: Policy) -> Result<bool> {
         Ok(cutoff_ms(client, policy)?.is_some_and(|cutoff| {

@@ -17,7 +17,7 @@ use nokv_redis::Config;
 use self::status::Status;
 use self::worker::Worker;
 use crate::args::moment::{millis_of, period, retention_note};
-use crate::commands::maintain::backup::{Place, require_outside};
+use crate::commands::maintain::backup::{BackupTarget, require_outside};
 use crate::output::meter::note;
 use crate::store::{Failure, Result};
 
@@ -127,7 +127,7 @@ impl Settings {
     pub(super) fn check(&self, dir: &Path) -> Result<()> {
         require_outside(&self.address, dir)?;
         self.policy.retention_ms.inspect(|ms| note(&retention_note(*ms)));
-        let clear = Place::open(&self.address, None)?;
+        let clear = BackupTarget::open(&self.address, None)?;
         let Self { address, key_file, .. } = self.clone();
         // A replica gets its data from its master.
         let is_new = !self.is_replica && !crate::store::db::is_database(dir);
@@ -139,7 +139,7 @@ impl Settings {
                     Ok(true) if is_new => {
                         Err(Failure::new("there is a backup, but no database", address, next))
                     }
-                    Ok(_) => Place::open(&address, key_file.as_deref()).map(drop),
+                    Ok(_) => BackupTarget::open(&address, key_file.as_deref()).map(drop),
                     // No backup can be below a file.
                     Err(_) if !is_new || Path::new(&address).ancestors().any(Path::is_file) => Ok(()),
                     Err(error) if kind_of(&error) != Some(IoErrorKind::Other) => Err(clear.fail(&error)),

@@ -12,7 +12,7 @@ use nokv_redis::server::standing::{self, SharedStanding};
 use serde_json::Value as Json;
 
 use crate::args::moment::now_unix_ms;
-use crate::commands::maintain::backup::Place;
+use crate::commands::maintain::backup::BackupTarget;
 use crate::output::{self, units::whole_seconds};
 use crate::store::Failure;
 use crate::store::location::Location;
@@ -181,7 +181,7 @@ impl Status {
         self.facts.lock().failure = None;
     }
 
-    pub(super) fn update(&self, place: &Place, writer: &Writer<Location, StdFs>) {
+    pub(super) fn update(&self, place: &BackupTarget, writer: &Writer<Location, StdFs>) {
         let facts = &mut *self.facts.lock();
         let has_stored =
             writer.written_bytes() > std::mem::replace(&mut facts.written_bytes, writer.written_bytes());

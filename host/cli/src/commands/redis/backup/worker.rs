@@ -9,7 +9,7 @@ use nokv_db::StdFs;
 
 use super::status::Status;
 use super::{SAMPLE_INTERVAL, Settings, kind_of, pause};
-use crate::commands::maintain::backup::Place;
+use crate::commands::maintain::backup::BackupTarget;
 use crate::store::Failure;
 use crate::store::location::Location;
 
@@ -79,7 +79,7 @@ impl Worker {
     }
 
     fn attempt(&mut self, standing: &Standing) -> Ended {
-        let place = match Place::open(&self.settings.address, self.settings.key_file.as_deref()) {
+        let place = match BackupTarget::open(&self.settings.address, self.settings.key_file.as_deref()) {
             Ok(place) => place,
             Err(failure) => return Ended::Failed(failure),
         };
@@ -149,7 +149,7 @@ impl Worker {
     }
 
     /// Runs until the server stops, or the writer has lost its address.
-    fn follow(&mut self, place: &Place, mut writer: Writer<Location, StdFs>) -> nokv_db::Result<()> {
+    fn follow(&mut self, place: &BackupTarget, mut writer: Writer<Location, StdFs>) -> nokv_db::Result<()> {
         self.refuse = None;
         self.status.connect(&self.settings.address, &writer);
         loop {

@@ -12,8 +12,8 @@ use object_store::{Certificate, ClientConfigKey, ClientOptions, RetryConfig};
 use reqwest::header::{HeaderMap, HeaderValue, IF_NONE_MATCH};
 
 use super::cause::describe;
-use super::patience::{Patience, SILENCE_MAX};
 use super::retry::{ATTEMPTS, Retry};
+use super::upload_timeout::{SILENCE_MAX, UploadTimeout};
 use crate::store::{Failure, Result};
 
 /// A server may take long to join the parts of an upload.
@@ -27,9 +27,9 @@ fn variable(name: &str) -> Option<String> {
 pub(super) struct Clients {
     /// For requests without much of a body. They time out when their response makes no progress.
     pub(super) store: AmazonS3,
-    /// Leaves the timeout to `patience`.
+    /// Leaves the timeout to `upload_timeout`.
     pub(super) uploading: AmazonS3,
-    pub(super) patience: Patience,
+    pub(super) upload_timeout: UploadTimeout,
     /// Does not complete a multipart upload over an existing object.
     pub(super) creating: AmazonS3,
     pub(super) retry: Retry,
@@ -61,7 +61,7 @@ pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
     Ok(Clients {
         store,
         uploading,
-        patience: Patience::default(),
+        upload_timeout: UploadTimeout::default(),
         creating,
         retry: Retry::new(attempts),
         is_conditional,

@@ -24,9 +24,9 @@ use crate::store::{Failure, Result};
 mod cause;
 mod config;
 mod object;
-mod patience;
 mod retry;
 mod upload;
+mod upload_timeout;
 
 use cause::Cause;
 use config::Clients;
@@ -169,7 +169,7 @@ impl Bucket {
                 version => version.map_or(PutMode::Create, PutMode::Update),
             };
             let put = || clients.uploading.put_opts(&key, bytes.clone(), mode.clone().into());
-            match self.change(path, || clients.patience.upload(bytes.content_length(), put())) {
+            match self.change(path, || clients.upload_timeout.upload(bytes.content_length(), put())) {
                 Err(error) if error.kind == IoErrorKind::AlreadyExists => {}
                 put => {
                     *self.0.last_put.lock() = Some((key.clone(), put?.into()));

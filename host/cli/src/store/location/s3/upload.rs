@@ -50,10 +50,10 @@ impl Upload {
         let index = self.sent.len() + self.in_flight.len();
         let retry = self.bucket.0.clients.retry.clone();
         let part = PutPayload::from(part);
-        let patience = self.bucket.0.clients.patience.clone();
+        let upload_timeout = self.bucket.0.clients.upload_timeout.clone();
         let bytes = part.content_length() * PARTS_IN_FLIGHT;
         let request = async move {
-            retry.run(|| patience.upload(bytes, store.put_part(&key, &id, index, part.clone()))).await
+            retry.run(|| upload_timeout.upload(bytes, store.put_part(&key, &id, index, part.clone()))).await
         };
         self.in_flight.push_back(self.bucket.0.runtime.spawn(request));
         Ok(())

@@ -22,7 +22,7 @@ use crate::group::NO_REGION;
 use crate::group::overlay::Overlay;
 use crate::group::stats::written_keys;
 use crate::group::tally::{Replaced, replaced};
-use crate::group::validate::Room;
+use crate::group::validate::DiskSpace;
 use crate::refusal::lock_of;
 
 mod ranges;
@@ -122,7 +122,7 @@ pub struct CoprocessorRows {
     unit: Unit,
     touched: Touched,
     region: u64,
-    room: Room,
+    disk_space: DiskSpace,
     obstacle: Option<Obstacle>,
     hot_keys: Option<ClientKeys>,
 }
@@ -139,7 +139,7 @@ impl CoprocessorRows {
         cache: LeaderCache,
         state: &PeerState,
         (timestamp, clock_offset_ms): (u64, i64),
-        room: Room,
+        disk_space: DiskSpace,
     ) -> Self {
         let region = state.region.as_ref().unwrap_or(&NO_REGION);
         Self {
@@ -162,7 +162,7 @@ impl CoprocessorRows {
             unit: Unit::default(),
             touched: Touched::default(),
             region: region.id,
-            room,
+            disk_space,
             obstacle: None,
             hot_keys: None,
         }
@@ -384,7 +384,7 @@ impl CoprocessorRows {
     }
 
     fn add_writes(&mut self, writes: Vec<Mutation>, uses_reserve: bool) -> Result<(), NeedsTransaction> {
-        if !self.room.admits(&writes, uses_reserve) {
+        if !self.disk_space.admits(&writes, uses_reserve) {
             self.obstacle = Some(Obstacle::DisksFull(self.region));
             return Err(NeedsTransaction);
         }

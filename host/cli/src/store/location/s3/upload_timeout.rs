@@ -11,16 +11,16 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(15);
 const BYTES_PER_MS: u64 = 200;
 const DOUBLINGS_MAX: u32 = 6;
 /// A smaller upload that times out has hung, and says nothing about the speed of the link.
-const TELLING_BYTES_MIN: usize = 256 << 10;
+const SPEED_SAMPLE_BYTES_MIN: usize = 256 << 10;
 
 #[derive(Clone, Default)]
-pub(super) struct Patience(Arc<AtomicU32>);
+pub(super) struct UploadTimeout(Arc<AtomicU32>);
 
 fn limit(bytes: usize, doublings: u32) -> Duration {
     SILENCE_MAX + Duration::from_millis((bytes as u64 / BYTES_PER_MS) << doublings)
 }
 
-impl Patience {
+impl UploadTimeout {
     /// Runs one attempt, with which `bytes` are on the link.
     pub(super) async fn upload<T>(
         &self,
@@ -31,7 +31,7 @@ impl Patience {
         let time = limit(bytes, doublings);
         let started = Instant::now();
         let Ok(result) = tokio::time::timeout(time, request).await else {
-            if bytes >= TELLING_BYTES_MIN {
+            if bytes >= SPEED_SAMPLE_BYTES_MIN {
                 self.0.fetch_max(DOUBLINGS_MAX.min(doublings + 1), Ordering::Relaxed);
             }
             let source = format!("HTTP error: an upload timed out after {} s", time.as_secs()).into();
