@@ -44,10 +44,12 @@ pub fn check<R: Rows>(
     };
     let left_ms = expiry_of_lock(&lock).saturating_sub(unix_ms(now));
     if left_ms == 0 {
+        // The client is presumed dead. If it is only slow, its commit finds the rollback record and fails.
         roll_back_key(rows, start, primary)?;
         return Ok(Status::RolledBack);
     }
     if push >= lock.commit_min {
+        // The reader will ignore this transaction's locks, so the commit must land above its snapshot.
         let pushed = Lock { commit_min: push.saturating_add(1), ..lock };
         rows.change(Change::Lock(primary, &pushed));
     }

@@ -16,6 +16,8 @@ pub struct Reader<'a> {
 /// Returns whether the transaction that holds `lock` may commit, or may have committed, within the reader's snapshot.
 /// If so, the reader must check the transaction's status at its primary key before it continues.
 pub fn blocks_read(lock: &Lock, reader: &Reader<'_>) -> bool {
+    // The commit timestamp is at least `commit_min`, so a snapshot below that cannot contain the write.
     let seen = reader.at.is_none_or(|at| lock.start <= at && lock.commit_min <= at);
+    // A lock that only checks its key creates no version, so its outcome cannot change what is read.
     writes(lock.kind) && seen && !reader.pushed.contains(&lock.start)
 }

@@ -27,6 +27,7 @@ pub fn prewrite<R: Rows>(
     mutations: &[Mutation<'_>],
     ttl_ms: u64,
 ) -> Result<(), Refusal<R::Error>> {
+    // Check all keys before the first change, so that a refusal leaves no lock behind.
     let mut fresh = Vec::with_capacity(mutations.len());
     for mutation in mutations {
         // A rollback may have overtaken this prewrite. It leaves a rollback record on each of its keys.
@@ -44,6 +45,7 @@ pub fn prewrite<R: Rows>(
         }
         let newest = rows.newest(mutation.key)?;
         if newest > start {
+            // The first committer wins: this version is not in the snapshot, so overwriting it could lose an update.
             return Err(Refusal::Conflict { key: mutation.key.to_vec(), version: newest });
         }
         fresh.push(mutation);
@@ -85,6 +87,7 @@ pub fn commit<R: Rows>(
         let lock = rows.lock(key)?.filter(|lock| lock.start == start);
         let is_primary = *key == primary;
         match lock {
+            // Readers push only the primary lock. Once the primary has committed, the secondaries must follow it.
             Some(lock) if is_primary && commit < lock.commit_min => {
                 return Err(Refusal::CommitTooLow(lock.commit_min));
             }
@@ -92,8 +95,10 @@ pub fn commit<R: Rows>(
             // A missing secondary lock is no error: only the primary key records the transaction's status.
             None if !is_primary => {}
             None => match rows.outcome(primary, start)? {
+                // A retry of a commit that has succeeded.
                 Some(FinalStatus::Committed(at)) if at == commit => {}
                 Some(FinalStatus::Committed(at)) => return Err(Refusal::Committed(at)),
+                // The lock held the value, so without it there is nothing to commit.
                 Some(FinalStatus::RolledBack) | None => return Err(Refusal::RolledBack),
             },
         }
@@ -105,6 +110,7 @@ pub fn commit<R: Rows>(
         }
         rows.change(Change::Unlock(key));
         if *key == primary {
+            // The commit point (invariant 2). Clients that find a secondary lock resolve it by this record.
             rows.change(Change::Outcome(primary, start, FinalStatus::Committed(commit)));
         }
     }
@@ -152,6 +158,7 @@ pub fn commit_primary_before<R: Rows>(
         None => {
             let lock = rows.lock(primary)?.filter(|lock| lock.start == start);
             let at = lock.map_or(least, |lock| least.max(lock.commit_min));
+            // Test the final timestamp: a reader's push may have moved it past the deadline (invariant 5).
             if is_expired(deadline_ms, at) {
                 return Ok(None);
             }
@@ -166,6 +173,7 @@ pub fn commit_primary_before<R: Rows>(
 /// # Errors
 /// [`Refusal::Committed`] if one of the keys has a commit record of this transaction.
 pub fn rollback<R: Rows>(rows: &mut R, start: u64, keys: &[&[u8]]) -> Result<(), Refusal<R::Error>> {
+    // Check all keys before the first change, so that no lock is removed if one of them has committed.
     let mut open = Vec::with_capacity(keys.len());
     for key in keys {
         match rows.outcome(key, start)? {
@@ -182,6 +190,7 @@ pub fn rollback<R: Rows>(rows: &mut R, start: u64, keys: &[&[u8]]) -> Result<(),
 
 /// Removes the transaction's lock on `key`, if any, and writes a rollback record.
 pub(crate) fn roll_back_key<R: Rows>(rows: &mut R, start: u64, key: &[u8]) -> Result<(), R::Error> {
+    // Another transaction may have locked the key since. Its lock must stay.
     if rows.lock(key)?.is_some_and(|lock| lock.start == start) {
         rows.change(Change::Unlock(key));
     }

@@ -277,6 +277,7 @@ impl History {
     /// Why the history has ended, once it has stored all that it can.
     pub(super) fn end(&self, timeline: &Timeline) -> Option<&'static str> {
         let states = timeline.0.lock();
+        // These files are already noted (step a), so the history lasts until they are uploaded.
         if !self.unsent.is_empty() {
             return None;
         }
@@ -312,6 +313,7 @@ impl History {
         target: &mut Target<D, V>,
         timeline: &Timeline,
     ) -> Result<()> {
+        // After a failed upload, send the same files again: some may have arrived under their noted names.
         if self.unsent.is_empty() {
             self.build(target, timeline)?;
         }
@@ -330,6 +332,7 @@ impl History {
         }
         target.write(&files)?;
         self.stored_ms = self.unsent.drain(..).map(|file| file.name.to_ms).fold(self.stored_ms, u64::max);
+        // ORDER: step c. Until the upload is complete, a restart needs the log to build the files again.
         target.db.engine().retain_changes(Seq(self.seq), RETAINED_BYTES);
         self.end_if_far_behind(&target.db, timeline);
         Ok(())
@@ -347,6 +350,7 @@ impl History {
             bodies.push(ops);
         }
         self.is_behind = seq < until || bodies.len() > 1;
+        // The read stopped before `until` although the file had space, so the log lacks the next write.
         let is_cut = seq < until && bodies.len() == 1 && bodies[0].bytes() < FILE_BYTES;
         {
             let states = &mut *timeline.0.lock();

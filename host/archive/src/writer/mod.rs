@@ -243,12 +243,14 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         self.clock.watch(&self.target.db);
         let stored = self.store_changes(None);
         self.steps += 1;
+        // A backlog of changes goes first, but only with a base: without one, no change can be restored.
         if stored == Ok(true)
             && self.history.as_ref().is_some_and(|of| of.is_behind && of.base.is_some())
             && !self.steps.is_multiple_of(JOB_SHARE)
         {
             return stored;
         }
+        // Another writer owns the archive now, so this one must neither add a base nor prune.
         if stored.as_ref().is_err_and(is_taken) {
             return stored;
         }
@@ -316,10 +318,12 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let is_due = history.end(&self.timeline).is_none()
             && until.map_or_else(|| history.is_due(&self.timeline), |ms| history.stored_ms < ms);
         if is_due {
+            // The history may have gone on elsewhere during a pause, so check its end before the next upload.
             if std::mem::take(&mut self.timeline.0.lock().has_paused) {
                 self.unchecked_uploads = UNCHECKED_UPLOADS_MAX;
             }
             if self.unchecked_uploads >= UNCHECKED_UPLOADS_MAX {
+                // If the last file is gone, make the hourly check for lost files due now.
                 if !history.check_end(&self.target.archive)? {
                     self.checked_ms = 0;
                 }
@@ -368,11 +372,14 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             && (self.suspension().is_none() || has_ended)
             && self.is_base_due(now)
             && present(&self.target.db)?.is_some();
+        // Without a base, new writes cannot be restored.
         let is_urgent = may_begin && self.base().is_none();
         let interval_ms = HOUR_MS.min(self.policy.retention_ms.unwrap_or(u64::MAX) / 2);
         let is_prune_due =
             self.pruned_ms.map_or(!self.is_base_due(now), |ms| now.abs_diff(ms) >= interval_ms);
         match self.job {
+            // The base interrupts the prune, which stays due. After a failed base the prune continues, because
+            // the base may need the space that it frees.
             Some(Job::Prune(_)) if is_urgent && self.base_failure.is_none() => {
                 self.job = None;
                 self.pruned_ms = Some(0);
@@ -398,6 +405,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
                 self.restorable_ms = None;
                 self.loss = Some(error);
             }
+            // A base under way has set `base_bytes` to its own size.
             bytes if self.job.is_none() => self.base_bytes = bytes?,
             bytes => drop(bytes?),
         }
@@ -493,6 +501,7 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         upload.finish(&mut self.target)?;
         tracing::info!(bytes = self.base_bytes, "a base backup is complete");
         history.base = Some(name);
+        // Changes that were stored during the upload count towards the next base.
         history.bytes_since_base -= self.covered_bytes;
         history.save(&self.target.db, &mut self.timeline.0.lock());
         records::save(&self.target.db, DESTINATION_FILE, &self.target.destination);
@@ -511,11 +520,13 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
             Some(Job::Base(mut upload)) => match self.step_base(&mut upload) {
                 Ok(false) => {}
                 Err(error) if upload.is_lost || error.is_no_space() => {
+                    // Make a prune due at once: it may free space for the next attempt.
                     if error.is_no_space() {
                         self.pruned_ms = Some(0);
                     }
                     return Err(self.fail_base(error));
                 }
+                // Keep the upload after any other error too, so that the next step resumes it.
                 stepped => {
                     self.job = Some(Job::Base(upload));
                     stepped?;
