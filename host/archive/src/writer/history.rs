@@ -339,6 +339,7 @@ impl History {
     }
 
     fn build<D: Vfs, V: Vfs>(&mut self, target: &Target<D, V>, timeline: &Timeline) -> Result<()> {
+        debug_assert!(self.unsent.is_empty(), "noted files are uploaded before the next ones are built");
         let until = timeline.0.lock().waiting.back().map_or(self.seq, |state| state.seq);
         let mut bodies = Vec::<WriteBatch>::new();
         let mut seq = self.seq;
@@ -359,6 +360,7 @@ impl History {
             self.save(&target.db, states);
         }
         self.cut = is_cut.then_some(LOG_LACKS_WRITES);
+        debug_assert_eq!(self.unsent.len(), bodies.len(), "each body has a noted file (step a)");
         for (file, ops) in self.unsent.iter_mut().zip(bodies) {
             file.encode(&ops);
         }

@@ -215,6 +215,7 @@ impl LogQueue {
 
     /// Makes the queued records the batch in flight. `flushed` is the engine's flushed sequence number.
     fn seal(&mut self, flushed: Seq) {
+        debug_assert!(self.in_flight.is_none(), "only one log batch is in flight (invariant 2)");
         let bytes = self.sync_counters.next(flushed).encode_to_vec();
         self.push(Record { kind: RecordKind::RaftState, peer: sync_counters::PEER, bytes, indexes: None });
         let records = std::mem::take(&mut self.records);

@@ -112,7 +112,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let generation = group.state().generation;
         let spans = self.log.index.find(peer, fetch.next());
         let (own, slot) = Slot::pair();
-        self.log.reads.running.insert(region, (peer, own));
+        let previous = self.log.reads.running.insert(region, (peer, own));
+        debug_assert!(previous.is_none(), "a region has one read at a time (invariant 1)");
         let job = Box::new(move || slot.fill(Ok(read(&db, peer, generation, &spans, fetch))));
         Some(ColdRead { id: ColdReadId::of_log(region), job })
     }

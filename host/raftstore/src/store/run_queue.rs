@@ -113,6 +113,7 @@ impl RunQueue {
             self.idle.remove(&region);
             self.read.remove(&region);
         }
+        debug_assert!(!self.idle.contains_key(&region), "a running replica does not hibernate (invariant 1)");
         self.scheduled.insert(region);
     }
 
