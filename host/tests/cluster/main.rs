@@ -2,11 +2,11 @@
 #![allow(missing_docs)]
 
 mod audit;
-mod copies;
+mod backup;
+#[cfg(target_os = "linux")]
+mod bad_input;
 mod core_api;
 mod diagnostics;
-#[cfg(target_os = "linux")]
-mod edges;
 mod erasure;
 #[path = "../fixture/mod.rs"]
 mod fixture;

@@ -1,9 +1,9 @@
 //! Golden data of released clusters and backups, and the Redis gateway and the backup code in the simulator.
 #![allow(missing_docs)]
 
+mod gateway_simulation;
 mod golden;
 mod golden_packed;
-mod simulated;
 
 #[path = "../cluster/recovery/bank.rs"]
 mod bank;

@@ -7,7 +7,6 @@ use serde_json::Value as Json;
 
 use crate::fixture::{Setup, World, client_options, nokv, ok, until};
 
-mod backup;
 mod embedded;
 #[cfg(feature = "encryption")]
 mod encrypted;
@@ -19,6 +18,7 @@ mod recovered;
 mod restored;
 #[cfg(feature = "s3")]
 mod s3;
+mod take_and_restore;
 
 /// Value, meta and expiry of each key.
 type Content = BTreeMap<Bytes, (Bytes, u32, u64)>;
