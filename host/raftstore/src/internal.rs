@@ -8,13 +8,13 @@ pub use crate::read::point::try_run;
 pub use crate::read::value_of;
 #[cfg(feature = "server")]
 pub use crate::server::{diagnostics::Diagnostics, local::LocalCalls, messages::not_unary};
+pub use crate::store::raft_log::log::LogBatch;
+pub use crate::store::raft_log::sync_counters::is_stale_disk;
+pub use crate::store::reads::read_watch::{ReadWatch, WatchedRead};
+pub use crate::store::replicas::split_policy::AutomaticSplits;
 #[cfg(feature = "server")]
-pub use crate::store::conditions::{disk_condition, heartbeat_condition};
-pub use crate::store::log::LogBatch;
-pub use crate::store::read_watch::{ReadWatch, WatchedRead};
-pub use crate::store::split_policy::AutomaticSplits;
-pub use crate::store::sync_counters::is_stale_disk;
-pub use crate::store::workers::{Job, Workers};
+pub use crate::store::reporting::conditions::{disk_condition, heartbeat_condition};
+pub use crate::store::stages::workers::{Job, Workers};
 pub use crate::tombstones::{Tombstones, tombstones_of_flush};
 
 pub mod links {

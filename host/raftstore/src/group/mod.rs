@@ -47,7 +47,7 @@ use self::raft::{BadMessage, LogPosition, Raft, Role};
 use crate::data::Data;
 use crate::limits;
 use crate::refusal::refused;
-use crate::store::sync_counters::OLDER_COPY;
+use crate::store::raft_log::sync_counters::OLDER_COPY;
 
 mod applied;
 mod apply;

@@ -64,7 +64,7 @@ struct StoreStatus {
     frozen: Vec<Epoch>,
     /// The store is busy, or does not measure its utilization.
     is_busy: bool,
-    /// See `store/connectivity.rs`.
+    /// See `store/network/connectivity.rs`.
     lacks_links: bool,
 }
 

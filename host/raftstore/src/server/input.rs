@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use super::calls::ReplyTo;
 use super::health::{Health, Phase};
 use crate::store::Event;
-use crate::store::log::LogBatch;
+use crate::store::raft_log::log::LogBatch;
 
 /// A semaphore permit for bytes or slots of a [`Pool`]. Dropping it returns them.
 pub(super) type Quota = OwnedSemaphorePermit;
@@ -86,7 +86,7 @@ pub(super) struct Inputs {
     /// Counters of outgoing Raft traffic.
     pub traffic: super::Traffic,
     pub diagnostics: super::Diagnostics,
-    pub reads: crate::store::read_watch::ReadWatch,
+    pub reads: crate::store::reads::read_watch::ReadWatch,
 }
 
 pub(super) fn channel(

@@ -1,4 +1,4 @@
-//! The outgoing Raft transport: a connection to each other store for each of the two [lanes](crate::store::lanes).
+//! The outgoing Raft transport: a connection to each other store for each of the two [lanes](crate::store::network::lanes).
 //! Undeliverable messages are dropped and the store is reported as unreachable; Raft retransmits them.
 //!
 //! The store's thread only queues batches. Connecting, encoding and sending happen on the network's runtime.
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use crate::store::lanes::entry_bytes;
+use crate::store::network::lanes::entry_bytes;
 use nokv_db::{MemIndex, Vfs};
 use nokv_net::{ConnectError, Connection, Credentials};
 use nokv_proto::v1::store_client::StoreClient;

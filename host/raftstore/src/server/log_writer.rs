@@ -8,7 +8,7 @@ use nokv_db::{Db, Error, MemIndex, Result, Vfs};
 
 use super::diagnostics::Timed;
 use super::input::{Input, Inputs};
-use crate::store::log::LogBatch;
+use crate::store::raft_log::log::LogBatch;
 
 /// Interval between attempts to write the log on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);

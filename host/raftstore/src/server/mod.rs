@@ -50,7 +50,7 @@ use tokio::sync::mpsc;
 use crate::group::raft::RaftOptions;
 use crate::limits;
 use crate::memory::RaftMemory;
-use crate::store::split_policy::AutomaticSplits;
+use crate::store::replicas::split_policy::AutomaticSplits;
 use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 
 mod audit;

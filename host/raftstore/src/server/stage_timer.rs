@@ -8,7 +8,7 @@ use nokv_db::{MemIndex, Vfs};
 use super::diagnostics::{Diagnostics, Event, Timed};
 use crate::group::raft::LogPosition;
 use crate::store::Store;
-use crate::store::activity::Activity;
+use crate::store::reporting::activity::Activity;
 
 /// At most this many commits are timed at once, because each is checked in every iteration.
 const COMMITS_MAX: usize = 32;

@@ -2,7 +2,7 @@
 
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
 
-use crate::store::workers::{Job, Workers};
+use crate::store::stages::workers::{Job, Workers};
 
 /// The least work that is worth a thread of its own, in groups and inputs. Waking a thread costs about as much.
 const LOAD_PER_JOB: usize = 12;

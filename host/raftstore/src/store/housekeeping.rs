@@ -4,7 +4,7 @@ use nokv_db::{Error, MemIndex, Result, Vfs};
 use nokv_proto::features::Feature;
 use nokv_proto::v1::group_message::Note;
 
-use super::heartbeat::HEARTBEAT_TICKS;
+use super::reporting::heartbeat::HEARTBEAT_TICKS;
 use super::{Outbox, Reclaim, Store};
 use crate::group::Now;
 use crate::planted::{self, Bug};

@@ -16,28 +16,28 @@
 //!
 //! | stage | runs on | file |
 //! |---|---|---|
-//! | route events to the groups' inboxes; ticks, heartbeats, operators | the driver's thread (the coordinator) | `routing.rs`, `housekeeping.rs` |
-//! | Raft: evaluate commands, step messages, propose, encode log records | workers | `ready.rs` |
-//! | append and sync one log batch | the log writer, while the loop continues | `log.rs` |
-//! | apply data entries, collect replies | workers | `apply.rs` |
-//! | splits, merges, membership changes, snapshots | the coordinator | `apply.rs`, `snapshots.rs` |
+//! | route events to the groups' inboxes; ticks, heartbeats, operators | the driver's thread (the coordinator) | `stages/routing.rs`, `housekeeping.rs` |
+//! | Raft: evaluate commands, step messages, propose, encode log records | workers | `stages/ready.rs` |
+//! | append and sync one log batch | the log writer, while the loop continues | `raft_log/log.rs` |
+//! | apply data entries, collect replies | workers | `stages/apply.rs` |
+//! | splits, merges, membership changes, snapshots | the coordinator | `stages/apply.rs`, `replicas/snapshots.rs` |
 //!
 //! The state is divided into components. The methods of [`Store`] coordinate them.
 //!
 //! | component | holds | file |
 //! |---|---|---|
-//! | replicas | the groups; what is remembered of peers without one | `groups.rs`, `absent.rs` |
-//! | run queue | which groups tick, hibernate or have work | `run_queue.rs` |
-//! | log | queued records, retention, sync counts; reads for followers | `log.rs`, `retained_log.rs`, `log_reads.rs` |
-//! | snapshots | exports, reserved ranges, paused replicas | `snapshot_table.rs` |
-//! | other stores | addresses and disk ids; open exchanges; evidence of copies | `directory.rs`, `contacts.rs`, `copies.rs` |
-//! | network | which links work; their backlogs | `connectivity.rs`, `lanes.rs` |
-//! | reports | what the next heartbeat needs | `reports.rs` |
-//! | load | the event loop's utilization; split thresholds | `utilization.rs`, `split_policy.rs` |
-//! | time | the estimate of cluster time | `clock.rs` |
-//! | disk | health; running reads; space to free | `health.rs`, `read_watch.rs`, `reclaim.rs` |
+//! | replicas | the groups; what is remembered of peers without one | `replicas/groups.rs`, `replicas/absent.rs` |
+//! | run queue | which groups tick, hibernate or have work | `stages/run_queue.rs` |
+//! | log | queued records, retention, sync counts; reads for followers | `raft_log/log.rs`, `raft_log/retained_log.rs`, `raft_log/log_reads.rs` |
+//! | snapshots | exports, reserved ranges, paused replicas | `replicas/snapshot_table.rs` |
+//! | other stores | addresses and disk ids; open exchanges; evidence of copies | `network/directory.rs`, `network/contacts.rs`, `network/copies.rs` |
+//! | network | which links work; their backlogs | `network/connectivity.rs`, `network/lanes.rs` |
+//! | reports | what the next heartbeat needs | `reporting/reports.rs` |
+//! | load | the event loop's utilization; split thresholds | `reporting/utilization.rs`, `replicas/split_policy.rs` |
+//! | time | the estimate of cluster time | `time/clock.rs` |
+//! | disk | health; running reads; space to free | `disk/health.rs`, `reads/read_watch.rs`, `disk/reclaim.rs` |
 //! | resources | the memory budget and read pool of the groups | `resources.rs` |
-//! | lifecycle | graceful shutdown | `shutdown.rs` |
+//! | lifecycle | graceful shutdown | `lifecycle/shutdown.rs` |
 //!
 //! 1. The WAL holds only Raft records. All other writes bypass it: they can be replayed from the Raft log, or are
 //!    flushed before anything relies on them.
@@ -52,7 +52,7 @@ use nokv_proto::v1::{GroupMessage, RaftBatch, StoreIdentity, StoreInfo};
 use crate::group::{Group, Now};
 use crate::memory::RaftMemory;
 pub(crate) use housekeeping::LOGS_KEPT;
-pub(crate) use log_reads::FETCHES_MAX;
+pub(crate) use raft_log::log_reads::FETCHES_MAX;
 
 /// Borrows the state that groups may read. It is a macro because a method would also borrow the groups.
 macro_rules! shared {
@@ -76,73 +76,29 @@ macro_rules! context {
     };
 }
 
-mod absent;
-pub(crate) mod activity;
-mod addresses;
-mod apply;
-mod clock;
-mod cluster_version;
-#[cfg(feature = "server")]
-pub(crate) mod conditions;
-mod confirm;
-mod connectivity;
-mod contacts;
-mod copies;
-mod counts;
-mod directory;
-mod enlist;
-mod erase;
+mod disk;
 mod event;
-mod failover;
-mod groups;
-mod health;
-mod heartbeat;
 mod housekeeping;
-mod idle;
-mod idle_reads;
-mod init;
-pub(crate) mod lanes;
-pub(crate) mod log;
-mod log_index;
-mod log_reads;
-mod merges;
-mod offline;
-mod open;
+mod lifecycle;
+pub(crate) mod network;
 mod options;
 mod outbox;
-mod peers;
-mod poll;
-mod raft_batch;
-mod read_pool;
-pub(crate) mod read_watch;
-mod ready;
-mod reclaim;
-mod removal;
-mod reports;
+pub(crate) mod raft_log;
+pub(crate) mod reads;
+pub(crate) mod replicas;
+pub(crate) mod reporting;
 mod resources;
-mod retained_log;
-mod routing;
-mod run_queue;
 mod settings;
 mod shared;
-mod shutdown;
-mod snapshot_table;
-mod snapshots;
-mod split_key;
-pub(crate) mod split_policy;
-mod stamps;
-mod status;
-pub(crate) mod sync_counters;
-mod utilization;
-mod watchdog;
-pub(crate) mod workers;
+pub(crate) mod stages;
+mod time;
 
-pub use self::cluster_version::CLUSTER_VERSION;
+pub use self::disk::reclaim::Reclaim;
 pub use self::event::Event;
+pub use self::lifecycle::cluster_version::CLUSTER_VERSION;
 pub use self::options::StoreOptions;
 pub use self::outbox::Outbox;
-pub use self::reclaim::Reclaim;
-pub use self::sync_counters::trust_disks;
+pub use self::raft_log::sync_counters::trust_disks;
 pub use crate::compat::store::*;
 
 /// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive it.
@@ -154,24 +110,24 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     cluster_version: u32,
     ticks: u64,
     settings: settings::StoreSettings,
-    groups: groups::Groups,
-    absent: absent::AbsentReplicas,
-    run_queue: run_queue::RunQueue,
-    log: log::LogQueue,
-    snapshots: snapshot_table::SnapshotTable<V, I>,
-    directory: directory::Directory,
-    contacts: contacts::Contacts,
-    reports: reports::Reports,
-    clock: clock::Clock,
-    stamps: stamps::Stamps,
-    marks: poll::Marks,
-    health: health::Health,
-    space: reclaim::Space,
-    erasing: Option<erase::Erasing>,
+    groups: replicas::groups::Groups,
+    absent: replicas::absent::AbsentReplicas,
+    run_queue: stages::run_queue::RunQueue,
+    log: raft_log::log::LogQueue,
+    snapshots: replicas::snapshot_table::SnapshotTable<V, I>,
+    directory: network::directory::Directory,
+    contacts: network::contacts::Contacts,
+    reports: reporting::reports::Reports,
+    clock: time::clock::Clock,
+    stamps: time::stamps::Stamps,
+    marks: reads::poll::Marks,
+    health: disk::health::Health,
+    space: disk::reclaim::Space,
+    erasing: Option<disk::erase::Erasing>,
     resources: resources::Resources,
-    lifecycle: shutdown::Lifecycle,
-    activity: activity::Activity,
-    utilization: utilization::Utilization,
+    lifecycle: lifecycle::shutdown::Lifecycle,
+    activity: reporting::activity::Activity,
+    utilization: reporting::utilization::Utilization,
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {

@@ -8,7 +8,7 @@
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::{Beat, Settings};
 
-use super::split_policy::AutomaticSplits;
+use super::replicas::split_policy::AutomaticSplits;
 use super::{Store, StoreOptions};
 use crate::group::control;
 use crate::limits::SNAPSHOT_RATE;

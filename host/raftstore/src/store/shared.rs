@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use nokv_db::{Db, MemIndex, Vfs};
 
 use super::StoreOptions;
-use super::health::Health;
+use super::disk::health::Health;
 use crate::group::{Now, StoreContext};
 
 /// Unlike a [`StoreContext`], it can be shared between threads.

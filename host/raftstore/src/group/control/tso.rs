@@ -9,9 +9,9 @@
 //! 1. A timestamp is issued only below the applied window limit, and only after ReadIndex has confirmed the leader for
 //!    the request. The next leader starts above that limit, so every timestamp is above all that were issued before it
 //!    was requested.
-//!    `store::stamps` takes timestamps earlier, and shows them to nobody until then.
+//!    `store::time::stamps` takes timestamps earlier, and shows them to nobody until then.
 //! 2. *Cluster time* is the millisecond part of a timestamp. It follows the leader's monotonic clock from a start value
-//!    that `store::clock` supplies. Key expiry uses it, so it must not jump: a timestamp is issued only once cluster
+//!    that `store::time::clock` supplies. Key expiry uses it, so it must not jump: a timestamp is issued only once cluster
 //!    time has reached it. A new leader therefore waits for the end of the last window, and a request with a high
 //!    `above` waits too.
 //! 3. A timestamp is never older than its request.

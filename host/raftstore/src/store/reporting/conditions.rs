@@ -1,0 +1,55 @@
+//! What a store knows to be wrong without asking the others.
+
+use std::collections::BTreeSet;
+
+use nokv_db::{MemIndex, Vfs};
+use nokv_net::conditions::{Condition, Severity};
+use nokv_proto::v1::Sickness;
+
+use super::heartbeat::SILENT_TICKS;
+use crate::store::Store;
+use crate::store::disk::health::LONG_SYNC_MS;
+
+/// Describes a degraded disk. `node` is the subject of the sentence.
+pub fn disk_condition(node: &str, state: Sickness, is_unreadable: bool) -> Option<Condition> {
+    const REPAIR: &str = "check the disk, or replace the node";
+    const FREE: &str = "delete data, add a node or enlarge the disk";
+    let (what, action) = match state {
+        Sickness::Well => return None,
+        Sickness::Slow => ("syncs much more slowly than the others", REPAIR),
+        Sickness::Stalled if is_unreadable => ("has disk reads that hang or fail", REPAIR),
+        Sickness::Stalled => ("has taken no writes for seconds", REPAIR),
+        Sickness::Full => ("has only the reserve of its disk left", FREE),
+        Sickness::Exhausted => ("has a full disk and takes no more data", FREE),
+    };
+    Some(Condition::new("disk", Severity::Degraded, format!("{node} {what}"), action))
+}
+
+/// Says that `node` gets no heartbeats from `others`.
+pub fn heartbeat_condition(node: &str, others: &str) -> Condition {
+    let action = "start the node that is down, or repair the network between the nodes";
+    Condition::new(
+        "heartbeats",
+        Severity::Degraded,
+        format!("{node} gets no heartbeats from {others}"),
+        action,
+    )
+    .about(others)
+}
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        let peers = self.groups().flat_map(|group| &group.region().peers).map(|peer| peer.store);
+        // Nodes that start together need a moment to meet.
+        let silent: BTreeSet<u64> =
+            peers.filter(|id| self.ticks > SILENT_TICKS && self.is_silent(*id)).collect();
+        let silent = silent.into_iter().map(|id| heartbeat_condition("this node", &format!("node {id}")));
+        let slow = self.health.has_long_syncs().then(|| {
+            let cause = format!("disk syncs take more than {LONG_SYNC_MS} ms, which slows all commands");
+            Condition::new("slow_syncs", Severity::Warning, cause, "check the disk's load and its I/O limits")
+        });
+        silent
+            .chain(disk_condition("this node", self.disk_health(), self.health.is_unreadable).or(slow))
+            .collect()
+    }
+}

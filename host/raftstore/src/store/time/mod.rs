@@ -1,0 +1,4 @@
+//! Cluster time, and the timestamps that a store takes itself.
+
+pub(super) mod clock;
+pub(super) mod stamps;

@@ -1,0 +1,172 @@
+//! Requests for which the store takes the timestamps itself, because it leads the control region too. Decision 21 has the
+//! safety argument.
+//!
+//! ```text
+//! read    take timestamps -> run the command, and confirm both leaders in one round -> reply
+//! write   confirm the control region's leader, and take timestamps -> run the command -> replicate -> reply
+//! ```
+//! 1. No timestamp and no result leaves the store before the control region's leader is confirmed.
+//! 2. A write never runs at an unconfirmed timestamp: its Raft entry could commit whatever the confirmation says.
+//! 3. A read takes the steps of a write if the TSO has no timestamp ready.
+
+use std::collections::BTreeMap;
+
+use nokv_db::{MemIndex, Vfs};
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Request, Stamped, Time, TimeRange, stamped};
+
+use crate::group::{Now, Reply, Ticket, control};
+use crate::planted::{self, Bug};
+use crate::refusal::refused;
+use crate::store::{Outbox, Store};
+
+/// The store's own tickets start here. Each request has an even one for its command, and the next for the TSO.
+const FIRST_TICKET: Ticket = 3 << 62;
+
+#[derive(Default)]
+pub(in crate::store) struct Stamps {
+    /// By the ticket of the command.
+    pending: BTreeMap<Ticket, Pending>,
+    started: u64,
+}
+
+struct Pending {
+    client: Ticket,
+    step: Step,
+}
+
+enum Step {
+    /// The command waits for confirmed timestamps.
+    Queued(Box<Request>),
+    /// A read runs at timestamps that the control region's leader of `term` has yet to confirm.
+    Unconfirmed {
+        time: TimeRange,
+        term: u64,
+        reply: Option<Box<Reply>>,
+    },
+    Running(TimeRange),
+}
+
+/// Whether the command can run at `time`. Otherwise the client has to learn of the newer shared state first.
+fn fits(request: &Request, time: &TimeRange) -> bool {
+    time.count == request.take_timestamps
+        && request.under_version.is_none_or(|under| under >= time.shared_version)
+}
+
+/// The request as its client would have sent it after receiving `time`.
+fn stamp(mut request: Request, time: &TimeRange) -> Request {
+    match &mut request.command {
+        Some(Command::Get(get)) => get.at = time.first + u64::from(time.count) - 1,
+        Some(Command::Run(run)) if run.writes => request.run_at = time.first,
+        Some(Command::Run(run)) => run.start = time.first,
+        _ => {}
+    }
+    Request {
+        clock_offset_ms: time.clock_offset_ms,
+        shared_version: request.shared_version.max(Some(time.shared_version)),
+        // An unconfirmed timestamp must not answer a new leader's challenge.
+        time_token: 0,
+        ..request
+    }
+}
+
+fn answer_of(time: TimeRange, reply: Reply) -> Answer {
+    let result = match reply {
+        Reply::Answer(Answer::Values(values)) => stamped::Result::Values(values),
+        Reply::Answer(Answer::Ran(ran)) => stamped::Result::Ran(ran),
+        Reply::Answer(refusal) => return refusal,
+        // The rows are large, or not in memory.
+        Reply::Read(_) => return Answer::TimeRange(time),
+    };
+    Answer::Stamped(Stamped { time: Some(time), result: Some(result) })
+}
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Starts a request with [`Request::take_timestamps`].
+    pub(in crate::store) fn call_stamped(
+        &mut self,
+        now: Now,
+        client: Ticket,
+        request: Request,
+        out: &mut Outbox<V, I>,
+    ) {
+        let mut refuse = |why| out.replies.push((client, Reply::Answer(refused(why))));
+        let only_reads = match &request.command {
+            Some(Command::Get(_)) => true,
+            Some(Command::Run(run)) => !run.writes || planted::is(Bug::WritesUseUnconfirmedTimestamps),
+            _ => return refuse(Why::Invalid("this command takes no timestamps from the node".to_owned())),
+        };
+        let leader =
+            self.groups.get_mut(&control::REGION).and_then(|group| Some((group.serving_term()?, group)));
+        let Some((term, leader)) = leader else { return refuse(Why::Busy(0)) };
+        let count = request.take_timestamps;
+        let region_version = leader.region().version;
+        let early = only_reads.then(|| leader.unconfirmed_timestamps(count, now)).flatten();
+        let ticket = FIRST_TICKET + 2 * self.stamps.started;
+        self.stamps.started += 1;
+        let (step, question) = match early.filter(|time| fits(&request, time)) {
+            Some(time) => {
+                self.call_group(now, ticket, stamp(request, &time), out);
+                (Step::Unconfirmed { time, term, reply: None }, Time { count: 0, above: time.first })
+            }
+            None => (Step::Queued(Box::new(request)), Time { count, above: 0 }),
+        };
+        self.stamps.pending.insert(ticket, Pending { client, step });
+        let region = control::REGION;
+        let command = Some(Command::Time(question));
+        self.call_group(
+            now,
+            ticket + 1,
+            Request { region, region_version, command, ..Request::default() },
+            out,
+        );
+    }
+
+    /// Handles the replies from position `from` on that have the store's own tickets.
+    pub(in crate::store) fn advance_stamped(&mut self, now: Now, from: usize, out: &mut Outbox<V, I>) {
+        let own = FIRST_TICKET..FIRST_TICKET + 2 * self.stamps.started;
+        loop {
+            let replies: Vec<_> =
+                out.replies.extract_if(from.., |(ticket, _)| own.contains(ticket)).collect();
+            if replies.is_empty() {
+                return;
+            }
+            replies.into_iter().for_each(|(ticket, reply)| self.on_own_reply(now, ticket, reply, out));
+        }
+    }
+
+    fn on_own_reply(&mut self, now: Now, ticket: Ticket, reply: Reply, out: &mut Outbox<V, I>) {
+        let is_of_command = ticket.is_multiple_of(2);
+        let ticket = ticket & !1;
+        let Some(Pending { client, step }) = self.stamps.pending.remove(&ticket) else { return };
+        let current_term = self.groups.get(&control::REGION).and_then(|group| group.leader_term());
+        let mut answer = |answer| out.replies.push((client, Reply::Answer(answer)));
+        let step = match (step, reply) {
+            (Step::Running(time), reply) => return answer(answer_of(time, reply)),
+            (Step::Unconfirmed { time, term, .. }, reply) if is_of_command => {
+                planted::instead!(ReadsUseUnconfirmedTimestamps, answer(answer_of(time, reply)));
+                Step::Unconfirmed { time, term, reply: Some(Box::new(reply)) }
+            }
+            (Step::Unconfirmed { time, term, reply }, Reply::Answer(Answer::TimeRange(_)))
+                if current_term == Some(term) =>
+            {
+                match reply {
+                    Some(reply) => return answer(answer_of(time, *reply)),
+                    None => Step::Running(time),
+                }
+            }
+            (Step::Queued(request), Reply::Answer(Answer::TimeRange(time))) => {
+                if !fits(&request, &time) {
+                    return answer(Answer::TimeRange(time));
+                }
+                self.call_group(now, ticket, stamp(*request, &time), out);
+                Step::Running(time)
+            }
+            // The control region's refusal would mislead the client about the command's region.
+            _ => return answer(refused(Why::Busy(0))),
+        };
+        self.stamps.pending.insert(ticket, Pending { client, step });
+    }
+}
