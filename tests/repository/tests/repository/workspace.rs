@@ -33,6 +33,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("host/metrics", "nokv-metrics", 6),
     ("host/node", "nokv-node", 12),
     ("host/archive", "nokv-archive", 7),
+    ("host/location", "nokv-location", 8),
     ("host/backup", "nokv-backup", 13),
     ("host/cli", "nokv-cli", 14),
     ("host", "nokv", 15),

@@ -16,7 +16,7 @@ use crate::output::meter::Meter;
 use crate::output::progress::Unit;
 use crate::output::units::whole_seconds;
 use crate::session::Session;
-use crate::store::location::{KEY_HINT, Location, is_url};
+use crate::store::location::{KEY_HINT, Location, is_url, location_failure, open_location};
 use crate::store::{Access, Backend, Failure, Result, Store};
 
 /// The backups of an embedded database at one address.
@@ -28,7 +28,7 @@ pub(crate) struct BackupTarget {
 
 impl BackupTarget {
     pub(crate) fn open(address: &str, key_file: Option<&Path>) -> Result<Self> {
-        let location = Location::with_key(address, key_file)?;
+        let location = open_location(address, key_file)?;
         Ok(Self { address: address.to_owned(), archive: Archive::new(location.clone(), address), location })
     }
 
@@ -52,7 +52,7 @@ impl BackupTarget {
             ),
             error => (error.to_string(), "check the directory and its free space"),
         };
-        self.location.explain(error).unwrap_or_else(|| Failure::new(what, &self.address, next))
+        location_failure(&self.location, error).unwrap_or_else(|| Failure::new(what, &self.address, next))
     }
 
     fn no_backup(&self) -> Failure {

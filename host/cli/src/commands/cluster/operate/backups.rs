@@ -27,7 +27,7 @@ use crate::output::meter::Meter;
 use crate::output::progress::Unit;
 use crate::output::units::whole_seconds;
 use crate::session::Session;
-use crate::store::location::Location;
+use crate::store::location::{Location, location_failure, open_location};
 use crate::store::{Backend, Exit, Failure, Result};
 
 /// The backups at one address.
@@ -40,13 +40,16 @@ pub(super) struct BackupTarget {
 
 impl BackupTarget {
     pub(super) fn open(address: &str, key: &KeyArgs) -> Result<Self> {
-        let location = Location::with_key(address, key.encryption_key.as_deref())?;
+        let location = open_location(address, key.encryption_key.as_deref())?;
         Ok(Self { address: address.to_owned(), backups: Backups::on(location.clone(), address), location })
     }
 
     pub(super) fn fail(&self, error: &BackupError) -> Failure {
-        let explained =
-            if let BackupError::Files(error) = error { self.location.explain(error) } else { None };
+        let explained = if let BackupError::Files(error) = error {
+            location_failure(&self.location, error)
+        } else {
+            None
+        };
         explained.unwrap_or_else(|| failure(error, self.address.as_ref()))
     }
 

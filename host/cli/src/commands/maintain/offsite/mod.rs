@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::output::meter::Meter;
 use crate::output::progress::{Progress, Unit};
 use crate::session::Session;
-use crate::store::location::Location;
+use crate::store::location::{Location, location_failure, open_location};
 use crate::store::{Access, Backend, Failure, Result, Store};
 
 mod download;
@@ -19,7 +19,7 @@ mod tests;
 mod upload;
 
 fn failure(location: &Location, address: &str, error: &Error) -> Failure {
-    location.explain(error).unwrap_or_else(|| match error {
+    location_failure(location, error).unwrap_or_else(|| match error {
         Error::InvalidArgument(what) => Failure::new(what, address, ""),
         error if error.is_corrupt() => Failure::new(error.to_string(), address, "use another checkpoint"),
         error => Failure::new(error.to_string(), address, "fix the cause, then run the command again"),
@@ -30,7 +30,7 @@ impl<B: Backend> Session<'_, B> {
     /// Creates a checkpoint beside the database, where hard links make it cheap, uploads it, and deletes it.
     pub(crate) fn upload_checkpoint(&mut self, dir: &Path, to: &Path) -> Result<()> {
         let address = crate::store::db::text_of(to)?;
-        let location = Location::of(address)?;
+        let location = open_location(address, None)?;
         let fail = |error| failure(&location, address, &error);
         upload::check_unused(&location, address).map_err(fail)?;
         // The open database keeps other runs away from the temporary directory.

@@ -22,7 +22,8 @@ const WINDOW_BYTES: u64 = 4 << 20;
 const WINDOWS: usize = 2;
 const PART_BYTES: usize = 8 << 20;
 
-pub(crate) struct Object {
+/// An object that is being read or written.
+pub struct Object {
     bucket: Bucket,
     path: String,
     key: Path,

@@ -7,7 +7,7 @@ use nokv_core::vfs::{IoError, IoResult, VfsFile, VfsMap};
 use parking_lot::Mutex;
 
 use super::{CORRUPT, UNSUPPORTED};
-use crate::store::location::File;
+use crate::location::File;
 
 pub(super) type Reader = StreamReader<BufReader<Stream>>;
 pub(super) type Writer = StreamWriter<Stream>;
@@ -62,7 +62,7 @@ pub(super) fn cause_of(error: &io::Error) -> IoError {
 }
 
 /// Holds the size of the plaintext, and the state.
-pub(crate) struct EncryptedFile(Mutex<(u64, State)>);
+pub struct EncryptedFile(Mutex<(u64, State)>);
 
 enum State {
     Reading(Box<Reader>),

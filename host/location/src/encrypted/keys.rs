@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use super::CORRUPT;
 use super::file::{Reader, Stream, Writer, cause_of};
-use crate::store::location::File;
-use crate::store::{Failure, Result};
+use crate::error::{LocationError, Result};
+use crate::location::File;
 
 const KEYS_MAX: usize = 16;
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -38,9 +38,13 @@ impl Keys {
         let name = path.display().to_string();
         let next = "pass a file that `age-keygen -o FILE` created";
         if name.contains("AGE-SECRET-KEY-") {
-            return Err(Failure::new("this is a key, not the name of a file", "--encryption-key", next));
+            return Err(LocationError::new(
+                "this is a key, not the name of a file",
+                "--encryption-key",
+                next,
+            ));
         }
-        let fail = |what: &str| Failure::new(what, name.as_str(), next);
+        let fail = |what: &str| LocationError::new(what, name.as_str(), next);
         let mut text = Vec::new();
         std::fs::File::open(path)
             .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut text))

@@ -1,21 +1,19 @@
-//! Where backups are kept: a local directory or an `s3://` address, encrypted or not, as one [`Vfs`].
+//! Selects the file system of an address, and forwards [`Vfs`] calls to it.
 
 use std::path::Path;
 
 use nokv_core::vfs::{Anchor, Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
 use nokv_db::{Error, StdFs};
 
-use super::{Failure, Result};
-
+use crate::S3;
 #[cfg(feature = "encryption")]
-mod encrypted;
+use crate::encrypted;
+use crate::error::{LocationError, Result};
 #[cfg(feature = "s3")]
-mod s3;
-
-const S3: &str = "s3://";
+use crate::s3;
 
 /// What to do about an encrypted backup that was opened without a key.
-pub(crate) const KEY_HINT: &str = if cfg!(feature = "encryption") {
+pub const KEY_HINT: &str = if cfg!(feature = "encryption") {
     "pass its key with --encryption-key FILE, or to a server as nokv-backup-encryption-key"
 } else {
     "build nokv with the feature encryption: cargo build --release --features encryption"
@@ -23,46 +21,42 @@ pub(crate) const KEY_HINT: &str = if cfg!(feature = "encryption") {
 
 /// The file system of an address. Paths on it start with that address.
 #[derive(Clone)]
-pub(crate) enum Location {
+pub enum Location {
+    /// In a local directory.
     Local(StdFs),
+    /// In an S3 bucket.
     #[cfg(feature = "s3")]
     S3(s3::Bucket),
+    /// Encrypted, in another location.
     #[cfg(feature = "encryption")]
     Encrypted(encrypted::Encrypted),
 }
 
-pub(crate) enum File {
+/// An open file of a [`Location`].
+pub enum File {
+    /// In a local directory.
     Local(<StdFs as Vfs>::File),
+    /// In an S3 bucket.
     #[cfg(feature = "s3")]
     S3(Box<s3::Object>),
+    /// Encrypted, in another location.
     #[cfg(feature = "encryption")]
     Encrypted(Box<encrypted::EncryptedFile>),
 }
 
 /// Returns whether `path` is a URL. As a path it would name a directory such as `s3:`, which nobody intends.
-pub(crate) fn is_url(path: &Path) -> bool {
+pub fn is_url(path: &Path) -> bool {
     let text = path.to_string_lossy();
     text.split_once("://").is_some_and(|(scheme, _)| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()))
 }
 
-/// Fails if `path` is a URL.
-#[cfg(feature = "cluster")]
-pub(crate) fn require_local(path: &Path) -> Result<()> {
-    let what = "this command writes only to a local directory";
-    if is_url(path) {
-        Err(Failure::new(what, path.display().to_string(), "name a directory"))
-    } else {
-        Ok(())
-    }
-}
-
 impl Location {
-    pub(crate) fn of(address: &str) -> Result<Self> {
+    fn of(address: &str) -> Result<Self> {
         if !is_url(address.as_ref()) {
             return Ok(Self::Local(StdFs::private()));
         }
         if !address.starts_with(S3) {
-            return Err(Failure::new(
+            return Err(LocationError::new(
                 "unknown kind of address",
                 address,
                 "use a directory or s3://BUCKET/PREFIX",
@@ -71,26 +65,30 @@ impl Location {
         #[cfg(feature = "s3")]
         return s3::Bucket::connect(address).map(Self::S3);
         #[cfg(not(feature = "s3"))]
-        Err(Failure::new(
+        Err(LocationError::new(
             "this build of nokv does not support S3",
             address,
             "build nokv with the feature s3: cargo build --release --features s3",
         ))
     }
 
-    pub(crate) fn with_key(address: &str, key_file: Option<&Path>) -> Result<Self> {
+    /// Opens `address`. With a `key_file`, its files are encrypted.
+    ///
+    /// # Errors
+    /// If the address, the S3 settings or the keys are unusable, or the build lacks the feature.
+    pub fn with_key(address: &str, key_file: Option<&Path>) -> Result<Self> {
         key_file.map_or_else(|| Self::of(address), |file| Self::encrypted(address, file))
     }
 
     /// Like [`Location::of`], for backups that are encrypted with the keys in `key_file`.
     #[cfg(feature = "encryption")]
-    pub(crate) fn encrypted(address: &str, key_file: &Path) -> Result<Self> {
+    fn encrypted(address: &str, key_file: &Path) -> Result<Self> {
         encrypted::Encrypted::new(Self::of(address)?, address, key_file).map(Self::Encrypted)
     }
 
     #[cfg(not(feature = "encryption"))]
-    pub(crate) fn encrypted(_: &str, _: &Path) -> Result<Self> {
-        Err(Failure::new(
+    fn encrypted(_: &str, _: &Path) -> Result<Self> {
+        Err(LocationError::new(
             "this build of nokv does not support encrypted backups",
             "--encryption-key",
             KEY_HINT,
@@ -102,7 +100,7 @@ impl Location {
         not(any(feature = "s3", feature = "encryption")),
         expect(unused_variables, reason = "local errors are complete")
     )]
-    pub(crate) fn explain(&self, error: &Error) -> Option<Failure> {
+    pub fn explain(&self, error: &Error) -> Option<LocationError> {
         match self {
             Self::Local(_) => None,
             #[cfg(feature = "s3")]

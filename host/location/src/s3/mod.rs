@@ -19,7 +19,7 @@ use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload, UpdateVersi
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::store::{Failure, Result};
+use crate::error::{LocationError, Result};
 
 mod cause;
 mod config;
@@ -38,7 +38,7 @@ const UNSUPPORTED: IoError = IoError::new(IoErrorKind::Unsupported);
 const CONFLICTS_MAX: usize = 8;
 
 #[derive(Clone)]
-pub(crate) struct Bucket(Arc<Shared>);
+pub struct Bucket(Arc<Shared>);
 
 struct Shared {
     clients: Clients,
@@ -55,7 +55,8 @@ struct Shared {
     last_error: Mutex<Option<Cause>>,
 }
 
-pub(crate) struct Lock {
+/// The lock on an address in a bucket.
+pub struct Lock {
     bucket: Bucket,
     dir: String,
 }
@@ -73,22 +74,22 @@ fn dir_of(path: &str) -> &str {
 impl Bucket {
     /// Prepares access to the bucket of `address`, as the environment says. Sends no request.
     pub(super) fn connect(address: &str) -> Result<Self> {
-        let rest = address.strip_prefix(super::S3).unwrap_or_default();
+        let rest = address.strip_prefix(crate::S3).unwrap_or_default();
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_name =
             !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
         if !is_name || prefix.starts_with('/') || Path::parse(prefix).is_err() {
-            return Err(Failure::new("this is not an S3 address", address, "write s3://BUCKET/PREFIX"));
+            return Err(LocationError::new("this is not an S3 address", address, "write s3://BUCKET/PREFIX"));
         }
         let clients = config::clients(name, address)?;
         // A worker thread sends the parts of an upload while the caller produces the next ones.
         let runtime =
             Builder::new_multi_thread().worker_threads(1).thread_name("nokv-s3").enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::new(error.to_string(), address, "try again"))?;
+        let runtime = runtime.map_err(|error| LocationError::new(error.to_string(), address, "try again"))?;
         Ok(Self(Arc::new(Shared {
             clients,
             runtime,
-            root: format!("{}{name}", super::S3),
+            root: format!("{}{name}", crate::S3),
             temporary: Mutex::default(),
             locks: Mutex::default(),
             last_put: Mutex::default(),
@@ -96,15 +97,19 @@ impl Bucket {
         })))
     }
 
-    pub(super) fn explain(&self, error: &Error) -> Option<Failure> {
+    pub(super) fn explain(&self, error: &Error) -> Option<LocationError> {
         let Error::Io { op, file, source } = error else { return None };
         if source.kind == IoErrorKind::WouldBlock {
             let next = "run only one such command for an address at a time";
-            return Some(Failure::new("a later command has taken over this address", dir_of(file), next));
+            return Some(LocationError::new(
+                "a later command has taken over this address",
+                dir_of(file),
+                next,
+            ));
         }
         let cause = self.0.last_error.lock().clone().filter(|last| IoError::new(last.kind) == *source)?;
         let what = format!("cannot {op} ({})", cause.what);
-        Some(Failure::new(what, file.strip_suffix(TEMPORARY).unwrap_or(file), cause.next))
+        Some(LocationError::new(what, file.strip_suffix(TEMPORARY).unwrap_or(file), cause.next))
     }
 
     fn key(&self, path: &str) -> IoResult<Path> {

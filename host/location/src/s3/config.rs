@@ -14,7 +14,7 @@ use reqwest::header::{HeaderMap, HeaderValue, IF_NONE_MATCH};
 use super::cause::describe;
 use super::retry::{ATTEMPTS, Retry};
 use super::upload_timeout::{SILENCE_MAX, UploadTimeout};
-use crate::store::{Failure, Result};
+use crate::error::{LocationError, Result};
 
 /// A server may take long to join the parts of an upload.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -41,7 +41,7 @@ pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
     let attempts = variable("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok());
     let attempts = attempts
         .filter(|attempts| *attempts > 0)
-        .ok_or_else(|| Failure::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
+        .ok_or_else(|| LocationError::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
     let is_conditional = variable("AWS_CONDITIONAL_PUT").is_none_or(|value| value.trim() != "disabled");
     // This fails only if a provider is installed already, which serves as well.
     #[allow(deprecated, reason = "the provider that all TLS connections use")]
@@ -49,7 +49,7 @@ pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
     let build = |builder: AmazonS3Builder| {
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         let built = builder.with_bucket_name(bucket).with_retry(retry).build();
-        built.map_err(|error| Failure::new(describe(&error), address, "check the AWS_ variables"))
+        built.map_err(|error| LocationError::new(describe(&error), address, "check the AWS_ variables"))
     };
     let options = client_options()?.with_timeout_disabled();
     let store = build(builder(address, options.clone().with_read_timeout(SILENCE_MAX))?)?;
@@ -72,7 +72,7 @@ pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
 fn client_options() -> Result<ClientOptions> {
     let Some(path) = variable("AWS_CA_BUNDLE") else { return Ok(ClientOptions::new()) };
     let unusable = |why: String| {
-        Failure::new(
+        LocationError::new(
             format!("cannot use {path} ({why})"),
             "AWS_CA_BUNDLE",
             "name a PEM file with CA certificates",
@@ -112,7 +112,7 @@ fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
     if !has_keys && !has_role {
         let next = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=false to use \
                     the role of this EC2 instance";
-        return Err(Failure::new("there are no credentials for S3", address, next));
+        return Err(LocationError::new("there are no credentials for S3", address, next));
     }
     if let Some(endpoint) =
         builder.get_config_value(&Key::S3Endpoint).or(builder.get_config_value(&Key::Endpoint))
@@ -131,7 +131,7 @@ fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
             }
             _ => {
                 let what = format!("the endpoint {endpoint:?} is not a URL");
-                return Err(Failure::new(
+                return Err(LocationError::new(
                     what,
                     "AWS_ENDPOINT_URL",
                     "write https://HOST:PORT or http://HOST:PORT",
@@ -146,7 +146,7 @@ fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
             .is_some_and(|value| !value.bytes().all(|byte| byte.is_ascii_graphic()))
         {
             let what = "the value has a space, a line break or a character that is not ASCII";
-            return Err(Failure::new(what, key.as_ref().to_ascii_uppercase(), "remove it"));
+            return Err(LocationError::new(what, key.as_ref().to_ascii_uppercase(), "remove it"));
         }
     }
     Ok(builder)

@@ -14,8 +14,8 @@ use nokv_core::vfs::{
 };
 use nokv_db::Error;
 
-use super::Location;
-use crate::store::{Failure, Result};
+use crate::Location;
+use crate::error::{LocationError, Result};
 
 mod file;
 mod keys;
@@ -32,7 +32,7 @@ const UNSUPPORTED: IoError = IoError::new(IoErrorKind::Unsupported);
 const PROBES_MAX: usize = 8;
 
 #[derive(Clone)]
-pub(crate) struct Encrypted {
+pub struct Encrypted {
     inner: Box<Location>,
     keys: Arc<Keys>,
 }
@@ -67,7 +67,7 @@ impl Encrypted {
                     continue;
                 }
             };
-            first = first.or_else(|| Some(Failure::new(what, path, next)));
+            first = first.or_else(|| Some(LocationError::new(what, path, next)));
         }
         first.map_or(Ok(this), Err)
     }
@@ -84,12 +84,12 @@ impl Encrypted {
         Ok(names.iter().rev().take(PROBES_MAX).map(|name| join(dir, name)).collect())
     }
 
-    fn unreadable(&self, error: &Error) -> Failure {
+    fn unreadable(&self, error: &Error) -> LocationError {
         let next = "check the directory, then try again";
-        self.inner.explain(error).unwrap_or_else(|| Failure::new(error.to_string(), "", next))
+        self.inner.explain(error).unwrap_or_else(|| LocationError::new(error.to_string(), "", next))
     }
 
-    pub(super) fn explain(&self, error: &Error) -> Option<Failure> {
+    pub(super) fn explain(&self, error: &Error) -> Option<LocationError> {
         match error {
             Error::Io { file, source, .. } if *source == CORRUPT => Some(corrupt(file)),
             Error::Corrupt { file, .. } => Some(corrupt(file)),
@@ -98,9 +98,9 @@ impl Encrypted {
     }
 }
 
-fn corrupt(path: &str) -> Failure {
+fn corrupt(path: &str) -> LocationError {
     let what = "a file of the encrypted backup is corrupt: it was changed, truncated or replaced";
-    Failure::new(what, path, "replace the file with a good copy")
+    LocationError::new(what, path, "replace the file with a good copy")
 }
 
 impl Vfs for Encrypted {
