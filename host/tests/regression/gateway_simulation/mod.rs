@@ -114,8 +114,10 @@ fn simulate_all(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Sta
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
     println!("{}", stats.lock());
     if let Some(first) = failed.into_inner().into_iter().next() {
-        let (shrunk, path) =
-            (first.shrunk(run), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/regression/gateway_simulation/found.rs"));
+        let (shrunk, path) = (
+            first.shrunk(run),
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/regression/gateway_simulation/found.rs"),
+        );
         panic!("{shrunk}\nits test, in {path}: {:?}", shrunk.append_test(path));
     }
     stats.into_inner()
