@@ -290,7 +290,7 @@ fn excessive_expansion_is_rejected_and_names_the_limit() {
 fn many_ordinary_blocks_have_no_limit() {
     let block = [&[2], &zeros_after(&[], 30)[..]].concat();
     let file = [b"REDIS0011\x12\x01k", &long(500)[..], &block.repeat(500), &[0xff], &[0; 8]].concat();
-    assert!(500 * 30 * 132 > super::.rs::elements_max(file.len()));
+    assert!(500 * 30 * 132 > nokv_redis_data::rdb::value::elements_max(file.len()));
     assert_eq!(check(&file[..]).expect("a sound file").keys, 1);
 }
 
