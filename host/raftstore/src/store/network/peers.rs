@@ -24,6 +24,9 @@ use crate::region::overlap;
 use crate::store::{Outbox, Store};
 use crate::{rows, snapshot};
 
+/// Log filters rely on this name.
+const LOG_TARGET: &str = "nokv_raftstore::store::peers";
+
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(in crate::store) fn receive(
         &mut self,
@@ -49,6 +52,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         if !is_ours || !self.joins(&batch)? {
             tracing::warn!(
+                target: LOG_TARGET,
                 cluster = batch.cluster,
                 store = batch.to_store,
                 "rejected Raft messages addressed to another node or cluster"
@@ -65,6 +69,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if from.level.max(rows::FORM) < self.cluster_version {
                 if batch.beat.is_some() {
                     tracing::warn!(
+                        target: LOG_TARGET,
                         store = from.id,
                         "ignoring a node that does not support the cluster version: upgrade it"
                     );
@@ -72,7 +77,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Ok(());
             }
             if !self.knows(&from, batch.from_disk)? {
-                tracing::warn!(store = from.id, "ignoring a node whose disk id has changed");
+                tracing::warn!(target: LOG_TARGET, store = from.id, "ignoring a node whose disk id has changed");
                 return Ok(());
             }
             let life = self.life_of(sender);
@@ -291,7 +296,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             || self.absent.was_removed(range.id, peer.id)
             || !self.is_free(range.id, &range, |_| false)
         {
-            tracing::debug!(region = range.id, "dropped a message for a removed or overlapping replica");
+            tracing::debug!(target: LOG_TARGET, region = range.id, "dropped a message for a removed or overlapping replica");
             return Ok(false);
         }
         let region = Region { version: 0, members_version: 0, peers: Vec::new(), ..range };

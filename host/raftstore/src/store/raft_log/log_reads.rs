@@ -17,6 +17,9 @@ use crate::group::raft::Fetch;
 use crate::group::{ColdRead, ColdReadId};
 use crate::store::Store;
 
+/// Log filters rely on this name.
+const LOG_TARGET: &str = "nokv_raftstore::store::log_reads";
+
 /// The most appends of a store that are being read or are unacknowledged.
 pub(crate) const FETCHES_MAX: usize = 12;
 /// The most bytes in each, unless it is a single entry.
@@ -135,7 +138,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.log.reads.sending.insert(region);
             }
             Outcome::Failed(up_to, error) => {
-                tracing::error!(region, up_to, %error, "failed to read the Raft log: lagging replicas get a snapshot");
+                tracing::error!(target: LOG_TARGET, region, up_to, %error, "failed to read the Raft log: lagging replicas get a snapshot");
                 group.raft_mut().release_log(up_to);
             }
         }

@@ -16,6 +16,9 @@ use crate::store::raft_log::log::Record;
 use crate::store::shared::Shared;
 use crate::store::{Outbox, Store};
 
+/// Log filters rely on this name.
+const LOG_TARGET: &str = "nokv_raftstore::store::apply";
+
 /// Room in an engine batch for a replica's applied state.
 const APPLIED_ROW_BYTES: usize = 128;
 
@@ -224,7 +227,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.flush_at_next_tick();
             }
             if let Some(right) = merged {
-                tracing::info!(region, right, "two regions were merged");
+                tracing::info!(target: LOG_TARGET, region, right, "two regions were merged");
                 self.release_requests(right, out);
                 self.tombstone(right, seq);
             }
