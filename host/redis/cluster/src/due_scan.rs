@@ -80,8 +80,10 @@ impl<N: BlockingNet> Shared<N> {
                 region => by_region.entry(region).or_default().push(entry),
             }
         }
-        let cluster = reader.cluster.until(deadline_ms);
-        let reads = by_region.values().map(async |entries| {
+        let hurried = reader.cluster.until(deadline_ms);
+        let is_awaited = |region| self.late_regions.lock().is_awaited(region, self.now_ms());
+        let reads = by_region.iter().map(async |(region, entries)| {
+            let cluster = if region.is_some_and(is_awaited) { &reader.cluster } else { &hurried };
             let rows = Vec::from_iter(entries.iter().map(|entry| entry.row.clone()));
             cluster.stored(at, &rows).await
         });

@@ -6,6 +6,7 @@
 //!    So a queue can drop any key.
 //! 3. A region rejoins once its queue is empty, and it answers promptly, has been idle, or has a closed queue.
 //!    Queues close when they are full or old, because only the common cleanup deletes large collections.
+//! 4. If its leader has declined keys, transactions then wait for its reads for a while, however slow they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const PATIENCE_MS: u64 = 1000;
 const PATIENCE_FACTOR: u64 = 4;
 const IDLE_MS: u64 = 10_000;
+const AWAITED_MS: u64 = 10_000;
 const AGE_MS_MAX: u64 = 60_000;
 /// The queues share this much memory. A key counts with `ENTRY_BYTES` more.
 const BYTES_MAX: usize = 4 << 20;
@@ -41,6 +43,7 @@ struct Queue {
     answered_ms: u64,
     is_prompt: bool,
     has_overflowed: bool,
+    has_declined: bool,
     has_task: bool,
 }
 
@@ -64,6 +67,8 @@ pub(crate) enum Step {
 pub struct LateRegions {
     queues: BTreeMap<u64, Queue>,
     rewinds: Vec<(u8, u64)>,
+    /// By region; see rule 4.
+    awaited_until_ms: BTreeMap<u64, u64>,
 }
 
 impl LateRegions {
@@ -124,10 +129,26 @@ impl LateRegions {
         queue.is_prompt = now_ms < began_ms + PATIENCE_MS / 2;
     }
 
-    pub(crate) fn rejoin(&mut self, region: u64) {
-        if let Some(queue) = self.queues.remove(&region) {
-            self.rewinds.extend(queue.skipped_from);
+    /// Records that only a transaction can delete some of the region's keys.
+    pub(crate) fn note_declined(&mut self, region: u64) {
+        self.queues.entry(region).and_modify(|queue| queue.has_declined = true);
+    }
+
+    pub(crate) fn rejoin(&mut self, region: u64, now_ms: u64) {
+        let Some(queue) = self.queues.remove(&region) else { return };
+        self.rewinds.extend(queue.skipped_from);
+        self.awaited_until_ms.retain(|_, until_ms| now_ms < *until_ms);
+        if queue.has_declined {
+            self.awaited_until_ms.insert(region, now_ms + AWAITED_MS);
         }
+    }
+
+    pub(crate) fn is_awaited(&self, region: u64, now_ms: u64) -> bool {
+        self.awaited_until_ms.get(&region).is_some_and(|until_ms| now_ms < *until_ms)
+    }
+
+    pub(crate) fn has_overflow(&self) -> bool {
+        self.queues.values().any(|queue| queue.has_overflowed)
     }
 
     /// The spaces whose scans have to go back, each with the time.
@@ -166,9 +187,20 @@ mod tests {
         assert!(queued.len() * 1000 < BYTES_MAX);
         late.finish_step(7, &queued, 0, 5000);
         assert_eq!(late.next_step(7, 1, 5000), Step::Rejoin);
-        late.rejoin(7);
+        late.rejoin(7, 5000);
         assert_eq!(late.take_rewinds(), [(3, 20)]);
         assert_eq!(late.oldest(), Some(60));
+    }
+
+    #[test]
+    fn only_a_region_with_declined_keys_is_awaited_and_only_for_a_while() {
+        let mut late = LateRegions::default();
+        late.defer(7, keys(0..1), 0);
+        late.defer(8, keys(0..1), 0);
+        late.note_declined(7);
+        late.rejoin(7, 0);
+        late.rejoin(8, 0);
+        assert!(late.is_awaited(7, 1) && !late.is_awaited(8, 1) && !late.is_awaited(7, AWAITED_MS));
     }
 
     #[test]

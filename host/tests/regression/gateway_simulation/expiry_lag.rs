@@ -159,7 +159,11 @@ fn write_without_pause(stores: u64, depth: usize, seconds: u64) {
         "{stores} stores: {first_rate} writes a second, at the end {last_rate}, with {stored} keys stored"
     );
     assert!(4 * last_rate >= 3 * first_rate && stored <= 5 * last_rate);
-    lab.clients.run(20_000 + stored as u64);
+    for _ in 0..60 {
+        if events.count("") < written() {
+            lab.clients.run(1000);
+        }
+    }
     assert_eq!(events.count(""), written());
 }
 
@@ -169,7 +173,7 @@ fn expiry_keeps_up_with_three_gateways_and_each_key_has_one_event() {
 }
 
 #[test]
-#[ignore = "slow: .ci/full slow"]
+#[ignore = "long: .ci/campaigns regions"]
 fn expiry_keeps_up_with_deep_pipelines_on_three_and_nine_stores() {
     write_without_pause(3, 100, 12);
     write_without_pause(9, 50, 12);

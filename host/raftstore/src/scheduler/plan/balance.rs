@@ -26,6 +26,8 @@ const BYTES_TOLERANCE_DIVISOR: u64 = 20;
 /// A store sheds leaders above the first percentage of its share, and takes more for other reasons up to the second.
 const SHED_PERCENT: u64 = 160;
 const TAKE_PERCENT: u64 = 120;
+/// A busy store sheds earlier.
+const BUSY_SHED_PERCENT: u64 = 130;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Gain {
@@ -76,8 +78,9 @@ fn best_target(view: &RegionView<'_>, voters: &[Peer], from: u64, stores: &Store
     let leads = from == view.leader;
     let moved = if leads { view.load.total() } else { view.load.applying };
     let is_felt = source.is_busy || source_load >= FELT_LOAD;
-    let can_hand_over =
-        staying.iter().any(|other| other.load.serving + view.load.serving * 3 / 2 < source.load.serving);
+    let can_hand_over = staying.iter().any(|other| {
+        !other.lacks_links && other.load.serving + view.load.serving * 3 / 2 < source.load.serving
+    });
     let needs_copy = view.load.applying * WRITES_DIVISOR >= view.load.serving || leads && !can_hand_over;
     // Half a region above the break-even point keeps small changes from moving it back.
     let least = (moved * 3 / 2).max(LOAD_MIN).max(source_load / LOAD_TOLERANCE_DIVISOR);
@@ -118,7 +121,8 @@ pub(super) fn may_lead(view: &RegionView<'_>, store: &StoreView) -> bool {
 pub(super) fn relieving_leader(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64> {
     let share = view.leader_share?;
     let leader = stores.get(&view.leader)?;
-    if leader.load.serving <= share / 100 * SHED_PERCENT
+    let shed_percent = if leader.is_busy { BUSY_SHED_PERCENT } else { SHED_PERCENT };
+    if leader.load.serving <= share / 100 * shed_percent
         || 4 * view.load.serving * leader.led < leader.load.serving
     {
         return None;

@@ -28,6 +28,7 @@ const BLOCKED_POLL_WITHOUT_BUS_MS: u64 = 90;
 const BLOCKED_POLL_KEYS: usize = 32;
 /// The interval between scans for expiries set by any gateway.
 const EXPIRY_POLL_MS: u64 = 60_000;
+const RARE_EXPIRY_POLL_MS: u64 = 20 * EXPIRY_POLL_MS;
 /// The bus answers every second.
 const PROBE_AFTER_MS: u64 = 2000;
 
@@ -179,7 +180,10 @@ impl Frontend {
         for (space, time) in self.router.take_new_expiries().into_iter().chain(rewinds) {
             keys.expect_expiry(space, time);
         }
-        if is_due(&self.members.expiries_polled, now_ms, EXPIRY_POLL_MS) {
+        // A scan from the start would pass all the keys of a lost region again, while newer keys wait.
+        let poll_ms =
+            if self.router.late_regions().has_overflow() { RARE_EXPIRY_POLL_MS } else { EXPIRY_POLL_MS };
+        if is_due(&self.members.expiries_polled, now_ms, poll_ms) {
             if state.config.active_expire {
                 self.router.recover_expiries();
             }

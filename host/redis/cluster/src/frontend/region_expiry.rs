@@ -7,7 +7,7 @@ use nokv_redis::fail::Fail;
 use nokv_redis::internal::{Stop, UnitBatch, UnitReport};
 use nokv_redis::resp::reply::Protocol;
 use nokv_redis::server::exec::Server;
-use nokv_redis_data::unit::{Audience, Caller, Unit};
+use nokv_redis_data::unit::{Audience, Caller, SpaceKey, Unit};
 use tokio::sync::oneshot;
 
 use super::expiry::may_expire_actively;
@@ -43,13 +43,20 @@ struct Progress {
 }
 
 impl Frontend {
+    /// Whether one of the keys is in a late region that slows its writers.
+    pub(super) fn touches_overflow(&self, keys: &[SpaceKey]) -> bool {
+        let has_overflow = self.router.late_regions().has_overflow();
+        let mut routes = keys.iter().filter_map(|(space, key)| self.router.locate(*space, key));
+        has_overflow && routes.any(|route| self.router.late_regions().slows_writers(route.region))
+    }
+
     /// Starts the tasks of the regions that have become late.
     pub(super) fn serve_late_regions(&self) {
         let new = self.router.late_regions().take_new();
         for region in new {
             self.spawn(|task| async move {
                 task.drain_queue(region).await;
-                task.router.late_regions().rejoin(region);
+                task.router.late_regions().rejoin(region, task.router.now_ms());
             });
         }
     }
@@ -70,14 +77,18 @@ impl Task {
             };
             // The requests' own deadlines end the wait, so that they do not pile up.
             match self.expire_in_region(region, &keys, 2 * self.router.timeout_ms()).await {
-                Ok(_) => {
-                    self.router.late_regions().finish_step(region, &keys, began_ms, self.router.now_ms())
+                Ok(handled) => {
+                    let mut late = self.router.late_regions();
+                    late.finish_step(region, &keys, began_ms, self.router.now_ms());
+                    if handled < keys.len() {
+                        late.note_declined(region);
+                    }
                 }
                 Err(Failure::Silent) => {
                     let fail = Fail::text(format!("TRYAGAIN region {region} does not answer"));
                     self.server().warn_of_cleanup(&fail);
                 }
-                Err(Failure::Refused) => return,
+                Err(Failure::Refused) => return self.router.late_regions().note_declined(region),
             }
         }
     }

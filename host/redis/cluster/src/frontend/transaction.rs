@@ -92,6 +92,7 @@ impl Task {
         let units: Vec<Pending> = all.drain(..count).collect();
         let joins = ticket.is_some() && units.iter().all(|unit| may_join(client, unit));
         let regions = if joins { self.mixable_regions(&self.server(), &units, &keys) } else { None };
+        let touches_overflow = self.touches_overflow(&keys);
         let member =
             Member { client: client.clone(), units, keys, regions, is_pipeline, deadline_ms, started };
         let with_expiries = self.backlog.transactions.get();
@@ -108,6 +109,8 @@ impl Task {
         drop(ticket);
         if may_have_added && self.backlog.slows_writers() {
             Box::pin(self.yield_to_expiry()).await;
+        } else if may_have_added && touches_overflow {
+            self.router.sleep(super::expiry::THROTTLE_MS_MAX).await;
         }
         Some(Next::Any)
     }
