@@ -217,7 +217,9 @@ impl Prune {
             {
                 self.pruned.files += 1;
                 self.pruned.bytes += entry.size;
-                self.doomed.extend((!self.is_dry_run).then(|| join(dir, &entry.name)));
+                if !self.is_dry_run {
+                    self.doomed.push(join(dir, &entry.name));
+                }
             }
         }
         Ok(())

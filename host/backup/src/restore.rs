@@ -218,7 +218,9 @@ fn batches_of(mutations: BTreeMap<Bytes, Mutation>) -> Vec<Vec<Mutation>> {
             bytes = 0;
         }
     }
-    batches.extend((!batch.is_empty()).then_some(batch));
+    if !batch.is_empty() {
+        batches.push(batch);
+    }
     batches
 }
 

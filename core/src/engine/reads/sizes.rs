@@ -73,7 +73,9 @@ pub(in crate::engine) fn middle_key<V: Vfs>(
                 for block in piece.blocks {
                     let visited = table.visit_values(block, true, &mut |key, bytes| {
                         undivided = undivided.saturating_sub(bytes);
-                        pieces.extend(is_within(key, from, upper).then(|| (key.user_key.to_vec(), bytes)));
+                        if is_within(key, from, upper) {
+                            pieces.push((key.user_key.to_vec(), bytes));
+                        }
                     });
                     // A damaged block stays undivided.
                     visited.or_else(|error| if error.is_corrupt() { Ok(()) } else { Err(error) })?;

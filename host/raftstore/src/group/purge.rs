@@ -95,7 +95,9 @@ impl PurgeScan {
             let hidden = Tombstones(&self.tombstones).hidden_up_to(key).map(Version);
             if Some(newest) <= hidden {
                 page.bytes += key.len() as u64 + iter.value_len()?;
-                run.extend((run.len() < RUN_ROWS_MIN).then(|| key.to_vec()));
+                if run.len() < RUN_ROWS_MIN {
+                    run.push(key.to_vec());
+                }
             } else {
                 page.end_run(&mut run, key);
                 if let Some(hidden) = hidden

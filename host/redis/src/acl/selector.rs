@@ -214,7 +214,9 @@ impl Selector {
         for word in words.iter_mut().rev().skip(1).filter(|word| word.as_slice() == b"~*") {
             *word = b"%RW~*".to_vec();
         }
-        words.extend((!self.all_channels).then(|| b"resetchannels".to_vec()));
+        if !self.all_channels {
+            words.push(b"resetchannels".to_vec());
+        }
         words.extend(self.channel_rules());
         words.extend(self.command_rules().split(' ').map(|rule| rule.as_bytes().to_vec()));
         words

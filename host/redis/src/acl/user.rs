@@ -129,7 +129,9 @@ impl User {
     /// Words of `ACL GETUSER`'s flags.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.is_on { "on" } else { "off" }];
-        flags.extend(self.takes_any_password.then_some("nopass"));
+        if self.takes_any_password {
+            flags.push("nopass");
+        }
         flags.push(if self.skips_sanitize { "skip-sanitize-payload" } else { "sanitize-payload" });
         flags
     }

@@ -220,20 +220,44 @@ fn on_or_off(arg: &[u8]) -> Answer<bool> {
 pub fn line(client: &Client) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut flags = String::new();
-    flags.extend(client.is_monitor.then_some('O'));
-    flags.extend(client.feed.is_some().then_some('S'));
-    flags.extend((client.blocked.is_some() || client.is_postponed).then_some('b'));
-    flags.extend(client.queue.is_some().then_some('x'));
-    flags.extend((client.subscriptions() > 0).then_some('P'));
-    flags.extend((client.close == Some(Close::AfterReplies)).then_some('c'));
-    flags.extend((client.close == Some(Close::Now)).then_some('A'));
+    if client.is_monitor {
+        flags.push('O');
+    }
+    if client.feed.is_some() {
+        flags.push('S');
+    }
+    if client.blocked.is_some() || client.is_postponed {
+        flags.push('b');
+    }
+    if client.queue.is_some() {
+        flags.push('x');
+    }
+    if client.subscriptions() > 0 {
+        flags.push('P');
+    }
+    if client.close == Some(Close::AfterReplies) {
+        flags.push('c');
+    }
+    if client.close == Some(Close::Now) {
+        flags.push('A');
+    }
     let tracks = client.tracks.as_deref();
     flags.extend(tracks.map(|_| 't'));
-    flags.extend(tracks.is_some_and(|tracks| tracks.is_broken).then_some('R'));
-    flags.extend(tracks.is_some_and(|tracks| matches!(tracks.mode, Mode::Broadcast(_))).then_some('B'));
-    flags.extend(client.is_unix.then_some('U'));
-    flags.extend(client.no_evict.then_some('e'));
-    flags.extend(client.no_touch.then_some('T'));
+    if tracks.is_some_and(|tracks| tracks.is_broken) {
+        flags.push('R');
+    }
+    if tracks.is_some_and(|tracks| matches!(tracks.mode, Mode::Broadcast(_))) {
+        flags.push('B');
+    }
+    if client.is_unix {
+        flags.push('U');
+    }
+    if client.no_evict {
+        flags.push('e');
+    }
+    if client.no_touch {
+        flags.push('T');
+    }
     if flags.is_empty() {
         flags.push('N');
     }

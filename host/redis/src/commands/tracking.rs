@@ -195,8 +195,12 @@ pub fn info(call: &Call<'_>) -> Reply {
                     prefixes.extend(names.iter().map(Reply::bulk));
                 }
             }
-            flags.extend(tracks.no_loop.then_some("noloop"));
-            flags.extend(tracks.is_broken.then_some("broken_redirect"));
+            if tracks.no_loop {
+                flags.push("noloop");
+            }
+            if tracks.is_broken {
+                flags.push("broken_redirect");
+            }
         }
     }
     drop(client);

@@ -202,8 +202,12 @@ impl Argument {
             pairs.push((Reply::Text("token"), Reply::bulk(token)));
         }
         let mut flags = Vec::new();
-        flags.extend(self.is_optional.then_some(Reply::Status("optional".into())));
-        flags.extend(self.is_multiple.then_some(Reply::Status("multiple".into())));
+        if self.is_optional {
+            flags.push(Reply::Status("optional".into()));
+        }
+        if self.is_multiple {
+            flags.push(Reply::Status("multiple".into()));
+        }
         if !flags.is_empty() {
             pairs.push((Reply::Text("flags"), Reply::Set(flags)));
         }

@@ -67,7 +67,9 @@ fn action(entry: &Entry, args: &[&[u8]], db: u8) -> Option<(String, bool)> {
     };
     let is_complete = entry.full != "migrate" && words.iter().all(|word| word != HIDDEN);
     words.insert(0, entry.full.replace('|', " "));
-    words.extend((entry.full == "flushdb").then(|| format!("(database {db})")));
+    if entry.full == "flushdb" {
+        words.push(format!("(database {db})"));
+    }
     Some((words.join(" "), is_complete))
 }
 

@@ -136,7 +136,9 @@ impl Simulation {
                 2 * peers.filter(|peer| peer.store == candidate || minority.contains(&peer.store)).count()
                     < voters.len()
             });
-            minority.extend((can_spare && !minority.contains(&candidate)).then_some(candidate));
+            if can_spare && !minority.contains(&candidate) {
+                minority.push(candidate);
+            }
         }
         minority
     }

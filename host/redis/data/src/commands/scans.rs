@@ -128,7 +128,9 @@ fn whole_by_score(call: &mut Call<'_>, of: &Collection<'_>, options: &Options<'_
         let (member, score) = walk.member()?;
         if options.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, member, false))? {
             found.push(Reply::bulk(member));
-            found.extend((!options.only_names).then(|| Reply::bulk(double(score))));
+            if !options.only_names {
+                found.push(Reply::bulk(double(score)));
+            }
         }
     }
     Ok(found)

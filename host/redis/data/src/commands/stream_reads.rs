@@ -402,7 +402,9 @@ fn deliver_new_entries(
         {
             found.push(call.keys.budget().reply(shown(id, walk.fields()?, 0, 0))?);
             groups::note_read(of, &mut group.row, id);
-            given.extend((!request.is_done).then_some((id, 1)));
+            if !request.is_done {
+                given.push((id, 1));
+            }
         }
     }
     // A woken client that finds nothing blocks again without updating its consumer.

@@ -114,7 +114,9 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
         let expires_at = call.keys.expiry_of(call.db, key)?.unwrap_or(0);
         let left = if expires_at == 0 { 0 } else { expires_at.saturating_sub(now).max(1) };
         let mut restore = vec![b"RESTORE".to_vec(), key.to_vec(), left.to_string().into_bytes(), payload];
-        restore.extend(options.replaces.then(|| b"REPLACE".to_vec()));
+        if options.replaces {
+            restore.push(b"REPLACE".to_vec());
+        }
         let mut command = Vec::new();
         push_command(&mut command, &restore);
         transfer.keys.push((key.to_vec(), command));

@@ -277,7 +277,9 @@ fn change_all(
     let mut changed = Vec::new();
     for field in fields {
         let reply = change(call, &mut of, field, time, condition)?;
-        changed.extend((reply >= CHANGED).then_some(*field));
+        if reply >= CHANGED {
+            changed.push(*field);
+        }
         replies.push(Reply::Int(reply));
     }
     finish(call, &mut of, &changed, time)?;
@@ -330,7 +332,9 @@ fn hgetdel(call: &mut Call<'_>) -> Answer<Reply> {
     let mut deleted = Vec::new();
     for field in fields {
         values.push(value(call, &of, field)?);
-        deleted.extend(hash::remove(call.keys, &mut of, field)?.then_some(*field));
+        if hash::remove(call.keys, &mut of, field)? {
+            deleted.push(*field);
+        }
     }
     if !deleted.is_empty() {
         finish_delete(call, &mut of, &deleted)?;
@@ -388,7 +392,9 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
     let mut kept = Vec::new();
     for pair in pairs.chunks_exact(2) {
         let (_, time) = hash::set_with(call.keys, &mut of, pair[0], pair[1], expiry)?;
-        kept.extend((expiry == Expiry::Keep && time != 0).then_some((pair[0], time)));
+        if expiry == Expiry::Keep && time != 0 {
+            kept.push((pair[0], time));
+        }
     }
     call.keys.save_hash(&mut of)?;
     replicate(call, b"HSET", &[pairs]);
