@@ -55,7 +55,7 @@ pub(crate) struct Geometry {
 const UNIT_LIMIT: &str = "read and write size must be powers of two up to 256 that divide the erase size";
 
 fn require(holds: bool, limit: &'static str) -> Result<(), MountError> {
-    holds.then_some(()).ok_or(MountError::UnsupportedChip(limit))
+    if holds { Ok(()) } else { Err(MountError::UnsupportedChip(limit)) }
 }
 
 fn is_unit(bytes: usize, erase_bytes: usize) -> bool {

@@ -92,6 +92,6 @@ impl Setting {
                 "snapshot-rate must be between 1MiB and 1TiB",
             ),
         };
-        is_valid.then_some(()).ok_or(rule)
+        if is_valid { Ok(()) } else { Err(rule) }
     }
 }

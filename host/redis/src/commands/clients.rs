@@ -209,10 +209,12 @@ pub const COMMANDS: &[Command] = &[Command {
 }];
 
 fn on_or_off(arg: &[u8]) -> Answer<bool> {
-    match () {
-        () if is(arg, "on") => Ok(true),
-        () if is(arg, "off") => Ok(false),
-        () => Err(Fail::SYNTAX),
+    if is(arg, "on") {
+        Ok(true)
+    } else if is(arg, "off") {
+        Ok(false)
+    } else {
+        Err(Fail::SYNTAX)
     }
 }
 

@@ -64,11 +64,14 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
              with a different mode.",
         ));
     }
-    let mode = match () {
-        () if options.is_broadcast => Mode::Broadcast(prefixes(old, &options.prefixes)?),
-        () if options.opts_in => Mode::OptIn,
-        () if options.opts_out => Mode::OptOut,
-        () => Mode::Read,
+    let mode = if options.is_broadcast {
+        Mode::Broadcast(prefixes(old, &options.prefixes)?)
+    } else if options.opts_in {
+        Mode::OptIn
+    } else if options.opts_out {
+        Mode::OptOut
+    } else {
+        Mode::Read
     };
     let redirect = options.redirect.unwrap_or(0);
     let no_loop = options.no_loop;

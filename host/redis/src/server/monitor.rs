@@ -51,13 +51,13 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
     let name = args.first().and_then(|name| table.find(name)).map(|command| command.name.as_bytes());
     let word_at = |at: usize| if at == 0 { name.or(args.first().copied()) } else { args.get(at).copied() };
     let is = |at: usize, word: &str| word_at(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
-    let logins = match () {
+    let logins = if is(0, "hello") {
         // The protocol version may be missing.
-        () if is(0, "hello") => {
-            logins(args, if is(1, "auth") || is(1, "setname") { 1 } else { 2 }, HELLO_OPTIONS)
-        }
-        () if is(0, "migrate") => logins(args, 6, MIGRATE_OPTIONS),
-        () => Vec::new(),
+        logins(args, if is(1, "auth") || is(1, "setname") { 1 } else { 2 }, HELLO_OPTIONS)
+    } else if is(0, "migrate") {
+        logins(args, 6, MIGRATE_OPTIONS)
+    } else {
+        Vec::new()
     };
     let secret = |at: usize| match () {
         () if is(0, "auth") => at >= 1,

@@ -49,10 +49,12 @@ pub(super) fn yes_or_no(flag: bool) -> String {
 }
 
 pub(super) fn truth(text: &str) -> Result<bool, String> {
-    match () {
-        () if text.eq_ignore_ascii_case("yes") => Ok(true),
-        () if text.eq_ignore_ascii_case("no") => Ok(false),
-        () => Err("argument must be 'yes' or 'no'".to_owned()),
+    if text.eq_ignore_ascii_case("yes") {
+        Ok(true)
+    } else if text.eq_ignore_ascii_case("no") {
+        Ok(false)
+    } else {
+        Err("argument must be 'yes' or 'no'".to_owned())
     }
 }
 
