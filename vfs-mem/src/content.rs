@@ -109,7 +109,7 @@ impl Content {
     }
 
     /// Sets the length of bytes that were put together from parts: zeros whatever lies behind it.
-    pub(crate) fn settle(&mut self, len: u64) {
+    pub(crate) fn set_len_and_zero_tail(&mut self, len: u64) {
         self.len = u64::MAX;
         self.set_len(len);
     }

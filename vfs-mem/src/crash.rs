@@ -216,7 +216,7 @@ impl<'a> Plan<'a> {
                 if point == file.lens.len() + 1 { file.durable.len() } else { last }
             }
         };
-        content.settle(len);
+        content.set_len_and_zero_tail(len);
         if self.mode == CrashMode::Hostile && len > file.durable.len() {
             self.add_stale(&mut content, file, &old);
         }

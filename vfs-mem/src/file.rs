@@ -234,7 +234,7 @@ impl FileNode {
             self.current.copy_sector(&self.durable, *n);
             self.pending.remove(n);
         }
-        self.current.settle(self.current.len());
+        self.current.set_len_and_zero_tail(self.current.len());
         self.charged = self.count_pages();
     }
 }

@@ -1,6 +1,6 @@
 //! The settings of encodings, eviction and keyspace events.
 
-use super::values::{count, keep_as_text, memory, number, one_of, truth, yes_or_no};
+use super::values::{count, keep_as_text, memory, number, one_of, parse_bool, yes_or_no};
 use super::{Setting, also, at_start, live, shared};
 use crate::config::{CHUNK_ALL_DATABASES, OPTIMIZED_FORMAT};
 use crate::eviction::Policy;
@@ -125,7 +125,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Whether large strings of database 0 are split into chunks too; needs the optimized format; not a setting of Redis",
         |c| yes_or_no(c.chunks_all_databases()),
         |c, v| {
-            keep_as_text(c, CHUNK_ALL_DATABASES, truth(v)?.then_some("yes"));
+            keep_as_text(c, CHUNK_ALL_DATABASES, parse_bool(v)?.then_some("yes"));
             Ok(())
         },
     ),

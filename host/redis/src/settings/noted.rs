@@ -35,7 +35,7 @@ impl Takes {
     /// The value is invalid. The message follows Redis.
     pub fn read(&self, text: &str) -> Result<String, String> {
         match self {
-            Self::Truth => values::truth(text).map(values::yes_or_no),
+            Self::Truth => values::parse_bool(text).map(values::yes_or_no),
             Self::Text => Ok(text.to_owned()),
             Self::Number(min, max) => values::number(text, *min, *max).map(|n| n.to_string()),
             Self::Memory(min, max) => values::memory(text, *min, *max).map(|n| n.to_string()),

@@ -1,7 +1,9 @@
 //! The settings of files, durability, logs and diagnostics.
 
 use super::noted::{SIGNALS, Takes};
-use super::values::{LONG, keep_as_text, number, one_of, optional, path, shown, sync_name, truth, yes_or_no};
+use super::values::{
+    LONG, keep_as_text, number, one_of, optional, parse_bool, path, shown, sync_name, yes_or_no,
+};
 use super::{Setting, also, at_start, live, shared};
 use crate::config::{IO_THREADS, LogLevel, RDB_TARGET, Supervised, SyncPolicy};
 use crate::rdb::Target;
@@ -29,7 +31,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "`no` changes nothing: every write is logged. Append-only files of Redis [are not read](#move-from-redis-and-back)",
         |c| yes_or_no(c.appendonly),
         |c, v| {
-            c.appendonly = truth(v)?;
+            c.appendonly = parse_bool(v)?;
             Ok(())
         },
     ),
@@ -48,7 +50,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "`yes`: `nokv redis` returns when the server listens, which goes on in the background",
         |c| yes_or_no(c.daemonize),
         |c, v| {
-            c.daemonize = truth(v)?;
+            c.daemonize = parse_bool(v)?;
             Ok(())
         },
     ),
@@ -95,7 +97,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Whether the times of each command are kept, for `INFO latencystats` and `LATENCY HISTOGRAM`",
         |c| yes_or_no(c.latency_tracking),
         |c, v| {
-            c.latency_tracking = truth(v)?;
+            c.latency_tracking = parse_bool(v)?;
             Ok(())
         },
     ),

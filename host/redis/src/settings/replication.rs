@@ -1,7 +1,7 @@
 //! The settings of replication, and of what Cluster and Sentinel clients are told.
 
 use super::noted::Takes;
-use super::values::{keep_as_text, memory, number, only, truth, yes_or_no};
+use super::values::{keep_as_text, memory, number, only, parse_bool, yes_or_no};
 use super::{Setting, also, at_start, live, shared};
 use crate::config::{CLUSTER_ENABLED, SENTINEL_MASTER, SKIP_UNSUPPORTED};
 
@@ -104,7 +104,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "`yes`: keys of unsupported types in `dump.rdb` or from a master are skipped and logged; not a setting of Redis",
         |c| yes_or_no(c.skips_unsupported()),
         |c, v| {
-            keep_as_text(c, SKIP_UNSUPPORTED, truth(v)?.then_some("yes"));
+            keep_as_text(c, SKIP_UNSUPPORTED, parse_bool(v)?.then_some("yes"));
             Ok(())
         },
     ),
@@ -191,7 +191,7 @@ pub(super) const SETTINGS: &[Setting] = &[
             "Whether a replica refuses writes of clients",
             |c| yes_or_no(c.replicated.is_read_only),
             |c, v| {
-                c.replicated.is_read_only = truth(v)?;
+                c.replicated.is_read_only = parse_bool(v)?;
                 Ok(())
             },
         ),
@@ -203,7 +203,7 @@ pub(super) const SETTINGS: &[Setting] = &[
             "Whether a replica answers while it does not follow its master",
             |c| yes_or_no(c.replicated.serves_stale),
             |c, v| {
-                c.replicated.serves_stale = truth(v)?;
+                c.replicated.serves_stale = parse_bool(v)?;
                 Ok(())
             },
         ),

@@ -1,7 +1,7 @@
 //! The settings of users, passwords, TLS and protected commands.
 
 use super::noted::Takes;
-use super::values::{access, access_name, number, one_of, optional, shown, truth, yes_or_no};
+use super::values::{access, access_name, number, one_of, optional, parse_bool, shown, yes_or_no};
 use super::{Setting, at_start, live, shared};
 use crate::config::TlsClients;
 
@@ -56,7 +56,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "`no` admits other machines without password or TLS",
         |c| yes_or_no(c.is_protected),
         |c, v| {
-            c.is_protected = truth(v)?;
+            c.is_protected = parse_bool(v)?;
             Ok(())
         },
     ),

@@ -48,7 +48,7 @@ pub(super) fn yes_or_no(flag: bool) -> String {
     if flag { "yes" } else { "no" }.to_owned()
 }
 
-pub(super) fn truth(text: &str) -> Result<bool, String> {
+pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     if text.eq_ignore_ascii_case("yes") {
         Ok(true)
     } else if text.eq_ignore_ascii_case("no") {

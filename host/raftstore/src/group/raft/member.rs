@@ -127,7 +127,7 @@ impl Raft {
             self.active = active.map(|(id, _)| *id).collect();
         }
         self.node.tick();
-        self.ask_again();
+        self.retry_read_index();
         self.leave_joint();
         self.give_up_snapshots();
     }

@@ -11,10 +11,10 @@ use raft::ReadState;
 
 use super::Raft;
 
-/// ReadIndex rounds, numbered consecutively: those up to `asked` have started, those up to `confirmed` are complete.
+/// ReadIndex rounds, numbered consecutively: those up to `started` have started, those up to `confirmed` are complete.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    asked: u64,
+    started: u64,
     confirmed: u64,
     contexts: u64,
     /// Maps the context id of each unanswered raft-rs ReadIndex request to the last ReadIndex round that it confirms.
@@ -23,9 +23,9 @@ pub(super) struct Reads {
 
 impl Reads {
     /// Creates the context of a ReadIndex request that covers all rounds started so far.
-    fn ask(&mut self) -> Vec<u8> {
+    fn new_context(&mut self) -> Vec<u8> {
         self.contexts += 1;
-        self.open.insert(self.contexts, self.asked);
+        self.open.insert(self.contexts, self.started);
         self.contexts.to_be_bytes().to_vec()
     }
 
@@ -33,7 +33,8 @@ impl Reads {
     pub fn confirmed(&mut self, states: Vec<ReadState>) -> Vec<(u64, u64)> {
         let mut rounds = Vec::new();
         for state in states {
-            let context = state.request_ctx.try_into().map(u64::from_be_bytes).expect("made by `ask`");
+            let context =
+                state.request_ctx.try_into().map(u64::from_be_bytes).expect("made by `new_context`");
             let Some(round) = self.open.remove(&context) else { continue };
             if round > self.confirmed {
                 self.confirmed = round;
@@ -55,19 +56,19 @@ impl Raft {
         if !self.can_confirm() {
             return None;
         }
-        self.reads.asked += 1;
-        let context = self.reads.ask();
+        self.reads.started += 1;
+        let context = self.reads.new_context();
         self.node.read_index(context);
-        Some(self.reads.asked)
+        Some(self.reads.started)
     }
 
     /// Repeats the ReadIndex request for rounds that raft-rs has dropped.
-    pub(super) fn ask_again(&mut self) {
+    pub(super) fn retry_read_index(&mut self) {
         let raft = &self.node.raft;
         let is_waiting = raft.pending_read_count() + raft.ready_read_count() > 0;
-        if self.reads.confirmed < self.reads.asked && !is_waiting && self.can_confirm() {
+        if self.reads.confirmed < self.reads.started && !is_waiting && self.can_confirm() {
             self.reads.open.clear();
-            let context = self.reads.ask();
+            let context = self.reads.new_context();
             self.node.read_index(context);
         }
     }

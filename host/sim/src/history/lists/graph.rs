@@ -50,10 +50,10 @@ impl<'a> Graph<'a> {
             }
         }
         events.sort_unstable();
-        let mut now = graph.moment();
+        let mut now = graph.add_auxiliary_node();
         for (_, is_end, txn) in events {
             if is_end {
-                let next = graph.moment();
+                let next = graph.add_auxiliary_node();
                 graph.add(now, Edge::Then, next);
                 graph.add(Self::commit(txn), Edge::RealTime, next);
                 now = next;
@@ -73,7 +73,7 @@ impl<'a> Graph<'a> {
     }
 
     /// Adds an auxiliary node: a point in time that belongs to no transaction.
-    pub fn moment(&mut self) -> usize {
+    pub fn add_auxiliary_node(&mut self) -> usize {
         self.edges.push(Vec::new());
         self.edges.len() - 1
     }

@@ -287,7 +287,7 @@ impl<'a> List<'a> {
         }
         // Add a helper node to the dependency graph. It orders every snapshot that read this key before the commit of
         // every append that no read returned.
-        let beyond = graph.moment();
+        let beyond = graph.add_auxiliary_node();
         let unread: Vec<usize> =
             self.unread().map(|(_, writer)| *writer).filter(|writer| committed[*writer]).collect();
         for &writer in &unread {
