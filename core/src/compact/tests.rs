@@ -206,7 +206,7 @@ fn values_that_a_level_references_raise_its_score_by_weight_density_and_share() 
 }
 
 #[test]
-fn a_range_compaction_leaves_what_was_written_later() {
+fn newer_tables_alone_do_not_trigger_a_range_compaction() {
     let version = tree("L0: 3:a..z@30 2:a..z@20\n L6: 1:a..z@10");
     let (from, to) = (key("a"), key("z"));
     let choose = |version: &Tree, up_to| {
@@ -527,7 +527,7 @@ impl level::TableInfo for Stepped {
 }
 
 #[test]
-fn deletes_that_scans_step_over_are_merged_before_they_are_many() {
+fn scans_that_skip_enough_dead_entries_trigger_a_compaction() {
     let choice = |tables: &[(u8, &str, u64)], pressure: &Pressure| {
         let stepped = |(level, word, steps): &(u8, &str, u64)| {
             (*level, false, Stepped(level::testtree::table(word), *steps))

@@ -187,7 +187,7 @@ fn long_keys_are_counted_and_limited_but_not_listed() {
 
 #[test]
 #[cfg_attr(miri, ignore = "many touches; the same paths run in the other tests")]
-fn the_hottest_ten_are_found_in_order_with_a_cap_of_a_hundredth() {
+fn the_ten_hottest_keys_are_ranked_with_capacity_for_one_percent_of_the_keys() {
     let keys = scaled(100_000);
     for options in [
         plain(keys as u64 / 100),

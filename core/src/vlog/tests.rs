@@ -336,7 +336,7 @@ fn a_sample_covers_a_share_from_the_head_or_from_a_varying_offset() {
 #[cfg(feature = "std")]
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the test is about threads")]
-fn appends_reads_and_syncs_run_beside_each_other() {
+fn appends_reads_and_syncs_run_concurrently() {
     let fs = TestFs::new(true);
     let log = Arc::new(open(&fs));
     let threads: Vec<_> = (0..4)

@@ -43,7 +43,7 @@ fn refused(dir: &Path, args: &[&str]) -> String {
 }
 
 #[test]
-fn a_printed_options_file_works_as_it_is() {
+fn a_printed_options_file_works_unedited() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let dir = dir.path();
     // A name that TOML has to escape. Windows allows no quotes in names.

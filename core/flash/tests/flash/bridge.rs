@@ -149,7 +149,7 @@ fn an_export_without_space_keeps_the_store_and_leaves_no_files() {
 }
 
 #[test]
-fn an_export_packs_a_sparse_store_through_power_cuts() {
+fn exporting_a_sparse_store_keeps_its_contents_through_power_cuts() {
     let ((mut chip, mut model), mut rng) = (with_keys(usize::MAX), Rng(1));
     let mut store = open(&chip).unwrap();
     (300..model.len())

@@ -45,7 +45,7 @@ fn reads_change_nothing_and_maintain_imports_in_slices() {
 }
 
 #[test]
-fn an_import_goes_on_through_power_cuts() {
+fn an_import_resumes_after_power_cuts() {
     for seed in 0..if is_full_run() { 100 } else { 4 } {
         let ((mut chip, model), mut rng) = (firmware(), Rng(seed));
         if seed % 2 == 1 {

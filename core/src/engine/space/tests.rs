@@ -20,7 +20,7 @@ fn plan(usage: Usage) -> Plan {
 }
 
 #[test]
-fn garbage_and_sweeps_shrink_as_the_disk_fills() {
+fn garbage_and_sweep_budgets_shrink_as_the_disk_fills() {
     // live, garbage: room, garbage allowed, copies allowed
     let rows = [
         (100, 20, Room::Ample, 299, 429),

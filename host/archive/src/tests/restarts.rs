@@ -87,7 +87,7 @@ fn no_moment_is_listed_while_a_dump_loads() {
 }
 
 #[test]
-fn a_start_with_the_clock_ahead_prunes_nothing_and_lists_no_future_once_it_is_corrected() {
+fn a_start_with_the_clock_ahead_keeps_old_restore_points_and_leaves_no_future_ones() {
     let policy = crate::Policy { retention_ms: Some(5 * HOUR_MS), ..HOURLY };
     let mut old = server(policy);
     let first = old.now();

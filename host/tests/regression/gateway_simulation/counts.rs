@@ -21,7 +21,7 @@ fn keyspace(lab: &mut Lab, redis: &Shared) -> String {
 }
 
 #[test]
-fn a_count_sees_the_writes_of_its_own_transaction() {
+fn dbsize_sees_the_writes_of_its_own_transaction() {
     let mut lab = Lab::with_regions(3);
     let (_, redis) = lab.gateway();
     // The last command decides whether the transaction runs on a worker or on the connection thread.

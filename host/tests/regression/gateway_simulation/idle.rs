@@ -41,7 +41,7 @@ fn messages(regions: u64) -> u64 {
 }
 
 #[test]
-fn watching_ten_times_the_idle_regions_sends_at_most_half_as_many_messages_more() {
+fn watching_ten_times_the_idle_regions_sends_at_most_50_percent_more_messages() {
     let regions = nokv_testkit::sampled(4, 12);
     let (few, many) = (messages(regions), messages(10 * regions));
     println!("{few} and {many} messages");

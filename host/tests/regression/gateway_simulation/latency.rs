@@ -41,7 +41,7 @@ const CASES: [&[&[&str]]; 4] = [
 ];
 
 #[test]
-fn a_leader_beside_the_tso_reads_in_one_round_trip_and_writes_in_two() {
+fn a_leader_colocated_with_the_tso_reads_in_one_round_trip_and_writes_in_two() {
     assert_eq!(round_trips(1, CASES), [(1, 2), (1, 2), (2, 3), (5, 9)]);
 }
 

@@ -161,7 +161,7 @@ fn first(clients: &mut Clients, at: u64, reverse: bool) -> (Option<Bytes>, u64) 
 }
 
 #[test]
-fn repeated_scans_skip_deleted_keys_but_no_write_and_no_history() {
+fn repeated_scans_skip_tombstones_but_still_see_new_writes_and_old_versions() {
     let mut clients = regions(1, WorldOptions::default());
     write(&mut clients);
     let before = with(&mut clients, async |cluster| cluster.timestamps(1).await).expect("a timestamp");

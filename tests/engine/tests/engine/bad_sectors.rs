@@ -9,7 +9,7 @@ use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
 const VALUE: &[u8] = &[7; 16_000];
 
 #[test]
-fn gc_that_meets_a_bad_sector_reports_it_and_writes_go_on() {
+fn gc_reports_a_bad_sector_and_writes_continue() {
     // The sample reads the first value, and only the relocation reads the other.
     for damaged in [0u8, 90] {
         let fs = FaultFs::new(MemFs::new());

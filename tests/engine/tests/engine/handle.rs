@@ -132,7 +132,7 @@ fn closing_one_clone_closes_all_and_is_idempotent() {
 }
 
 #[test]
-fn followers_see_every_logged_write_in_order() {
+fn changes_since_returns_batches_in_order_until_the_wal_is_released() {
     let db = open_db(MemFs::new(), small("db")).unwrap();
     let mut seqs = Vec::new();
     for k in 0..10u8 {

@@ -63,7 +63,7 @@ fn overwrites_of_separated_values_on_a_small_volume_are_never_refused() {
 }
 
 #[test]
-fn overwrites_go_on_if_the_free_space_is_unknown() {
+fn overwrites_continue_if_the_free_space_is_unknown() {
     let fs = FaultFs::new(volume(16 * MIB));
     fs.add_rule(Rule::new(Op::FreeSpace, IoErrorKind::Unsupported).sticky());
     overwrite(&open_db(fs, inline()).unwrap(), 100, 3000, 48 * MIB);

@@ -441,7 +441,7 @@ fn a_failed_sync_is_a_permanent_error() {
 }
 
 #[test]
-fn appends_go_on_while_a_sync_flushes() {
+fn appends_continue_during_a_sync() {
     let fs = MemFs::new();
     let batch_log = Arc::new(filled(&fs, 3));
     let appended = Arc::new(AtomicUsize::new(0));

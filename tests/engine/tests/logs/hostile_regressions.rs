@@ -174,7 +174,7 @@ fn log_indexes(log: &Log<MemFs>) -> (Vec<u64>, bool) {
 /// Log indexes that counted past the largest number were held at it: two records had the same one, and looking it up
 /// gave another place than reading. The largest number itself is none, since nothing could follow.
 #[test]
-fn log_indexes_past_the_largest_number_are_damage() {
+fn log_indexes_that_overflow_u64_are_corruption() {
     for sealed in [true, false] {
         for fit in 0..=3 {
             let first = u64::MAX - fit;

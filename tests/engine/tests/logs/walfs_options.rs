@@ -216,7 +216,7 @@ fn a_decoder_sees_each_record_and_one_it_refuses_can_be_passed() {
 }
 
 #[test]
-fn a_reader_knows_its_last_position_and_goes_on_from_it_or_after_it() {
+fn a_reader_reports_its_last_position_and_resumes_at_or_after_it() {
     let log = Log::open(MemFs::new(), "log", options()).unwrap();
     let positions: Vec<_> = (1..=20).map(|i| log.append(&[i as u8; 100], i).unwrap()).collect();
     let mut reader = log.reader();

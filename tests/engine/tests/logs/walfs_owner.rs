@@ -33,7 +33,7 @@ fn engines_log(fs: &MemFs, records: u64) {
 }
 
 #[test]
-fn the_log_of_an_open_database_is_refused_and_stays_as_it_is() {
+fn the_log_of_an_open_database_is_refused_and_left_unchanged() {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), options("db")).unwrap();
     let before = image(&fs);

@@ -126,7 +126,7 @@ fn a_segment_that_is_read_stays_until_the_reader_leaves() {
 }
 
 #[test]
-fn segments_that_somebody_else_removed_are_forgotten_and_a_hole_is_reported() {
+fn cleanup_forgets_externally_deleted_segments_and_reports_a_gap() {
     let clock = clock();
     let fs = MemFs::new();
     let log = filled(fs.clone(), Retention { max_segments: 2, ..POLICY }, &clock, 6);

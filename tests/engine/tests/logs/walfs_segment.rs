@@ -333,7 +333,7 @@ fn with_sync_every_write_a_record_survives_a_power_cut() {
 }
 
 #[test]
-fn syncs_beside_a_seal_leave_the_sealed_header_as_it_is() {
+fn syncs_concurrent_with_a_seal_do_not_overwrite_the_sealed_header() {
     for round in 0..200 {
         let fs = MemFs::new();
         let segment = filled(&fs, 3);

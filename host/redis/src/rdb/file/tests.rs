@@ -287,7 +287,7 @@ fn excessive_expansion_is_rejected_and_names_the_limit() {
 
 /// Redis compresses a list of equal elements to a byte for 30 of them, in blocks of 8 KiB.
 #[test]
-fn many_ordinary_blocks_have_no_limit() {
+fn the_element_limit_does_not_apply_to_the_sum_of_ordinary_blocks() {
     let block = [&[2], &zeros_after(&[], 30)[..]].concat();
     let file = [b"REDIS0011\x12\x01k", &long(500)[..], &block.repeat(500), &[0xff], &[0; 8]].concat();
     assert!(500 * 30 * 132 > nokv_redis_data::rdb::value::elements_max(file.len()));

@@ -228,7 +228,7 @@ fn a_crash_during_a_release_leaves_all_that_is_needed() {
 }
 
 #[test]
-fn a_batch_with_typed_records_commits_beside_other_writers() {
+fn a_batch_with_typed_records_commits_concurrently_with_other_writers() {
     const EACH: u32 = 300;
     let fs = MemFs::new();
     let db = open(&fs, Options { background_threads: true, ..options() });
