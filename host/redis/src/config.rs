@@ -17,10 +17,7 @@ pub(crate) const IO_THREADS: &str = "io-threads";
 pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
 /// It is in [`Config::noted`] if it was set, which a gateway tells from the default.
 pub(crate) const CLUSTER_ENABLED: &str = "cluster-enabled";
-/// [`Config::noted`] holds its source, [`CHOSEN`] or [`DERIVED`], unless it is the default.
 pub(crate) const CLIENTS_LIMIT: &str = "maxmemory-clients";
-pub(crate) const CHOSEN: &str = "chosen";
-const DERIVED: &str = "derived";
 pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
 
 /// When writes are synced to disk: `appendfsync`.
@@ -309,7 +306,8 @@ pub struct Config {
     pub debug: DebugAccess,
     /// Who may change protected settings.
     pub protected_settings: DebugAccess,
-    /// Settings without a field of their own that differ from their default: name and value.
+    /// Settings without a field of their own that differ from their default: name and value. One further entry
+    /// records the sources of all settings.
     pub noted: BTreeMap<&'static str, String>,
     /// Keys expire actively: `DEBUG SET-ACTIVE-EXPIRE`.
     pub active_expire: bool,
@@ -430,18 +428,9 @@ impl Config {
     /// Sets `maxmemory-clients` to a value that the user has not chosen, and that `CONFIG REWRITE` must not store.
     #[doc(hidden)]
     pub fn derive_clients_limit(&mut self, bytes: usize) {
-        self.clients_bytes_max = bytes;
-        self.noted.insert(CLIENTS_LIMIT, DERIVED.to_owned());
-    }
-
-    /// Whether the user has chosen the setting `name`. `None` if only a comparison with its default can tell.
-    pub(crate) fn is_chosen(&self, name: &str) -> Option<bool> {
-        let note = self.noted.get(name)?;
-        match name {
-            CLIENTS_LIMIT => Some(note == CHOSEN),
-            CLUSTER_ENABLED => Some(true),
-            _ => None,
-        }
+        // The caller's marker for "not set" must not count as a choice.
+        self.clients_bytes_max = Self::default().clients_bytes_max;
+        self.derive(CLIENTS_LIMIT, |config| config.clients_bytes_max = bytes);
     }
 
     /// `nokv-sentinel-master`.

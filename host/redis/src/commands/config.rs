@@ -133,6 +133,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         }
         let value = std::str::from_utf8(value).map_err(|_| wrong("this is no UTF-8".to_owned()))?;
         setting.set(&mut config, value).map_err(wrong)?;
+        config.record_source(setting, conf_file::Source::ConfigSet);
         done.push(setting.name);
     }
     if config.chunks_all_databases() {

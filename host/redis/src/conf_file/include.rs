@@ -53,7 +53,6 @@ impl Reader<'_> {
         self.files.push(name);
         self.text(&bytes);
         self.files.pop();
-        super::rewrite::note_inherited(self.config);
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. An unsupported line is an error, because refusing to start is safer than ignoring the configuration.
 //!    Settings that affect no reply are accepted ([`settings::noted`]).
-//! 2. `CONFIG REWRITE` updates settings in place, keeps other lines, and appends the remaining non-default
+//! 2. `CONFIG REWRITE` updates settings in place, keeps other lines, and appends the remaining chosen
 //!    settings. Its output parses back to exactly the same settings and users.
 //! 3. The file is replaced atomically and durably: a crash leaves the old or the new one. It keeps its mode;
 //!    a new file is owner-only, since it may hold passwords.
@@ -22,9 +22,12 @@ use nokv_db::text;
 
 mod include;
 mod rewrite;
+mod sources;
 
 pub(crate) use rewrite::record;
 pub use rewrite::{quoted, replace, rewritten};
+pub(crate) use sources::Source;
+use sources::Sources;
 
 /// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110 KiB.
 const BYTES_MAX: usize = 16 << 20;
@@ -89,11 +92,9 @@ pub fn load(path: &Path, config: &mut Config) -> Result<(), ConfError> {
 /// [`ConfError`].
 pub fn load_first(path: &Path, config: &mut Config) -> Result<(), ConfError> {
     let bytes = read_bounded(path, 0).map_err(ConfError::whole)?;
-    if config.file.is_some() {
-        rewrite::note_inherited(config);
-    }
     config.file = Some(std::path::absolute(path).map_err(ConfError::whole)?);
-    let mut reader = Reader::new(config)?;
+    let mut reader = Reader::new(config, Source::File)?;
+    reader.sources.start_next_file();
     reader.files.push(fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()));
     reader.text(&bytes);
     reader.finish()
@@ -104,7 +105,7 @@ pub fn load_first(path: &Path, config: &mut Config) -> Result<(), ConfError> {
 /// # Errors
 /// [`ConfError`]. Valid lines have still been applied to `config`.
 pub fn read(text: impl AsRef<[u8]>, config: &mut Config) -> Result<(), ConfError> {
-    let mut reader = Reader::new(config)?;
+    let mut reader = Reader::new(config, Source::Flag)?;
     reader.text(text.as_ref());
     reader.finish()?;
     resolve_paths(config);
@@ -114,6 +115,9 @@ pub fn read(text: impl AsRef<[u8]>, config: &mut Config) -> Result<(), ConfError
 /// Parser state across a file and its includes.
 struct Reader<'c> {
     config: &'c mut Config,
+    /// The source of the outermost text.
+    source: Source,
+    sources: Sources,
     /// Validates users during parsing, so that an invalid rule is reported with its line.
     acl: Acl,
     /// The include stack, with the current file last.
@@ -127,9 +131,20 @@ struct Reader<'c> {
 }
 
 impl<'c> Reader<'c> {
-    fn new(config: &'c mut Config) -> Result<Self, ConfError> {
+    fn new(config: &'c mut Config, source: Source) -> Result<Self, ConfError> {
         let acl = Acl::of_lines(config).map_err(ConfError::whole)?;
-        Ok(Self { config, acl, files: Vec::new(), included: 0, bytes: 0, paths: 0, wrong: Vec::new() })
+        let sources = Sources::of(config);
+        Ok(Self {
+            config,
+            source,
+            sources,
+            acl,
+            files: Vec::new(),
+            included: 0,
+            bytes: 0,
+            paths: 0,
+            wrong: Vec::new(),
+        })
     }
 
     fn text(&mut self, bytes: &[u8]) {
@@ -154,6 +169,7 @@ impl<'c> Reader<'c> {
     }
 
     fn finish(self) -> Result<(), ConfError> {
+        self.sources.store(self.config);
         let mut wrong = self.wrong.into_iter();
         let Some(first) = wrong.next() else { return Ok(()) };
         Err(ConfError { others: wrong.collect(), ..first })
@@ -198,7 +214,11 @@ impl<'c> Reader<'c> {
                 return Err(format!("save: all lines together are longer than {SAVE_BYTES_MAX} bytes"));
             }
         }
-        setting.set(self.config, &value).map_err(|what| format!("{name}: {what}"))
+        setting.set(self.config, &value).map_err(|what| format!("{name}: {what}"))?;
+        let is_included = self.source == Source::File && self.files.len() > 1;
+        let source = if is_included { Source::OtherFile } else { self.source };
+        self.sources.record(setting, source, self.config);
+        Ok(())
     }
 }
 
@@ -269,5 +289,7 @@ fn words(line: &[u8]) -> Result<Option<Words>, String> {
     Ok(Some((name.to_ascii_lowercase(), words.collect())))
 }
 
+#[cfg(test)]
+mod restart_tests;
 #[cfg(test)]
 mod tests;

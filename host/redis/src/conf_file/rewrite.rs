@@ -5,48 +5,70 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::path::Path;
 
+use super::sources::{Source, Sources};
 use super::words;
-use crate::config::Config;
+use crate::config::{CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
 use crate::rdb::save::sync_dir;
 use crate::settings;
 use nokv_db::text;
 
-/// The key in [`Config::noted`] of the settings that a file other than the rewritten one may set.
-const INHERITED: &str = "inherited settings";
-
-/// Call it after reading a file that is not rewritten. Its settings must be overridden even when they return to their defaults:
-/// otherwise a promoted replica would follow its old master after a restart.
-pub(super) fn note_inherited(config: &mut Config) {
-    let default = Config::default();
-    let changed = settings::all().filter(|setting| setting.get(config) != setting.get(&default));
-    let names: Vec<&str> = changed.map(|setting| setting.name).collect();
-    config.noted.insert(INHERITED, names.join(" "));
+/// The line with the value that the user has chosen, which a derived one may have replaced.
+fn chosen_line(setting: &settings::Setting, config: &Config, sources: &Sources) -> String {
+    match sources.line(setting.name, Source::Derived) {
+        Some(replaced) if sources.current(setting.name) == Source::Derived => replaced.to_owned(),
+        _ => setting_line(setting, config),
+    }
 }
 
-fn is_inherited(config: &Config, name: &str) -> bool {
-    config.noted.get(INHERITED).is_some_and(|names| names.split(' ').any(|other| other == name))
+/// Returns whether a restart would lose the chosen value unless the rewritten file has a line for it.
+fn needs_line(setting: &settings::Setting, config: &Config, default: &Config, sources: &Sources) -> bool {
+    let source = sources.current(setting.name);
+    if setting.name == "dir" {
+        // Without `--dir`, the program has filled in the directory that it happens to use.
+        return source == Source::Flag;
+    }
+    let line = chosen_line(setting, config, sources);
+    if let Some(inherited) = sources.line(setting.name, Source::OtherFile) {
+        // Also a default must override it: otherwise a promoted replica would follow its old master again.
+        return line != inherited;
+    }
+    let is_chosen = !matches!(source, Source::Default | Source::Derived);
+    let is_automatic_if_absent = [CLIENTS_LIMIT, CLUSTER_ENABLED].contains(&setting.name);
+    (is_chosen && is_automatic_if_absent) || line != setting_line(setting, default)
+}
+
+fn directive(line: &[u8]) -> Option<String> {
+    words(line).ok().flatten().map(|(name, _)| name)
 }
 
 /// Returns `text` updated with `config` and `users`. Each user is the argument list of a `user` line.
 pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8> {
     let default = Config::default();
+    let sources = Sources::of(config);
+    let is_inherited = |name: &str| sources.line(name, Source::OtherFile).is_some();
     let line_of = |setting: &settings::Setting| {
         // A `save` line adds to the earlier ones.
-        let reset = if setting.name == "save" && is_inherited(config, "save") { "save \"\"\n" } else { "" };
-        format!("{reset}{}", setting_line(setting, config))
+        let reset = if setting.name == "save" && is_inherited("save") { "save \"\"\n" } else { "" };
+        format!("{reset}{}", chosen_line(setting, config, &sources))
     };
     // Decode as the parser does: strip the BOM and convert UTF-16 to UTF-8.
     let text = text::settings(text).unwrap_or(text.into());
     let mut out = Vec::new();
     let mut add = |line: &[u8]| out.extend_from_slice(&[line, b"\n"].concat());
     let mut written: Vec<&str> = Vec::new();
-    for line in text::lines(&text) {
-        let name = words(line).ok().flatten().map(|(name, _)| name);
+    let mut moved: Vec<&str> = Vec::new();
+    let lines: Vec<&[u8]> = text::lines(&text).collect();
+    let last_include =
+        lines.iter().rposition(|line| directive(line).as_deref() == Some("include")).unwrap_or(0);
+    for (index, line) in lines.into_iter().enumerate() {
+        let name = directive(line);
         if name.as_deref() == Some("user") {
             continue;
         }
         match name.as_deref().and_then(settings::find) {
             Some(setting) if written.contains(&setting.name) => {}
+            // The included file would override the line here.
+            Some(setting) if index < last_include && is_inherited(setting.name) => moved.push(setting.name),
             Some(setting) => {
                 written.push(setting.name);
                 add(line_of(setting).as_bytes());
@@ -55,12 +77,8 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
         }
     }
     let more = settings::all()
-        .filter(|s| !written.contains(&s.name) && s.name != "dir")
-        .filter(|s| {
-            config
-                .is_chosen(s.name)
-                .unwrap_or_else(|| is_inherited(config, s.name) || s.get(config) != s.get(&default))
-        })
+        .filter(|s| !written.contains(&s.name))
+        .filter(|s| moved.contains(&s.name) || needs_line(s, config, &default, &sources))
         .map(line_of);
     let users = users.iter().map(|words| {
         let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
@@ -70,7 +88,7 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
     out
 }
 
-fn setting_line(setting: &settings::Setting, config: &Config) -> String {
+pub(super) fn setting_line(setting: &settings::Setting, config: &Config) -> String {
     let value = setting.get(config);
     let value = if setting.name == "replicaof" && value.is_empty() {
         // Redis refuses an empty value.

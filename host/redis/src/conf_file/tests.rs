@@ -218,7 +218,7 @@ fn settings_without_effect_are_accepted_and_reported() {
     let shown = |name: &str| settings::find(name).expect("a setting").get(&config);
     assert_eq!((shown("save"), shown("lazyfree-lazy-expire")), ("900 1 300 10".into(), "yes".into()));
     assert_eq!((shown("hash-max-listpack-entries"), shown("replica-priority")), ("20".into(), "5".into()));
-    assert_eq!(config.noted.len(), 2);
+    assert_eq!(config.noted.keys().filter(|name| settings::find(name).is_some()).count(), 2);
     let text = rewritten(text.as_bytes(), &config, &[]);
     let mut again = Config::default();
     assert_eq!(read(&text, &mut again), Ok(()));

@@ -284,7 +284,7 @@ impl Bound {
             keys.check_chunking()?;
         }
         if backend.wants_synced_writes() {
-            self.config.sync = SyncPolicy::Always;
+            self.config.derive("appendfsync", |config| config.sync = SyncPolicy::Always);
         }
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;

@@ -401,7 +401,7 @@ impl State {
                 wanted,
                 "the limit of open files (ulimit -n) is too low for all clients that maxclients allows"
             );
-            self.config.clients_max = most;
+            self.config.derive("maxclients", |config| config.clients_max = most);
         }
     }
 

@@ -82,7 +82,6 @@ pub(super) const SETTINGS: &[Setting] = &[
                 c.clients_bytes_max = within(bytes, 0, usize::MAX as u64 / 2)? as usize;
                 c.clients_percent = None;
             }
-            c.noted.insert(crate::config::CLIENTS_LIMIT, crate::config::CHOSEN.to_owned());
             Ok(())
         },
     ),

@@ -1,0 +1,93 @@
+//! `CONFIG REWRITE` and a restart, with settings from every source.
+
+use nokv_testkit::Rng;
+
+use super::*;
+use crate::config::SyncPolicy;
+
+/// Settings, each with its default and two other values.
+const CHOICES: [(&str, [&str; 3]); 9] = [
+    ("appendfsync", ["everysec", "no", "always"]),
+    ("client-output-buffer-limit", ["normal 0 0 0", "normal 1mb 0 0", "pubsub 2mb 0 0"]),
+    ("hz", ["10", "20", "30"]),
+    ("maxclients", ["10000", "50", "5000"]),
+    ("maxmemory", ["0", "1gb", "2gb"]),
+    ("maxmemory-policy", ["noeviction", "allkeys-lru", "allkeys-lrm"]),
+    ("replicaof", ["no one", "a 1", "b 2"]),
+    ("save", ["3600 1 300 100 60 10000", "60 1", "9 9"]),
+    ("timeout", ["0", "1", "2"]),
+];
+
+fn draw(rng: &mut Rng) -> Vec<(&'static str, &'static str)> {
+    let mut drawn = Vec::new();
+    for (name, values) in CHOICES {
+        if rng.one_in(3) {
+            drawn.push((name, values[rng.below(3) as usize]));
+        }
+    }
+    drawn
+}
+
+fn draw_text(rng: &mut Rng) -> String {
+    draw(rng).into_iter().flat_map(|(name, value)| [name, " ", value, "\n"]).collect()
+}
+
+/// What a server derives from a small memory budget, a low limit of open files, and `sync_writes`.
+fn derive_all(config: &mut Config) {
+    config.derive_clients_limit(12_345);
+    config.derive("maxclients", |config| config.clients_max = 7);
+    config.derive("appendfsync", |config| config.sync = SyncPolicy::Always);
+}
+
+#[test]
+fn a_rewrite_and_a_restart_keep_all_chosen_settings_and_no_derived_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, text: &[u8]| fs::write(dir.path().join(name), text).expect("a file");
+    let start = || {
+        let mut config = Config::default();
+        for name in ["first.conf", "last.conf"] {
+            load(&dir.path().join(name), &mut config).expect("settings");
+        }
+        config
+    };
+    for seed in 0..64 {
+        let rng = &mut Rng::new(seed);
+        write("first.conf", draw_text(rng).as_bytes());
+        write("included.conf", draw_text(rng).as_bytes());
+        let text = format!("{}include included.conf\n{}", draw_text(rng), draw_text(rng));
+        write("last.conf", text.as_bytes());
+        let mut chosen = start();
+        read(draw_text(rng), &mut chosen).expect("flags");
+        if rng.one_in(2) {
+            read("dir data", &mut chosen).expect("a flag");
+        }
+        let mut running = chosen.clone();
+        derive_all(&mut running);
+        for (name, value) in draw(rng) {
+            let setting = settings::find(name).expect("a setting");
+            for config in [&mut chosen, &mut running] {
+                setting.set(config, value).expect("a value");
+                config.record_source(setting, Source::ConfigSet);
+            }
+        }
+        let text = rewritten(text.as_bytes(), &running, &[]);
+        write("last.conf", &text);
+        let mut restarted = start();
+        for setting in settings::all() {
+            assert_eq!(setting.get(&restarted), setting.get(&chosen), "seed {seed}: {}", setting.name);
+        }
+        assert_eq!(Sources::of(&restarted).current("maxmemory-clients"), Source::Default, "seed {seed}");
+        derive_all(&mut restarted);
+        assert_eq!(rewritten(&text, &restarted, &[]), text, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_chosen_default_is_stored_where_no_line_would_mean_something_else() {
+    for name in ["maxmemory-clients", "cluster-enabled"] {
+        let mut config = Config::default();
+        let line = format!("{name} {}\n", config.text_of(name));
+        read(&line, &mut config).expect("a flag");
+        assert_eq!(rewritten(b"", &config, &[]), line.as_bytes());
+    }
+}

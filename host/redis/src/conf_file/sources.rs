@@ -1,0 +1,125 @@
+//! The source of each setting, from which `CONFIG REWRITE` decides what to store.
+//!
+//! [`Config`] is released with all its fields, so the records are one entry of [`Config::noted`]. Only this file knows it:
+//!
+//! ```text
+//! entry = { source " " line-of-redis.conf "\n" }      for each setting, the oldest first
+//! ```
+//! A field that is assigned directly, as by `--port` or `REPLICAOF`, gets no record. Its value shows the change.
+
+use std::collections::BTreeMap;
+
+use super::rewrite::setting_line;
+use crate::config::Config;
+use crate::settings::{self, Setting};
+
+/// No setting has a space in its name.
+const ENTRY: &str = "sources of settings";
+
+/// Where a value comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Default,
+    /// The server computed it, and does so again at each start. The record holds the value that it replaced.
+    Derived,
+    /// The file that `CONFIG REWRITE` changes.
+    File,
+    /// An included or earlier file.
+    OtherFile,
+    Flag,
+    ConfigSet,
+}
+
+impl Source {
+    const RECORDED: [Self; 5] = [Self::Derived, Self::File, Self::OtherFile, Self::Flag, Self::ConfigSet];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Derived => "derived",
+            Self::File => "file",
+            Self::OtherFile => "other-file",
+            Self::Flag => "flag",
+            Self::ConfigSet => "config-set",
+        }
+    }
+}
+
+struct Record {
+    source: Source,
+    line: String,
+}
+
+/// The records of all settings, by name.
+pub(super) struct Sources(BTreeMap<String, Vec<Record>>);
+
+impl Sources {
+    pub(super) fn of(config: &Config) -> Self {
+        let mut sources = Self(BTreeMap::new());
+        for text in config.noted.get(ENTRY).map_or("", String::as_str).lines() {
+            if let Some((tag, line)) = text.split_once(' ')
+                && let Some((name, _)) = line.split_once(' ')
+                && let Some(source) = Source::RECORDED.into_iter().find(|source| source.name() == tag)
+            {
+                sources.push(name, source, line.to_owned());
+            }
+        }
+        sources
+    }
+
+    pub(super) fn store(&self, config: &mut Config) {
+        let mut text = String::new();
+        for record in self.0.values().flatten() {
+            text.extend([record.source.name(), " ", record.line.as_str(), "\n"]);
+        }
+        config.noted.insert(ENTRY, text);
+    }
+
+    fn push(&mut self, name: &str, source: Source, line: String) {
+        let records = self.0.entry(name.to_owned()).or_default();
+        records.retain(|record| record.source != source);
+        records.push(Record { source, line });
+    }
+
+    /// Records the value that `setting` has in `config`.
+    pub(super) fn record(&mut self, setting: &Setting, source: Source, config: &Config) {
+        self.push(setting.name, source, setting_line(setting, config));
+    }
+
+    /// Another file follows, so those read so far are not rewritten.
+    pub(super) fn start_next_file(&mut self) {
+        for record in self.0.values_mut().flatten().filter(|record| record.source == Source::File) {
+            record.source = Source::OtherFile;
+        }
+    }
+
+    /// The source that set `name` last.
+    pub(super) fn current(&self, name: &str) -> Source {
+        self.0.get(name).and_then(|records| records.last()).map_or(Source::Default, |record| record.source)
+    }
+
+    /// The last line that was recorded for `name` from `source`.
+    pub(super) fn line(&self, name: &str, source: Source) -> Option<&str> {
+        let record = self.0.get(name)?.iter().rfind(|record| record.source == source)?;
+        Some(record.line.as_str())
+    }
+}
+
+impl Config {
+    /// Records that `source` has just set `setting`.
+    pub(crate) fn record_source(&mut self, setting: &Setting, source: Source) {
+        let mut sources = Sources::of(self);
+        sources.record(setting, source, self);
+        sources.store(self);
+    }
+
+    /// Lets `assign` give the setting `name` a value that the user has not chosen. `CONFIG REWRITE` keeps the previous one.
+    pub(crate) fn derive(&mut self, name: &str, assign: impl FnOnce(&mut Self)) {
+        if Sources::of(self).current(name) != Source::Derived
+            && let Some(setting) = settings::find(name)
+        {
+            self.record_source(setting, Source::Derived);
+        }
+        assign(self);
+    }
+}
