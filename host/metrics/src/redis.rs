@@ -2,16 +2,29 @@
 
 use std::fmt::Write;
 
-use nokv_db::stats::{RedisMetrics, RedisReplication, RedisWait};
+use nokv_db::stats::{RedisKeyspace, RedisMetrics, RedisReplication, RedisWait};
+use serde_json::{Value as Json, json};
 
 use super::histogram;
 use super::prometheus::sample;
 
-/// Appends the latencies of a Redis server's commands, its replication, and the waits of its requests.
+/// The value of `NoKV.Redis` in `/debug/vars`.
+pub fn redis_json(redis: &dyn RedisMetrics) -> Json {
+    let mut shown = json!(redis.commands());
+    if let Some(keyspace) = redis.keyspace() {
+        shown["keyspace"] = json!(keyspace);
+    }
+    shown
+}
+
+/// Appends the latencies of a Redis server's commands, its keys, its replication, and the waits of its requests.
 pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
     let Some(redis) = redis else { return };
     let help = "Execution time of Redis commands, as in INFO latencystats.";
     histogram::render(text, "nokv_redis_command_duration_seconds", help, "command", &redis.histograms());
+    if let Some(keyspace) = redis.keyspace() {
+        render_keyspace(text, keyspace);
+    }
     if let Some(replication) = redis.replication() {
         render_replication(text, replication);
     }
@@ -68,6 +81,34 @@ pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
     }
 }
 
+fn render_keyspace(text: &mut String, of: RedisKeyspace) {
+    for (name, kind, help, value) in [
+        ("nokv_redis_keys", "gauge", "Redis keys in all databases.", of.keys),
+        ("nokv_redis_keyspace_hits_total", "counter", "Reads that found their key.", Some(of.hits)),
+        ("nokv_redis_keyspace_misses_total", "counter", "Reads of a missing key.", Some(of.misses)),
+        ("nokv_redis_expired_keys_total", "counter", "Keys deleted at their expiry.", Some(of.expired)),
+        ("nokv_redis_evicted_keys_total", "counter", "Keys evicted for maxmemory.", Some(of.evicted)),
+        (
+            "nokv_redis_maxmemory_bytes",
+            "gauge",
+            "The setting maxmemory; 0 without a limit.",
+            Some(of.maxmemory_bytes),
+        ),
+        (
+            "nokv_redis_maxmemory_used_bytes",
+            "gauge",
+            "Data size that counts against maxmemory.",
+            of.maxmemory_used_bytes,
+        ),
+    ] {
+        // An unknown figure is left out: 0 keys would look like data loss.
+        if let Some(value) = value {
+            // Writing to a string does not fail.
+            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+        }
+    }
+}
+
 fn render_replication(text: &mut String, of: RedisReplication) {
     for (name, kind, help, value) in [
         (
@@ -104,5 +145,35 @@ fn render_replication(text: &mut String, of: RedisReplication) {
     ] {
         // Writing to a string does not fail.
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_db::stats::RedisSnapshot;
+
+    use super::*;
+
+    struct Unlimited;
+
+    impl RedisMetrics for Unlimited {
+        fn counts(&self) -> RedisSnapshot {
+            RedisSnapshot::default()
+        }
+
+        fn keyspace(&self) -> Option<RedisKeyspace> {
+            Some(RedisKeyspace { keys: Some(5), hits: 4, misses: 3, expired: 2, ..Default::default() })
+        }
+    }
+
+    #[test]
+    fn keyspace_figures_are_shown_unless_they_are_unknown() {
+        let mut text = String::new();
+        render_redis(&mut text, Some(&Unlimited));
+        for line in ["keys 5", "keyspace_hits_total 4", "keyspace_misses_total 3", "expired_keys_total 2"] {
+            assert!(text.contains(&format!("\nnokv_redis_{line}\n")), "{line}: {text}");
+        }
+        assert!(!text.contains("maxmemory_used_bytes"), "{text}");
+        assert_eq!(redis_json(&Unlimited)["keyspace"]["keys"], 5);
     }
 }

@@ -149,7 +149,7 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {
-        let redis = self.db.info().redis_commands().and_then(|redis| serde_json::to_value(redis).ok());
-        redis.map(|redis| (REDIS_KEY, redis)).into_iter().collect()
+        let redis = self.db.info().redis_metrics();
+        redis.map(|redis| (REDIS_KEY, super::redis::redis_json(&*redis))).into_iter().collect()
     }
 }

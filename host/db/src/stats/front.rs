@@ -64,6 +64,23 @@ pub struct RedisWaits {
     pub longest_pause_ms: u64,
 }
 
+/// The keys of a Redis server, and their use. A gateway has its cluster's keys and size.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize))]
+pub struct RedisKeyspace {
+    /// In all databases; `None` until they are counted.
+    pub keys: Option<u64>,
+    pub hits: u64,
+    pub misses: u64,
+    pub expired: u64,
+    pub evicted: u64,
+    /// 0 without a limit.
+    pub maxmemory_bytes: u64,
+    /// The data size that counts against the limit; `None` without one, and until it is measured.
+    pub maxmemory_used_bytes: Option<u64>,
+}
+
 /// The replication links of a single Redis server.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

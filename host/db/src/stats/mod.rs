@@ -28,7 +28,8 @@ pub use extra::{
     StallSnapshot, ValueLogHotSnapshot,
 };
 pub use front::{
-    CommandTimes, LatencyHistogram, RedisCommands, RedisReplication, RedisWait, RedisWaits, SlowCommand,
+    CommandTimes, LatencyHistogram, RedisCommands, RedisKeyspace, RedisReplication, RedisWait, RedisWaits,
+    SlowCommand,
 };
 pub use health::Health;
 pub use hot_key::HotKeyStat;
@@ -72,6 +73,12 @@ pub trait RedisMetrics: Send + Sync {
     #[doc(hidden)]
     fn waits(&self) -> RedisWaits {
         RedisWaits::default()
+    }
+
+    /// The last known figures; `None` by default. A call makes a gateway fetch new ones from its cluster.
+    #[doc(hidden)]
+    fn keyspace(&self) -> Option<RedisKeyspace> {
+        None
     }
 
     /// `None` by default, and on a gateway.

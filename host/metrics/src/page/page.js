@@ -335,6 +335,18 @@ function space({ entries, lsm, engine }, isCluster) {
   ];
 }
 
+function keyspace({ keys, hits, misses, expired, evicted, maxmemory_bytes: limit, maxmemory_used_bytes: used }) {
+  const use = used === null ? `– of ${bytes(limit)}` : `${bytes(used)} of ${bytes(limit)} (${share(used / limit)})`;
+  return [
+    facts([
+      ["Keys", keys === null ? "–" : count(keys)],
+      ["Hits", hits > 0 ? `${count(hits)} (${share(hits / (hits + misses))})` : "0"],
+      ["Misses", count(misses)],
+    ]),
+    facts([["Use of maxmemory", limit > 0 ? use : "no limit"], ["Expired", count(expired)], ["Evicted", count(evicted)]]),
+  ];
+}
+
 function hot({ read_keys, write_keys, read_ring, write_ring }) {
   if (!read_ring && !write_ring) {
     return empty("Hot keys are not counted: start with ", h("code", null, "hot_ring_enabled = true"), " in the file of ", h("code", null, "--config"), ".");
@@ -416,6 +428,8 @@ function render() {
   const own = state.curves.get("own").points;
   const chosen = node ? state.curves.get(node.id).points : own;
   const redis = vars["NoKV.Redis"];
+  place("keyspace").hidden = !redis?.keyspace;
+  fill(place("keys"), redis?.keyspace && keyspace(redis.keyspace));
   const curves = (front, ...names) => [
     ...(redis ? [{ name: front, points: own }] : []),
     ...names.map((name) => ({ name, points: chosen, of: node && `, node ${node.id}` })),

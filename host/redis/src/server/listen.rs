@@ -440,6 +440,7 @@ impl Server {
         self.state.migrations.close_idle(Instant::now());
         self.sample_memory();
         self.state.publish_standing(|_| {});
+        self.publish_keyspace(size);
         self.state.publish_counters();
     }
 

@@ -1,14 +1,19 @@
 //! Copies of the counters for other threads. The connection thread refreshes them on its ticks.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use nokv_core::formats::redis::SPACES;
 use nokv_db::stats::{
-    CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisReplication, RedisSnapshot, RedisWaits,
+    CommandTimes, LatencyHistogram, RedisCommands, RedisKeyspace, RedisMetrics, RedisReplication,
+    RedisSnapshot, RedisWaits,
 };
 use parking_lot::Mutex;
 
 use super::counters::{CommandCounters, Counters};
 use super::diagnosis::SlowLog;
+use super::exec::Server;
+use super::remote::Event;
 use crate::commands::{Entry, Table};
 use crate::config::Config;
 
@@ -40,6 +45,9 @@ pub struct Shared {
     totals: Mutex<RedisSnapshot>,
     commands: Mutex<RedisCommands>,
     histograms: Mutex<Vec<LatencyHistogram>>,
+    keyspace: Mutex<Option<RedisKeyspace>>,
+    /// `keyspace` was read since the last tick.
+    is_scraped: AtomicBool,
     pub(super) waits: Mutex<RedisWaits>,
     pub(super) replication: Mutex<Option<RedisReplication>>,
 }
@@ -55,6 +63,11 @@ impl RedisMetrics for Shared {
 
     fn histograms(&self) -> Vec<LatencyHistogram> {
         self.histograms.lock().clone()
+    }
+
+    fn keyspace(&self) -> Option<RedisKeyspace> {
+        self.is_scraped.store(true, Ordering::Relaxed);
+        *self.keyspace.lock()
     }
 
     fn replication(&self) -> Option<RedisReplication> {
@@ -119,5 +132,62 @@ impl Shared {
                 }
             }
         }
+    }
+}
+
+impl Server {
+    /// Publishes counters that are kept anyway. `size` is the data size that counts against `maxmemory`.
+    pub(super) fn publish_keyspace(&mut self, size: Option<u64>) {
+        if self.state.shared.is_scraped.swap(false, Ordering::Relaxed) {
+            self.state.notify_remote(Event::Scraped);
+        }
+        let keys = self.known_key_count();
+        let counters = &self.state.counters;
+        *self.state.shared.keyspace.lock() = Some(RedisKeyspace {
+            keys,
+            hits: counters.hits,
+            misses: counters.misses,
+            expired: counters.expired,
+            evicted: counters.evicted,
+            maxmemory_bytes: self.state.config.eviction.bytes_max,
+            maxmemory_used_bytes: size,
+        });
+    }
+
+    fn known_key_count(&mut self) -> Option<u64> {
+        if let Some(remote) = self.state.remote_statistics() {
+            let keys: u64 = remote.keys.iter().map(|count| count.keys).sum();
+            return remote.keys_age_ms.is_some().then_some(keys);
+        }
+        let mut keys = 0;
+        for db in 0..SPACES as u8 {
+            let totals = self.keys.totals(db).ok().flatten()?;
+            keys += u64::try_from(totals.keys).unwrap_or(0);
+        }
+        Some(keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Bench;
+
+    #[test]
+    fn keyspace_metrics_cover_all_databases() {
+        let mut bench = Bench::new();
+        assert_eq!(bench.run("CONFIG SET maxmemory 1gb"), "+OK");
+        bench.wait_for_size();
+        for command in ["SET a 1", "GET a", "SELECT 3", "SET b 1", "GET a", "GET c"] {
+            bench.run(command);
+        }
+        let size = bench.server.limited_size();
+        bench.server.publish_keyspace(size);
+        let shown = bench.server.state.shared.keyspace().expect("figures");
+        assert_eq!(shown.keys, Some(2));
+        assert_eq!(shown.hits, 1);
+        assert_eq!(shown.misses, 2);
+        assert_eq!(shown.maxmemory_bytes, 1 << 30);
+        assert!(shown.maxmemory_used_bytes.is_some_and(|bytes| bytes > 0));
     }
 }

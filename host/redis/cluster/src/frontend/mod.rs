@@ -263,6 +263,15 @@ impl Remote for Frontend {
                 self.wait_for_copies(client.clone(), wanted, reply_of)
             }
             Event::Watched(now_ms) => self.router.note_watched(now_ms),
+            Event::Scraped => {
+                let is_limited = state.config.eviction.bytes_max != 0;
+                self.spawn(move |task| async move {
+                    task.update_census(route::FRESH_WAIT_MS).await;
+                    if is_limited {
+                        task.update_size(route::FRESH_WAIT_MS).await;
+                    }
+                });
+            }
             Event::Order(query) => self.order_peers(query),
             Event::Abandoned => self.shared.borrow_mut().unstage(state),
             Event::TrackingStarted => self.start_feed(),

@@ -153,6 +153,8 @@ pub enum Event<'e> {
     RequestEnded,
     /// The requests of the clients that had left by this time of [`Remote::now_ms`] are cancelled.
     Watched(u64),
+    /// The metrics were read. The key counts and the data size of [`Statistics`] should be refreshed.
+    Scraped,
     /// A paused script was abandoned, with the changes that it had staged.
     Abandoned,
     /// A client has turned `CLIENT TRACKING` on.
