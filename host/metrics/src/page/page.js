@@ -347,9 +347,10 @@ function keyspace({ keys, hits, misses, expired, evicted, maxmemory_bytes: limit
   ];
 }
 
-function hot({ read_keys, write_keys, read_ring, write_ring }) {
+function hot({ read_keys, write_keys, read_ring, write_ring }, countsLookups) {
   if (!read_ring && !write_ring) {
-    return empty("Hot keys are not counted: start with ", h("code", null, "hot_ring_enabled = true"), " in the file of ", h("code", null, "--config"), ".");
+    return empty("Hot keys are not counted: start with ", h("code", null, "hot_ring_enabled = true"), " in a .toml file. Name that file with ",
+      h("code", null, "--config"), ", or with ", h("code", null, "nokv-options"), " in a redis.conf.");
   }
   const list = (title, keys, tone, none) => {
     if (!keys?.length) return h("div", null, h("h3", null, title), empty(none));
@@ -358,7 +359,7 @@ function hot({ read_keys, write_keys, read_ring, write_ring }) {
       [h("code", null, name(hot)), count(hot.count), bar([[tone, hot.count]], most)]));
   };
   return h("div", { class: "pair" },
-    list("Most read", read_keys, "a", "No key was read recently."),
+    list(countsLookups ? "Most looked up, also by writes" : "Most read", read_keys, "a", "No key was read recently."),
     list("Most written", write_keys, "b", "No key was written recently."));
 }
 
@@ -444,7 +445,9 @@ function render() {
   const none = empty("No node reports statistics.");
   fill(place("percentiles"), stats.engine ? percentiles(stats.engine.latency) : none);
   fill(place("space"), stats.engine ? space(stats, vars["NoKV.Cluster"]) : none);
-  fill(place("hot"), stats.engine ? hot(node?.hot ?? vars["NoKV.Cluster"]?.hot ?? stats.hot) : none);
+  // A single server counts in the engine, where a Redis write first reads its key.
+  const countsLookups = redis && !vars["NoKV.Cluster"];
+  fill(place("hot"), stats.engine ? hot(node?.hot ?? vars["NoKV.Cluster"]?.hot ?? stats.hot, countsLookups) : none);
   fill(place("work"), stats.engine ? work(stats) : none);
 }
 

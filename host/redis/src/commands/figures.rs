@@ -94,10 +94,17 @@ fn percent(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 }
 }
 
+/// The heap of the process, or 0 if it is unknown.
+fn heap_bytes() -> u64 {
+    PROCESS_MEMORY.get().and_then(|process| (process.heap_bytes)()).unwrap_or(0)
+}
+
 pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let space = call.keys.txn().backend().space();
     let clients = call.state.clients_bytes as u64;
-    let store = space.memory.unwrap_or(0);
+    // A gateway has no store that counts its memory, so the rest of the heap stands for it.
+    let store = space.memory.unwrap_or_else(|| heap_bytes().saturating_sub(clients));
+    let allocated = clients + store;
     // With `maxmemory`, report the data size: monitoring compares `used_memory` with the limit.
     let is_limited = call.state.config.eviction.bytes_max != 0;
     let data = if is_limited {
@@ -105,7 +112,12 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     } else {
         None
     };
-    let used = data.unwrap_or(clients + store);
+    let used = match data {
+        Some(bytes) => bytes,
+        // Until the data is measured, a gateway's heap must not look like an excess over the limit.
+        None if is_limited && space.memory.is_none() => clients,
+        None => allocated,
+    };
     call.state.memory.look(store, clients);
     let (scripts, texts, vm) = call.state.scripts.usage();
     let seen = &call.state.memory;
@@ -133,8 +145,8 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("used_memory_dataset_perc:{:.2}%", percent(dataset, free)));
     line(out, format_args!("maxmemory_policy:{}", shown("maxmemory-policy", call)));
     if let Some(rss) = rss {
-        line(out, format_args!("mem_fragmentation_ratio:{:.2}", rss as f64 / used.max(1) as f64));
-        line(out, format_args!("mem_fragmentation_bytes:{}", rss as i64 - used as i64));
+        line(out, format_args!("mem_fragmentation_ratio:{:.2}", rss as f64 / allocated.max(1) as f64));
+        line(out, format_args!("mem_fragmentation_bytes:{}", rss as i64 - allocated as i64));
     }
     let libraries = &call.state.scripts.libraries;
     let (functions_vm, functions_texts) = libraries.usage();

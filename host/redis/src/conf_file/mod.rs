@@ -224,6 +224,12 @@ impl<'c> Reader<'c> {
 
 /// Describes an unknown setting. In a line such as `requirepass=secret`, the name includes the value, which is left out.
 fn unknown(name: &str) -> String {
+    let option = name.split_once('=').map_or(name, |(start, _)| start);
+    if nokv_db::OPTION_FIELDS.iter().any(|field| field.name == option) {
+        return format!(
+            "{option} is a database option: put it in a .toml file, and name that with nokv-options"
+        );
+    }
     match name.split_once(['=', ':', '"', '\'', '>', '#']) {
         Some((start, _)) => format!("there is no such setting: a space must follow the name {start:?}"),
         None => format!("there is no setting {name:?}"),

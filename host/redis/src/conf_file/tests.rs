@@ -15,6 +15,8 @@ fn lines_of_newer_servers_are_accepted_unless_a_protection_would_be_lost() {
     for (line, why) in [
         ("tls-auth-clients-user CN", "default user"),
         ("tls-protocols TLSv1.3", "TLSv1.2"),
+        ("hot_ring_enabled = true", "nokv-options"),
+        ("hot_ring_enabled=true", "nokv-options"),
         ("import-mode yes", "expire"),
         ("loadmodule /opt/redisearch.so", "no modules"),
         ("user b on db=0,1 +@all", "some databases"),
