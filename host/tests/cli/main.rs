@@ -4,6 +4,8 @@
 #[cfg(feature = "redis")]
 mod backup;
 mod commands;
+#[cfg(all(unix, feature = "cluster", feature = "redis"))]
+mod directories;
 mod flash;
 #[cfg(feature = "redis")]
 mod hints;

@@ -17,7 +17,8 @@ use crate::args::{Cli, Command};
 use crate::process::memory::Budget;
 use crate::process::signals::{self, Signals};
 use crate::session::Session;
-use crate::store::db::{Files, is_database, locate};
+use crate::store::db::contents::contents;
+use crate::store::db::{Files, locate};
 use crate::store::{Backend, Exit, Failure, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::run";
@@ -93,7 +94,7 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>> {
 
 /// A new cluster inside a database would be empty, as if the data were lost. A cluster that is already there may start.
 fn refuse_database(dir: &Path) -> Result<()> {
-    if !is_database(&locate(dir)) || dir.join("node-1").is_dir() {
+    if !contents(&locate(dir)).has_database_files() || dir.join("node-1").is_dir() {
         return Ok(());
     }
     let next = "choose another directory; nokv cluster promote turns a database into a node, and nokv serve starts a node";

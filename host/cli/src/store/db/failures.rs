@@ -10,6 +10,7 @@ use nokv_db::{Error, OpenReport};
 use nokv_vfs_std::StdFs;
 use serde_json::Value as Json;
 
+use super::contents::{Contents, contents};
 use crate::output::plural;
 use crate::store::{Failure, Finding, Result};
 
@@ -38,14 +39,6 @@ pub(crate) fn text_of(dir: &Path) -> Result<&str> {
     dir.to_str().ok_or_else(|| Failure::new("the name is not UTF-8", place(), next))
 }
 
-/// Returns whether the directory holds a database, judging by its `CURRENT` or `MANIFEST-` files.
-pub(crate) fn is_database(dir: &Path) -> bool {
-    let ours =
-        |name: &str| ["CURRENT", "CURRENT-A", "CURRENT-B"].contains(&name) || name.starts_with("MANIFEST-");
-    let entries = dir.to_str().and_then(|dir| StdFs::new().list(dir).ok()).unwrap_or_default();
-    entries.iter().any(|entry| !entry.is_dir && ours(&entry.name))
-}
-
 pub(super) fn no_database(dir: &str) -> Failure {
     let next = "check --workdir; nokv set and nokv import create a database";
     Failure::new("there is no database here", dir, next)
@@ -67,27 +60,27 @@ fn ask_cluster(dir: &Path) -> String {
 }
 
 /// Returns an error if the directory holds something other than a database.
-pub(super) fn not_a_database(dir: &str) -> Option<Failure> {
-    let ours = |name: &str| {
-        ["tables", "vlog", "wal"].contains(&name)
-            || name.starts_with("CURRENT")
-            || name.starts_with("MANIFEST-")
-    };
-    let entries = StdFs::new().list(dir).ok()?;
-    if entries.iter().any(|entry| entry.name == "cluster.json") {
-        return Some(Failure::new("this is the directory of a cluster", dir, ask_cluster(Path::new(dir))));
+pub(crate) fn not_a_database(dir: &str) -> Option<Failure> {
+    let refuse = |what: &str, next: &str| Some(Failure::new(what, dir, next));
+    match contents(Path::new(dir)) {
+        Contents::Nothing | Contents::Database | Contents::DamagedDatabase => None,
+        Contents::LocalCluster => refuse("this is the directory of a cluster", &ask_cluster(Path::new(dir))),
+        Contents::UnfinishedRestore => {
+            refuse("a restore into this directory is not finished", "run nokv restore again")
+        }
+        Contents::Server => refuse(
+            "this is the directory of a Redis server",
+            &format!("its database is in {}", join(dir, "nokv")),
+        ),
+        Contents::Backup => refuse("this is a backup of a database", "nokv restore turns it into a database"),
+        Contents::ClusterBackup => {
+            refuse("this is a backup of a cluster", "nokv cluster restore loads it into an empty cluster")
+        }
+        Contents::Foreign => refuse(
+            "the directory holds other files and no database",
+            "use a dedicated directory for the database",
+        ),
     }
-    let has = |start: &str| entries.iter().any(|entry| entry.name.starts_with(start));
-    if has("RESTORING-") && entries.iter().all(|entry| entry.name != "CURRENT") {
-        return Some(Failure::new(
-            "a restore into this directory is not finished",
-            dir,
-            "run nokv restore again",
-        ));
-    }
-    let next = "use a dedicated directory for the database";
-    (!entries.iter().any(|e| ours(&e.name)))
-        .then(|| Failure::new("the directory holds other files and no database", dir, next))
 }
 
 /// The error for a command that tries to access cluster records through one node's directory.
@@ -282,6 +275,7 @@ mod tests {
     use nokv_core::wal::Position;
 
     use super::*;
+    use crate::store::db::is_database;
 
     #[test]
     fn torn_tail_note_advises_a_copy_only_if_whole_records_follow() {

@@ -5,6 +5,7 @@
 //!    change underneath it.
 //! 2. Every error becomes one line: what failed, where, and what to do next.
 
+pub(crate) mod contents;
 mod failures;
 #[cfg(feature = "cluster")]
 mod key_names;
@@ -29,12 +30,15 @@ use serde_json::{Value as Json, json};
 
 use super::{Access, Backend, CheckReport, RepairReport, RepairStep, Result, Store, WalEnd, WalRecord};
 use crate::output::progress::Progress;
+#[cfg(feature = "redis")]
+pub(crate) use contents::server_database_dir;
+pub(crate) use contents::{is_database, locate};
 #[cfg(feature = "cluster")]
 pub(crate) use failures::announce;
 pub(crate) use failures::{
-    advise_live_copy, advises_repair, failure, is_database, is_running_node, node_failure, text_of,
+    advise_live_copy, advises_repair, failure, is_running_node, node_failure, not_a_database, text_of,
 };
-use failures::{cut_note, finding, in_use, no_database, not_a_database, notes_of};
+use failures::{cut_note, finding, in_use, no_database, notes_of};
 #[cfg(feature = "cluster")]
 pub(crate) use key_names::{is_internal_value, key_text};
 #[cfg(feature = "cluster")]
@@ -65,32 +69,22 @@ fn stamp(dir: &str) -> Vec<(std::ffi::OsString, u64, Option<SystemTime>)> {
     stamp
 }
 
-/// Chooses the database directory when `dir` may hold other files: `dir` itself, or its subdirectory `nokv`. An
-/// existing database in `dir` stays there.
-#[cfg(feature = "redis")]
-pub(crate) fn server_database_dir(dir: &Path, has_others: bool) -> std::path::PathBuf {
-    let Some(name) = dir.to_str() else { return dir.to_owned() };
-    let is_free = match probe(&StdFs::new(), name) {
-        Ok(is_database) => is_database || !has_others,
-        // Corruption, or a cluster's directory, is reported by the open.
-        Err(_) => dir.join("cluster.json").exists() || not_a_database(name).is_none(),
-    };
-    if is_free { dir.to_owned() } else { dir.join("nokv") }
-}
-
-/// Returns the subdirectory `nokv` if a Redis server has put the database of `dir` there, and otherwise `dir`.
-pub(crate) fn locate(dir: &Path) -> std::path::PathBuf {
-    let below = dir.join("nokv");
-    // A database that has lost its manifest still has its log.
-    let is_taken =
-        |dir: &Path| is_database(dir) || dir.join("wal").is_dir() || dir.join("cluster.json").exists();
-    if is_taken(&below) && !is_taken(dir) { below } else { dir.to_owned() }
-}
-
 /// Returns whether the database has a Redis replication position. A master may then still extend a TTL.
 fn follows_a_master(db: &Db) -> std::result::Result<bool, Error> {
     let Some(system) = db.cf(redis::FAMILY_SYSTEM) else { return Ok(false) };
     Ok(db.get_cf(system, redis::SYSTEM_MASTER)?.is_some())
+}
+
+/// Returns whether `dir` holds a database. Fails if it holds something else, or if `CURRENT` is damaged.
+fn has_database(dir: &str) -> Result<bool> {
+    probe(&StdFs::new(), dir).map_err(|e| not_a_database(dir).unwrap_or_else(|| failure(dir, &e)))
+}
+
+/// Fails, and says what `dir` holds instead, unless it holds a database.
+#[cfg(feature = "cluster")]
+pub(crate) fn require_database(dir: &Path) -> Result<()> {
+    let dir = text_of(dir)?;
+    if has_database(dir)? { Ok(()) } else { Err(no_database(dir)) }
 }
 
 pub(crate) fn open_read_only(dir: &str) -> std::result::Result<Db, Error> {
@@ -111,9 +105,7 @@ impl Backend for Files {
 
     fn open_with(&self, dir: &Path, access: Access, options: &Options) -> Result<FileStore> {
         let dir = text_of(dir)?;
-        let there =
-            probe(&StdFs::new(), dir).map_err(|e| not_a_database(dir).unwrap_or_else(|| failure(dir, &e)))?;
-        if !there && !access.creates() {
+        if !has_database(dir)? && !access.creates() {
             return Err(no_database(dir));
         }
         if access == Access::Read

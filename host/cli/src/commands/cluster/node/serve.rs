@@ -24,7 +24,7 @@ use crate::commands::cluster::run::{POLL_INTERVAL, split_list};
 use crate::commands::cluster::{GatewayArgs, NodeArgs, PdArgs, ServeArgs};
 use crate::process::memory::{Budget, Parts};
 use crate::session::Session;
-use crate::store::db::failure;
+use crate::store::db::{failure, not_a_database};
 use crate::store::{Backend, Failure, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::serve";
@@ -39,6 +39,9 @@ const PD_TIMEOUT: Duration = Duration::from_secs(5);
 fn node_failure(dir: &Path, error: &NodeError) -> Failure {
     let place = dir.display().to_string();
     match error {
+        NodeError::Database(error @ Error::Corrupt { .. }) => {
+            not_a_database(&place).unwrap_or_else(|| failure(&place, error))
+        }
         NodeError::Database(error) => failure(&place, error),
         NodeError::Unprotected(_) => {
             let next =

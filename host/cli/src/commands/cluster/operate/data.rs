@@ -170,6 +170,10 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn promote(&mut self, dir: &Path) -> Result<()> {
+        // An interrupted promotion may have moved the database already.
+        if !dir.join(EMBEDDED_DIR).is_dir() {
+            crate::store::db::require_database(dir)?;
+        }
         let options = Options { work_dir: dir.to_owned(), ..self.config.clone().unwrap_or_default() };
         counted("rows", |progress| nokv_backup::promote(&options, progress))
             .map_err(|error| failure(&error, dir))?;
