@@ -213,6 +213,7 @@ fn commands_refuse_a_database_that_is_loaded_in_part() {
     fs::write(dir.join("db/dump.rdb"), b"REDIS0009\x00\x01k\x01v").expect("a writable directory");
     let served = nokv(dir, &["redis", "--workdir", "db", "--addr", "127.0.0.1:0"]);
     assert!(text(&served.stderr).contains("the file ends early"), "{served:?}");
+    assert!(!text(&served.stderr).contains("nokv check"), "{served:?}");
     for command in [&["get", "k"][..], &["set", "k", "w"], &["scan"], &["export", "--format", "tsv"]] {
         let said = refused(dir, &[command, &["--workdir", "db"]].concat());
         assert!(said.contains("has loaded only a part of dump.rdb"), "{said}");
@@ -242,6 +243,11 @@ fn habits_from_redis_get_the_right_hint() {
         ("redis --maxmemroy 1", "'--maxmemory'"),
         ("redis --include more.conf", "more.conf line 2"),
         ("version", "--version"),
+        ("status", "'nokv cluster status'"),
+        ("cluster start", "without a subcommand"),
+        ("get k --dir db", "'--workdir DIR'"),
+        ("del a b", "one key"),
+        ("redis --config more.conf", "nokv-options"),
     ] {
         let said = refused(dir.path(), &Vec::from_iter(line.split(' ')));
         assert!(said.contains(hint), "{line}: {said}");
@@ -267,4 +273,24 @@ fn a_database_can_be_promoted_but_gets_no_empty_cluster() {
         assert!(refused(dir, &["cluster", "--workdir", "data"]).contains("nokv cluster promote"));
         assert!(nokv(dir, &["cluster", "promote", "--workdir", "data"]).status.success());
     }
+}
+
+#[cfg(feature = "cluster")]
+#[test]
+fn a_malformed_cluster_address_is_refused_without_retries() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    for address in ["http://127.0.0.1:20161", "20161", "127.0.0.1"] {
+        let said = refused(dir.path(), &["get", "k", "--cluster", address]);
+        assert!(said.starts_with("nokv: invalid address: "), "{said}");
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn a_unix_socket_in_use_is_not_blamed_on_the_port() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let _taken = std::os::unix::net::UnixListener::bind(dir.path().join("s")).expect("a socket");
+    let said =
+        refused(dir.path(), &["redis", "--workdir", "db", "--addr", "127.0.0.1:0", "--unixsocket", "s"]);
+    assert!(said.contains("--unixsocket PATH"), "{said}");
 }

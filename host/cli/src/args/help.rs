@@ -66,7 +66,6 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("server", "redis"),
     ("start", "redis"),
     ("info", "stats"),
-    ("status", "stats"),
     ("monitor", "top"),
     ("verify", "check"),
     ("copy", "checkpoint"),
@@ -82,7 +81,20 @@ fn tip(error: &clap::Error) -> Option<String> {
     {
         return crate::commands::redis::settings::tip(&text(ContextKind::InvalidArg));
     }
-    (text(ContextKind::InvalidSubcommand) == "version").then(|| "use 'nokv --version'".to_owned())
+    let usage = text(ContextKind::Usage);
+    let argument = text(ContextKind::InvalidArg);
+    let is_unknown = error.kind() == clap::error::ErrorKind::UnknownArgument;
+    let is_in = |name: &str| usage.split_whitespace().nth(2) == Some(name);
+    let advice = match text(ContextKind::InvalidSubcommand).as_str() {
+        "version" => "use 'nokv --version'",
+        "start" if is_in("cluster") => "'nokv cluster' without a subcommand starts a local cluster",
+        "status" => "use 'nokv stats' for a database, or 'nokv cluster status' for a cluster",
+        _ if !is_unknown || is_in("wal") => return None,
+        _ if argument == "--dir" => "pass a database directory as '--workdir DIR'",
+        _ if is_in("del") && !argument.starts_with('-') => "del takes one key, or '--prefix PREFIX'",
+        _ => return None,
+    };
+    Some(advice.to_owned())
 }
 
 /// Adds a suggestion to an unknown-command error for synonyms and transposed letters, which clap does not find.

@@ -52,6 +52,7 @@ pub(crate) fn run(
             next,
         ));
     }
+    check_addresses(addresses)?;
     if let Command::Cluster(ClusterArgs { command: Some(command), .. }) = &cli.command {
         let mut session = Session::new(&Files, out, err, cli.json, draw);
         return session.operate(&split_list(addresses), command);
@@ -75,6 +76,22 @@ pub(crate) fn run(
     };
     session.load_config(cli)?;
     session.run_in(Path::new(addresses), &cli.command)
+}
+
+/// Fails if no address has the form `HOST:PORT`, since no retry could succeed. One usable address is enough.
+fn check_addresses(addresses: &str) -> Result<()> {
+    let is_usable = |address: &str| match address.trim().rsplit_once(':') {
+        Some((host, port)) => !host.contains('/') && port.parse::<u16>().is_ok(),
+        None => false,
+    };
+    if addresses.split(',').any(is_usable) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        "invalid address",
+        format!("--cluster {addresses}"),
+        "use HOST:PORT, such as 127.0.0.1:20160",
+    ))
 }
 
 pub(super) fn split_list(addresses: &str) -> Vec<String> {

@@ -108,10 +108,14 @@ impl<B: Backend> Session<'_, B> {
         }
         let mut stats = part(&mut vars, STATS_KEY);
         let hot = part(&mut stats, "hot");
+        let is_cluster_client = hot.is_null() && vars.get(nokv_metrics::CLUSTER_KEY).is_some();
         let of_values = stats.get_mut("engine").map_or(Json::Null, |engine| part(engine, "value_log_hot"));
         let answer = json!({ "hot": hot, "value_log_hot": of_values });
         if self.json {
             return self.answer(&answer);
+        }
+        if is_cluster_client {
+            return self.print(&["the nodes count the hot keys: open this address in a browser, or pass a node's metrics address".to_owned()]);
         }
         if screen::is_empty(&answer) {
             return self.print(&[

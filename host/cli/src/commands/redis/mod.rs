@@ -162,7 +162,7 @@ pub(crate) fn load(files: &[&Path], lines: &[String]) -> Result<Option<Config>> 
             Some(_) => format!("\n  {}: {}", place(other), other.what),
         };
         let others: String = error.others.iter().map(other).collect();
-        let next = "docs/redis-compatibility.md lists the settings; a file of database options ends in .toml";
+        let next = "docs/redis-compatibility.md lists the settings; database options belong in a .toml file, named by nokv-options or another --config";
         Failure::new(&*error.what, place(&error), format!("{next}{others}"))
     };
     for path in confs {
@@ -285,6 +285,9 @@ impl RedisArgs {
 /// Returns the hint for a failed bind.
 fn listen_hint(error: &std::io::Error) -> &'static str {
     match error.kind() {
+        _ if error.to_string().starts_with("unixsocket ") => {
+            "choose another path with --unixsocket PATH, or none with --unixsocket \"\""
+        }
         std::io::ErrorKind::AddrInUse => {
             "another program uses this port: choose another one with --addr HOST:PORT (--redis-addr for nokv cluster and nokv serve)"
         }
@@ -448,8 +451,14 @@ impl<B: Backend> Session<'_, B> {
         store.close()?;
         drop(pid_file);
         served.map_err(|error| {
-            let next = "run nokv check to see whether the database is damaged; --log info shows more";
-            Failure::new(error.to_string(), dir.display().to_string(), next)
+            let what = error.to_string();
+            // The error of a failed load has its own advice, and the database is not at fault.
+            let next = if what.contains("the next start tries again") {
+                ""
+            } else {
+                "run nokv check to see whether the database is damaged; --log info shows more"
+            };
+            Failure::new(what, dir.display().to_string(), next)
         })?;
         let place = if is_cluster { "stored in the cluster" } else { "on disk" };
         self.note(&format!("the Redis server has stopped, and all its writes are {place}: {}", dir.display()))
