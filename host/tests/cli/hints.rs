@@ -294,3 +294,12 @@ fn a_unix_socket_in_use_is_not_blamed_on_the_port() {
         refused(dir.path(), &["redis", "--workdir", "db", "--addr", "127.0.0.1:0", "--unixsocket", "s"]);
     assert!(said.contains("--unixsocket PATH"), "{said}");
 }
+
+#[test]
+fn text_that_starts_like_bzip2_is_imported() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = dir.path();
+    fs::write(dir.join("a.tsv"), "BZh9\tvalue\n").expect("a file");
+    assert!(nokv(dir, &["import", "a.tsv", "--format", "tsv", "--workdir", "db"]).status.success());
+    assert_eq!(ok(dir, &["get", "BZh9", "--workdir", "db"]), "value\n");
+}

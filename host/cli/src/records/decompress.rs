@@ -15,7 +15,7 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder as ZstdFrame};
 use super::source::BUFFER_BYTES;
 
 /// The number of bytes needed to detect the compression format.
-pub const MAGIC_BYTES: usize = 6;
+pub const MAGIC_BYTES: usize = 10;
 
 /// The largest back-reference window, enough for `xz -9` and `zstd --long=27`.
 const WINDOW_BYTES_MAX: u64 = 128 << 20;
@@ -27,7 +27,7 @@ const LZ4: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn BufRead>, bool) {
     let decompressed: Box<dyn Read> = if magic.starts_with(&[0x1f, 0x8b]) {
         Box::new(Streams::new(compressed, GzDecoder::new, GzDecoder::into_inner))
-    } else if magic.starts_with(b"BZh") {
+    } else if is_bzip2(magic) {
         Box::new(Streams::new(compressed, BzDecoder::new, BzDecoder::into_inner))
     } else if magic.starts_with(b"\xfd7zXZ\0") {
         let kib = u32::try_from(WINDOW_BYTES_MAX >> 10).unwrap_or(u32::MAX) + 1024;
@@ -40,6 +40,16 @@ pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn 
         return (Box::new(compressed), false);
     };
     (Box::new(BufReader::with_capacity(BUFFER_BYTES, decompressed)), true)
+}
+
+/// Text can start with `BZh9` too, so the start of a block or of the end marker must follow. A cut header counts.
+fn is_bzip2(magic: &[u8]) -> bool {
+    match magic {
+        [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..] => {
+            b"1AY&SY".starts_with(rest) || b"\x17rE8P\x90".starts_with(rest)
+        }
+        _ => magic == b"BZh",
+    }
 }
 
 /// Detects a skippable frame, shared by zstd and lz4: four magic bytes, a length, and that many bytes.

@@ -47,7 +47,9 @@ fn parse(setting: Setting, text: &str) -> std::result::Result<Option<u64>, Strin
             text.parse().map_err(|_| format!("{} must be a whole number", setting.name()))?
         }
         Setting::GcLifetime | Setting::ReplaceAfter => {
-            let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+            // Not all letters can be lowered: `M` means months, and `m` minutes.
+            let time =
+                humantime::parse_duration(&text.replace('D', "d")).map_err(|error| error.to_string())?;
             u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
         }
         Setting::SplitSize | Setting::SnapshotRate => quantity::bytes(text)?,
@@ -215,6 +217,11 @@ impl<B: Backend> Session<'_, B> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn days_may_be_written_with_a_capital() {
+        assert_eq!(parse(Setting::GcLifetime, "1D"), Ok(Some(86_400_000)));
+    }
 
     #[test]
     fn a_value_is_shown_as_it_can_be_typed() {
