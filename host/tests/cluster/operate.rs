@@ -1,11 +1,12 @@
 //! Routine operations on manually started nodes: one joins, one is drained, one dies, and no data is lost.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::process::{Command, Stdio};
 
 use serde_json::Value as Json;
 
-use crate::fixture::{Nodes, nokv, ok, until};
+use crate::fixture::{NOKV, Nodes, nokv, ok, until};
 
 /// Starts a cluster of three nodes. The first serves its metrics at `@9`.
 fn three() -> Nodes {
@@ -118,6 +119,16 @@ fn commands_say_what_to_do_without_a_cluster() {
     assert!(said.contains("belongs to no cluster yet") && said.contains("nokv cluster init"), "{said}");
     let said = refused(&["cluster", "status", "--workdir", nodes.dir.path().to_str().expect("UTF-8")]);
     assert!(said.contains("no cluster specified") && said.contains("--pd-addr"), "{said}");
+    let mut set = Command::new(NOKV)
+        .args(["set", "a", "1", "--cluster", &address])
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("nokv runs");
+    let mut note = String::new();
+    BufReader::new(set.stderr.as_mut().expect("a pipe")).read_line(&mut note).expect("a note");
+    set.kill().expect("it is our child");
+    set.wait().expect("it ends");
+    assert!(note.contains("nokv cluster init"), "{note}");
     ok(&["cluster", "init", "--pd-addr", &address]);
     let said = refused(&["cluster", "init", "--pd-addr", &address]);
     assert!(said.contains("part of a cluster already"), "{said}");

@@ -74,6 +74,21 @@ fn is_refused(addresses: &[&str]) -> bool {
     addresses.iter().all(|name| name.to_socket_addrs().is_ok_and(|mut all| all.all(refuses)))
 }
 
+/// Explains a wait if every node answers that it belongs to no cluster.
+fn missing_init(addresses: &str) -> Option<&'static str> {
+    const STATUS_MS: u64 = 500;
+    let list: Vec<&str> = addresses.split(',').map(str::trim).filter(|addr| !addr.is_empty()).collect();
+    let options = ClusterOptions { deadline_ms: STATUS_MS, try_ms: STATUS_MS, ..ClusterOptions::default() };
+    let client = Client::new(&list, options).ok()?;
+    for address in list {
+        let status = client.wait(client.cluster().status(address)).ok()?;
+        if status.cluster != 0 {
+            return None;
+        }
+    }
+    Some("waiting for nokv cluster init or a join, because no node belongs to a cluster yet")
+}
+
 /// Waits until at least one address stops refusing connections.
 pub(crate) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: &Waiting) -> Result<()> {
     let _slow = waiting.begin();
@@ -152,7 +167,7 @@ impl Backend for Clusters {
         let options = ClusterOptions { deadline_ms: self.deadline_ms, ..ClusterOptions::default() };
         let client = Client::new(&list, options)
             .map_err(|error| Failure::new(error.to_string(), "--cluster", "use HOST:PORT of a node"))?;
-        let waiting = Waiting::new(addresses.clone());
+        let waiting = Waiting::with_cause(addresses.clone(), missing_init);
         if !self.is_server {
             wait_for_listener(&list, self.refused_for, &waiting)?;
         }

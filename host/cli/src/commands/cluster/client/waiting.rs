@@ -42,6 +42,11 @@ pub(crate) struct Wait<'a>(&'a State);
 impl Waiting {
     /// Starts the background thread. `addresses` appears in the note.
     pub(crate) fn new(addresses: String) -> Self {
+        Self::with_cause(addresses, |_| None)
+    }
+
+    /// Like [`Self::new`]. If `cause` can explain a long wait for these addresses, its text is the note.
+    pub(crate) fn with_cause(addresses: String, cause: fn(&str) -> Option<&'static str>) -> Self {
         let state = Arc::new(State { from: Instant::now(), since: AtomicU64::new(0) });
         let watched = Arc::downgrade(&state);
         std::thread::spawn(move || {
@@ -49,11 +54,9 @@ impl Waiting {
             while let Some(state) = watched.upgrade() {
                 if let Some(since) = state.slow(state.now()).filter(|since| *since != said) {
                     said = since;
+                    let what = cause(&addresses).unwrap_or("still trying to reach the cluster");
                     // Failing to print a note is not an error.
-                    let _ = writeln!(
-                        std::io::stderr(),
-                        "nokv: note: still trying to reach the cluster: {addresses}"
-                    );
+                    let _ = writeln!(std::io::stderr(), "nokv: note: {what}: {addresses}");
                 }
                 drop(state);
                 std::thread::sleep(POLL_INTERVAL);
