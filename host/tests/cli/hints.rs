@@ -272,6 +272,9 @@ fn a_database_can_be_promoted_but_gets_no_empty_cluster() {
         ok(dir, &["set", "--workdir", database, "k", "v"]);
         assert!(refused(dir, &["cluster", "--workdir", "data"]).contains("nokv cluster promote"));
         assert!(nokv(dir, &["cluster", "promote", "--workdir", "data"]).status.success());
+        let stats: serde_json::Value =
+            serde_json::from_str(&ok(dir, &["stats", "--json", "--workdir", "data"])).expect("JSON");
+        assert_eq!(stats["region"]["total"], 1);
     }
 }
 

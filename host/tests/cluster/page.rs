@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value as Json;
 
-use crate::fixture::{NOKV, Supervisor, until};
+use crate::fixture::{NOKV, Supervisor, ok, until};
 
 /// Status and JSON of a path.
 pub fn get(at: &str, path: &str) -> (u16, Json) {
@@ -48,6 +48,7 @@ fn a_cluster_reports_its_nodes_and_region_leaders() {
     }
     assert_eq!(regions.as_array().map(Vec::len), Some(2), "control and data");
     assert_eq!(get(&at, "/health"), (200, vars["NoKV.Health"].clone()));
+    assert!(ok(&["hot", "--expvar", &at]).starts_with(b"the nodes count the hot keys"));
     assert_eq!(cluster.stop(), Some(0));
     assert!(TcpStream::connect(&at).is_err(), "the page outlives its cluster");
 }

@@ -60,7 +60,10 @@ impl<B: Backend> Session<'_, B> {
             None => {
                 let dir = self.named(dir)?;
                 let stats = self.backend.look(dir, &B::Store::stats)?;
-                self.note_running_node(dir, "entries and sizes omit them")?;
+                self.note_running_node(
+                    dir,
+                    "entries and sizes omit them, and live values may count as dead",
+                )?;
                 (stats, Json::Null, format!("{} (files only: counters are 0)", dir.display()))
             }
         };

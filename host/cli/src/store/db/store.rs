@@ -225,6 +225,16 @@ impl Store for FileStore {
             stats.wal.typed_record_warning = false;
             stats.wal.typed_record_reason.clear();
         }
+        // A node keeps its regions in rows, not in the manifest. If they are unreadable, the other figures still help.
+        #[cfg(feature = "cluster")]
+        if let Ok(Some(replicas)) = super::replicas(&self.db) {
+            let running =
+                replicas.iter().filter(|region| region.state == nokv_db::RegionState::Running).count();
+            stats.region = Default::default();
+            stats.region.total = replicas.len() as i64;
+            stats.region.running = running as i64;
+            stats.region.new = stats.region.total - stats.region.running;
+        }
         let mut stats = serde_json::to_value(stats)
             .map_err(|e| Failure::new(format!("statistics cannot be shown ({e})"), &self.dir, ""))?;
         self.add_format(&mut stats).map_err(|e| self.fail(&e))?;
