@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use nokv_core::vfs::{IoErrorKind, Vfs, join};
+use nokv_core::vfs::{IoErrorKind, join};
 use nokv_core::wal::Cut;
 use nokv_db::{Error, OpenReport};
 use nokv_vfs_std::StdFs;

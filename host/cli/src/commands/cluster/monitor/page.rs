@@ -276,7 +276,7 @@ impl Source for ClusterSource {
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {
-        let redis = (self.redis)().map(|redis| (REDIS_KEY, json!(redis.commands())));
+        let redis = (self.redis)().map(|redis| (REDIS_KEY, nokv_metrics::internal::redis_json(&*redis)));
         redis.into_iter().chain([(CLUSTER_KEY, self.view.to_json())]).collect()
     }
 }
