@@ -271,6 +271,8 @@ pub(super) fn cut_note(dir: &str, cut: &Cut, read_only: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nokv_db::Vfs;
+
     use nokv_core::vfs::IoError;
     use nokv_core::wal::Position;
 
