@@ -14,8 +14,9 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder as ZstdFrame};
 
 use super::source::BUFFER_BYTES;
 
-/// The number of bytes needed to detect the compression format.
+/// The most bytes needed to detect the compression format, and those that all but bzip2 need.
 pub const MAGIC_BYTES: usize = 10;
+const SHORT_MAGIC_BYTES: usize = 6;
 
 /// The largest back-reference window, enough for `xz -9` and `zstd --long=27`.
 const WINDOW_BYTES_MAX: u64 = 128 << 20;
@@ -40,6 +41,11 @@ pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn 
         return (Box::new(compressed), false);
     };
     (Box::new(BufReader::with_capacity(BUFFER_BYTES, decompressed)), true)
+}
+
+/// Whether the start of an input is long enough for [`decompress`]. A pipe may deliver no more for a long time.
+pub fn shows_format(start: &[u8]) -> bool {
+    start.len() >= if start.starts_with(b"BZh") { MAGIC_BYTES } else { SHORT_MAGIC_BYTES }
 }
 
 /// Text can start with `BZh9` too, so the start of a block or of the end marker must follow. A cut header counts.

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use nokv_db::text::Unreadable;
 
-use super::decompress::{MAGIC_BYTES, decompress};
+use super::decompress::{MAGIC_BYTES, decompress, shows_format};
 use super::limits::{Expansion, RDB_BYTES_FREE, TEXT_BYTES_FREE};
 use super::text::{self, Head};
 use crate::store::{Failure, Result};
@@ -65,7 +65,7 @@ impl Source {
         // Read a whole buffer, because format detection needs more than the first line.
         let mut start = Vec::new();
         let mut piece = vec![0; BUFFER_BYTES];
-        while start.len() < MAGIC_BYTES {
+        while !shows_format(&start) {
             match input.read(&mut piece) {
                 Ok(0) => break,
                 Ok(read) => start.extend_from_slice(&piece[..read]),
