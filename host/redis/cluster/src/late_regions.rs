@@ -4,8 +4,9 @@
 //!    queue and go on, so it delays no other region.
 //! 2. A queue is only a shortcut. When a region rejoins, the scans go back to the first key that they have left to it.
 //!    So a queue can drop any key.
-//! 3. A region rejoins once its queue is empty, and it answers promptly, has been idle, or has a closed queue.
+//! 3. A region rejoins once its queue is empty, and is closed or has been idle.
 //!    Queues close when they are full or old, because only the common cleanup deletes large collections.
+//!    A region that promptly declines such a key does not wait for that.
 //! 4. If its leader has declined keys, transactions then wait for its reads for a while, however slow they are.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,9 +111,9 @@ impl LateRegions {
                 let keys = queue.keys.iter().filter(|key| key.space == first.space);
                 Step::Delete(keys.take(keys_max).cloned().collect())
             }
-            None if queue.is_prompt || queue.is_closed() || now_ms >= queue.answered_ms + IDLE_MS => {
-                Step::Rejoin
-            }
+            // A prompt answer alone proves nothing: the step may have found nothing to write.
+            None if queue.is_prompt && queue.has_declined => Step::Rejoin,
+            None if queue.is_closed() || now_ms >= queue.answered_ms + IDLE_MS => Step::Rejoin,
             None => Step::Wait,
         }
     }
@@ -204,9 +205,9 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_queue_rejoins_when_it_is_prompt_idle_or_old() {
+    fn an_empty_queue_rejoins_when_it_is_idle_or_old() {
         for (answered_ms, now_ms, expected) in [
-            (100, 100, Step::Rejoin),
+            (100, 100, Step::Wait),
             (2000, 2000, Step::Wait),
             (2000, 2000 + IDLE_MS, Step::Rejoin),
             (AGE_MS_MAX + 1, AGE_MS_MAX + 1, Step::Rejoin),

@@ -95,6 +95,19 @@ fn a_lost_region_delays_only_its_own_keys_and_shows_in_the_lag() {
 }
 
 #[test]
+fn a_lost_index_shows_in_the_lag_until_it_returns() {
+    let mut lab = Lab::with_regions(7);
+    allow_attached(&mut lab);
+    let (_, redis) = lab.gateway();
+    lab.for_each(&redis, "SET a# 1 EX 1000", 0..10);
+    take_majority(&mut lab, "d");
+    lab.clients.run(80_000);
+    assert!(lag_ms(&mut lab, &redis) > 15_000);
+    lab.restart_all();
+    assert_eq!(lag_ms(&mut lab, &redis), 0);
+}
+
+#[test]
 fn a_slow_region_deletes_its_keys_apart_from_the_others() {
     let (mut lab, redis, weak) = lab_with_weak_region();
     let events = Events::subscribe(&mut lab);

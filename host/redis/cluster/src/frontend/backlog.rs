@@ -38,6 +38,8 @@ pub(super) struct Backlog {
     owed_since_ms: Cell<Option<u64>>,
     /// When this gateway last reported that it is behind; `None` if it has since reported that it is not.
     reported_ms: Cell<Option<u64>>,
+    /// The cluster time since which cleanup transactions have hung or failed, as while the index is unavailable.
+    pub(super) blocked_since: Cell<Option<u64>>,
     /// The number of transactions that have added expiries.
     pub(super) transactions: Cell<u64>,
     pub(super) progress: Notify,

@@ -92,14 +92,18 @@ impl Task {
                 && self.scheduler.met.borrow().is_empty()
                 && !self.server().keys.has_leftovers()
             {
-                return;
+                break;
             }
             let began_ms = self.router.now_ms();
+            self.backlog.blocked_since.update(|since| since.or(Some(self.server().clock.unix_ms())));
             let expired = self.server().state.counters.expired;
             let mut result = match self.cleanup_snapshot().await {
                 Ok(snapshot) => self.host.clean_once(snapshot).await,
                 Err(fail) => Some(Err(fail)),
             };
+            if matches!(result, Some(Ok(_))) {
+                self.backlog.blocked_since.set(None);
+            }
             let due_ms = self.server().overdue_since();
             // More keys are due than one transaction deletes, or it has lost a conflict while many are.
             if let (Some(Ok(is_full)), Some(due_ms)) = (&result, due_ms)
@@ -124,6 +128,7 @@ impl Task {
                 _ => return,
             }
         }
+        self.backlog.blocked_since.set(None);
     }
 
     async fn cleanup_snapshot(&self) -> Answer<Arc<dyn Backend>> {

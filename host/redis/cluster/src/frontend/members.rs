@@ -175,7 +175,13 @@ impl Frontend {
         self.backlog.tick(now_ms);
         self.serve_late_regions();
         let late_ms = self.router.late_regions().oldest().map(|time| clock.unix_ms().saturating_sub(time));
-        state.remote_status.expiry_lag_ms = self.backlog.lag_ms().max(late_ms);
+        if keys.next_due() > clock.unix_ms() || state.is_replica() || !state.config.active_expire {
+            // No further attempt would clear it.
+            self.backlog.blocked_since.set(None);
+        }
+        let blocked_ms = self.backlog.blocked_since.get().map(|time| clock.unix_ms().saturating_sub(time));
+        let blocked_ms = blocked_ms.filter(|ms| *ms > super::backlog::BEHIND_MS);
+        state.remote_status.expiry_lag_ms = self.backlog.lag_ms().max(late_ms).max(blocked_ms);
         let rewinds = self.router.late_regions().take_rewinds();
         for (space, time) in self.router.take_new_expiries().into_iter().chain(rewinds) {
             keys.expect_expiry(space, time);

@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 
-use nokv_redis::fail::Fail;
 use nokv_redis::internal::{Stop, UnitBatch, UnitReport};
 use nokv_redis::resp::reply::Protocol;
 use nokv_redis::server::exec::Server;
@@ -64,6 +63,7 @@ impl Frontend {
 
 impl Task {
     async fn drain_queue(&self, region: u64) {
+        let mut answers = false;
         while may_expire_actively(&self.server()) {
             let began_ms = self.router.now_ms();
             let step = self.router.late_regions().next_step(region, LATE_STEP_KEYS, began_ms);
@@ -75,6 +75,11 @@ impl Task {
                 }
                 Step::Rejoin => return,
             };
+            // A deletion that times out may still commit, and then has no event. So a lost region gets only reads.
+            if !answers {
+                answers = self.answers_read(region, &keys[0]).await;
+                continue;
+            }
             // The requests' own deadlines end the wait, so that they do not pile up.
             match self.expire_in_region(region, &keys, 2 * self.router.timeout_ms()).await {
                 Ok(handled) => {
@@ -84,13 +89,35 @@ impl Task {
                         late.note_declined(region);
                     }
                 }
-                Err(Failure::Silent) => {
-                    let fail = Fail::text(format!("TRYAGAIN region {region} does not answer"));
-                    self.server().warn_of_cleanup(&fail);
-                }
+                Err(Failure::Silent) => answers = false,
                 Err(Failure::Refused) => return self.router.late_regions().note_declined(region),
             }
         }
+    }
+
+    async fn answers_read(&self, region: u64, key: &DueKey) -> bool {
+        let names = [key.name.clone()];
+        let Some((target, mut batch)) =
+            expiry_batch(&self.server(), region, key.space, &names, self.deadline())
+        else {
+            return true;
+        };
+        let args = [&b"TYPE"[..], &key.name].map(<[u8]>::to_vec).into();
+        batch.units = vec![Cow::Owned(Unit { args, ..Unit::default() })];
+        batch.writes = false;
+        let sent_ms = self.router.now_ms();
+        match self.router.evaluate(target, batch).await {
+            Err(error) if self.is_timeout(&error, sent_ms) => {
+                self.server().warn_of_cleanup(&error.into());
+                false
+            }
+            _ => true,
+        }
+    }
+
+    fn is_timeout(&self, error: &nokv_db::Error, sent_ms: u64) -> bool {
+        // Only a transaction may use the reserve of a full disk.
+        self.router.now_ms() >= sent_ms + patience_ms(0) && !error.is_no_space()
     }
 
     /// Takes keys of one space, and waits up to `wait_ms` for each answer. Returns how many the leader has handled.
@@ -121,9 +148,7 @@ impl Task {
                     }
                     Some(Ok(Err(error))) => {
                         tracing::debug!(target: LOG_TARGET, region, %error, "a leader did not delete expired keys");
-                        // Only a transaction may use the reserve of a full disk.
-                        let has_timed_out =
-                            self.router.now_ms() >= sent_ms + patience_ms(0) && !error.is_no_space();
+                        let has_timed_out = self.is_timeout(&error, sent_ms);
                         return Err(if has_timed_out { Failure::Silent } else { Failure::Refused });
                     }
                     // The server is stopping.
