@@ -1,6 +1,6 @@
 """Generates calls of every library function for `lua.py`, with right, wrong and missing arguments.
 
-Each function returns the body of a Lua function. What docs/redis-differences.md or the manual lists as different is not generated,
+Each function returns the body of a Lua function. What the manual lists as different is not generated,
 nor are counts so large that a real server would run out of memory or time.
 """
 
