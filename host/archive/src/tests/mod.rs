@@ -1,5 +1,6 @@
 //! A server with its backup, on simulated disks and with a simulated clock.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,6 +26,16 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 type Row = (Vec<u8>, u64, u64);
 /// The last seq, and the rows by name and id of their family.
 type Content = (u64, BTreeMap<(String, u32), Vec<Row>>);
+
+thread_local!(static RANDOM_STATE: Cell<u64> = const { Cell::new(1) });
+
+/// Ids name and order the files of a backup, so a seeded test needs the same ones in each run.
+pub(crate) fn random() -> u64 {
+    let mut state = RANDOM_STATE.get();
+    let drawn = nokv_core::splitmix::next(&mut state);
+    RANDOM_STATE.set(state);
+    drawn
+}
 
 fn content(db: &Db<AnyFs>) -> Content {
     let rows = |cf| db.iter(IterOptions { cf, ..IterOptions::default() }).unwrap().map(Result::unwrap);
@@ -52,6 +63,7 @@ fn renew(db: &Db<AnyFs>, key: &[u8], expires_at: u64) -> Result<()> {
 fn options() -> Options {
     Options {
         background_threads: false,
+        seed: Some(random()),
         clock: Some(Arc::new(ManualClock::new(1))),
         mem_table_bytes: 64 << 10,
         wal_segment_bytes: 256 << 10,

@@ -11,7 +11,7 @@ use nokv_db::{Compression, Expiry, Result, TableWriter, Vfs, WriteBatch, WriteOp
 use nokv_testkit::{Rng, sampled};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Op, Rule};
 
-use super::{Content, DAY_MS, HOUR_MS, Server, content, files, renew, restore_to};
+use super::{Content, DAY_MS, HOUR_MS, RANDOM_STATE, Server, content, files, random, renew, restore_to};
 use crate::{Archive, Policy};
 
 /// What the database held during a time. Spans overlap if the clock steps back, or if a crash may have undone one.
@@ -83,7 +83,7 @@ impl Model {
             }
             1 => {
                 let path = format!("load{}", rng.below(u64::MAX));
-                let mut table = TableWriter::create_on(disk, &path, Compression::None)?;
+                let mut table = TableWriter::create_seeded(disk, &path, Compression::None, Some(random()))?;
                 (0..9).try_for_each(|key| table.put(cf, &[key], &rng.bytes(9)))?;
                 table.finish().and_then(|_| db.ingest(&[&path], None)).map(drop)
             }
@@ -442,43 +442,55 @@ impl Model {
     }
 }
 
+fn run(seed: u64, days: u64) -> Model {
+    println!("seed {seed}");
+    // The ids must not repeat the numbers of `rng`.
+    RANDOM_STATE.set(seed + 3);
+    let mut rng = Rng::new(seed);
+    let policy = Policy {
+        base_interval_ms: rng.choose(&[5000, HOUR_MS, DAY_MS, DAY_MS]),
+        retention_ms: rng.choose(&[None, Some(20_000), Some(DAY_MS), Some(7 * DAY_MS)]),
+    };
+    let server = Server::start(MemFs::new(), MemFs::new(), 1000 * DAY_MS, policy).unwrap();
+    let mut model = Model {
+        rng,
+        policy,
+        server,
+        spans: Vec::new(),
+        age_ms: 0,
+        promised: BTreeMap::new(),
+        copy: None,
+        has_lost_files: false,
+        logs_all: false,
+        costs: Arc::default(),
+        seen: BTreeSet::new(),
+    };
+    model.begin_process();
+    while model.age_ms < days * DAY_MS {
+        model.step();
+    }
+    model.catch_up();
+    model.assert_promises();
+    model.assert_costs();
+    model
+}
+
 #[test]
 fn in_thirty_days_each_listed_moment_restores_to_its_state_and_costs_follow_the_writes() {
-    let mut seen = BTreeSet::new();
     let seeds = std::env::var("NOKV_BACKUP_SEEDS").map_or(sampled(1, 4), |count| count.parse().unwrap());
     let first = std::env::var("NOKV_BACKUP_FIRST").map_or(0, |seed| seed.parse().unwrap());
     let days = sampled(5, 30);
-    for seed in first..first + seeds {
-        println!("seed {seed}");
-        let mut rng = Rng::new(seed);
-        let policy = Policy {
-            base_interval_ms: rng.choose(&[5000, HOUR_MS, DAY_MS, DAY_MS]),
-            retention_ms: rng.choose(&[None, Some(20_000), Some(DAY_MS), Some(7 * DAY_MS)]),
-        };
-        let server = Server::start(MemFs::new(), MemFs::new(), 1000 * DAY_MS, policy).unwrap();
-        let mut model = Model {
-            rng,
-            policy,
-            server,
-            spans: Vec::new(),
-            age_ms: 0,
-            promised: BTreeMap::new(),
-            copy: None,
-            has_lost_files: false,
-            logs_all: false,
-            costs: Arc::default(),
-            seen,
-        };
-        model.begin_process();
-        while model.age_ms < days * DAY_MS {
-            model.step();
-        }
-        model.catch_up();
-        model.assert_promises();
-        model.assert_costs();
-        seen = model.seen;
-    }
+    let seen = BTreeSet::from_iter((first..first + seeds).flat_map(|seed| run(seed, days).seen));
     if seeds != 1 {
         assert_eq!(Vec::from_iter(seen), ["damage", "loss", "outage", "prune", "restored copy", "rollback"]);
     }
+}
+
+#[test]
+fn two_runs_of_one_seed_store_the_same_files_at_the_same_cost() {
+    let outcome = || {
+        let model = run(1, sampled(2, 8));
+        (files(model.server.store.inner(), "backup"), format!("{:?}", model.costs))
+    };
+    assert_eq!(outcome(), outcome());
 }

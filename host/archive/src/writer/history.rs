@@ -103,12 +103,8 @@ pub(super) fn random() -> u64 {
     std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0)
 }
 
-/// The ids order files, so a seeded test needs the same ones in each run.
 #[cfg(test)]
-pub(super) fn random() -> u64 {
-    thread_local!(static DRAWS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
-    nokv_core::splitmix::nth(1, DRAWS.replace(DRAWS.get() + 1))
-}
+pub(super) use crate::tests::random;
 
 pub(super) fn read_log<V: Vfs>(db: &Db<V>, since: u64, until: u64) -> Result<WriteBatch> {
     read_log_omitting(db, since, until, &|seq, pointer| db.engine().keeps_value(seq, pointer))
