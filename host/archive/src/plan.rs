@@ -157,7 +157,19 @@ impl Plan {
         damage.map_or(Ok(None), Err)
     }
 
-    /// The times that change files lead to. Besides those, the time of each usable base has a route.
+    /// The times of the usable bases that can be restored. A later history can hide one, even where it is damaged.
+    pub fn base_times(&self) -> impl Iterator<Item = u64> {
+        // A route walks the change files, so look for one only if a base can lack it.
+        let all_have_routes = !self.histories_overlap();
+        let times = self.usable_bases().map(|(_, base)| base.at);
+        times.filter(move |at| all_have_routes || self.route(*at).is_some())
+    }
+
+    fn histories_overlap(&self) -> bool {
+        !self.bases.is_sorted_by(|a, b| a.history == b.history || self.end_from(a) < b.at)
+    }
+
+    /// The times that change files lead to. Besides those, the [`Plan::base_times`] have a route.
     pub fn periods(&self) -> Vec<RangeInclusive<u64>> {
         let mut periods: Vec<RangeInclusive<u64>> = Vec::new();
         let mut history = None;
@@ -183,7 +195,7 @@ impl Plan {
 
     /// A later history hides the times that it shares with an earlier one, also where it is damaged.
     fn without_hidden(&self, periods: Vec<RangeInclusive<u64>>) -> Vec<RangeInclusive<u64>> {
-        if self.bases.is_sorted_by(|a, b| a.history == b.history || self.end_from(a) < b.at) {
+        if !self.histories_overlap() {
             return periods;
         }
         // Between two of these times, all moments have a route or none has.
@@ -268,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn periods_of_overlapping_histories_list_only_times_with_a_route() {
+    fn overlapping_histories_list_exactly_the_times_with_a_route() {
         for (second, damage) in (0..50).flat_map(|second| (0..64_u64).map(move |damage| (second, damage))) {
             let mut plan = Plan::default();
             for (history, at, step) in [(0, 20, 10), (1, second, 3)] {
@@ -294,11 +306,9 @@ mod tests {
             }
             let periods = plan.periods();
             for at in 0..60 {
-                let is_listed = periods.iter().any(|period| period.contains(&at));
-                match plan.route(at) {
-                    Some(route) => assert!(is_listed || route.changes.is_empty(), "{at}: {plan:?}"),
-                    None => assert!(!is_listed, "{at}: {plan:?}"),
-                }
+                let is_listed = periods.iter().any(|period| period.contains(&at))
+                    || plan.base_times().any(|listed| listed == at);
+                assert_eq!(is_listed, plan.route(at).is_some(), "{at}: {plan:?}");
             }
         }
     }

@@ -346,7 +346,7 @@ impl Model {
         let moments = Vec::from_iter(moments.chain(before.bases.iter().map(|base| base.at)));
         for at in Vec::from_iter(moments.iter().copied().filter(|_| self.rng.index(moments.len()) < 8)) {
             let is_listed = plan.periods().iter().any(|period| period.contains(&at))
-                || plan.bases.iter().any(|base| base.at == at && !base.is_damaged);
+                || plan.base_times().any(|listed| listed == at);
             let restored = restore_to(&MemFs::new(), store, at);
             assert!(restored.is_ok() || !catalog.damage.is_empty(), "{restored:?}");
             let (error, restored) = (restored.as_ref().err().cloned(), restored.ok().flatten());

@@ -66,13 +66,13 @@ impl BackupTarget {
     fn not_covered(&self, catalog: &Catalog, at: u64) -> Failure {
         let mut what = format!("the stored changes do not cover {}", exact_date(at));
         what.extend(catalog.damage.first().map(|error| format!(" ({error})")));
-        let bases = catalog.plan.bases.iter().filter(|base| !base.is_damaged).map(|base| base.at);
-        let ends = bases.clone().chain(catalog.plan.periods().into_iter().map(|period| *period.end()));
+        let ends =
+            catalog.plan.base_times().chain(catalog.plan.periods().into_iter().map(|period| *period.end()));
         let next = match ends.filter(|end| *end < at).max() {
             Some(end) => {
                 format!("the last moment before it is --at {}; nokv backups lists all", exact_date(end))
             }
-            None => match bases.min().filter(|first| *first > at) {
+            None => match catalog.plan.base_times().min().filter(|first| *first > at) {
                 Some(first) => {
                     format!("the first moment is --at {}; nokv backups lists all", exact_date(first))
                 }
@@ -119,6 +119,7 @@ fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
     let mut backups = Vec::new();
     let mut periods = Vec::new();
     let mut hosts = Vec::new();
+    let restorable = std::collections::BTreeSet::from_iter(catalog.plan.base_times());
     for ((base, bytes), host) in catalog.plan.bases.iter().zip(&catalog.base_bytes).zip(&catalog.base_hosts) {
         if !host.is_empty() && hosts.last().is_none_or(|(last, _)| *last != host) {
             hosts.push((host, base.at));
@@ -126,7 +127,11 @@ fn describe(catalog: &Catalog) -> (Vec<String>, Json) {
         let size = if base.is_damaged { "damaged".to_owned() } else { output::bytes(*bytes) };
         let age = whole_seconds(now_unix_ms().saturating_sub(base.at) / 1000);
         lines.push(format!("backup at {}: {size}; {age} ago", exact_date(base.at)));
-        backups.push(json!({"unix_ms": base.at, "date": exact_date(base.at), "bytes": bytes, "damaged": base.is_damaged, "host": host}));
+        let is_restorable = !base.is_damaged && restorable.contains(&base.at);
+        if !base.is_damaged && !is_restorable {
+            lines.push("  it cannot be restored: the clock stepped back, and the later backup of that time is damaged".to_owned());
+        }
+        backups.push(json!({"unix_ms": base.at, "date": exact_date(base.at), "bytes": bytes, "damaged": !is_restorable, "host": host}));
     }
     lines.extend(
         hosts
