@@ -21,6 +21,7 @@
 mod accept;
 pub(crate) mod access;
 pub(crate) mod audit;
+pub(crate) mod bind_error;
 pub(crate) mod blocked;
 pub mod busy;
 pub mod client;

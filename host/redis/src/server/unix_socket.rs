@@ -11,6 +11,7 @@ use socket2::{Domain, SockAddr, Type};
 use tokio::net::UnixListener;
 
 use super::accept::{self, ACCEPT_PAUSE};
+use super::bind_error::UnixSocketError;
 use super::connection::Shared;
 use crate::config::Config;
 
@@ -39,9 +40,8 @@ impl UnixSocket {
     /// An I/O error, or the path is taken by a running server or by a file that is not a socket.
     pub(super) fn listen(config: &Config) -> io::Result<Option<Self>> {
         let Some(path) = &config.unix_socket else { return Ok(None) };
-        let wrong = |error: io::Error| {
-            io::Error::new(error.kind(), format!("unixsocket {}: {error}", path.display()))
-        };
+        let wrong =
+            |cause: io::Error| io::Error::new(cause.kind(), UnixSocketError { path: path.clone(), cause });
         remove_old(path).map_err(wrong)?;
         let open = || {
             let socket = socket2::Socket::new(Domain::UNIX, Type::STREAM, None)?;
@@ -103,6 +103,7 @@ fn remove_old(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::internal::is_unix_socket_error;
 
     #[test]
     fn listener_replaces_only_a_stale_socket_file() {
@@ -118,5 +119,17 @@ mod tests {
         assert!(!path.exists());
         fs::write(&path, "text").expect("a file");
         assert!(UnixSocket::listen(&config).is_err() && fs::read(&path).is_ok_and(|text| text == b"text"));
+    }
+
+    #[test]
+    fn a_failed_bind_is_recognized_by_its_type() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("absent/s");
+        let config = Config { unix_socket: Some(path.clone()), ..Config::default() };
+        let Err(error) = UnixSocket::listen(&config) else { panic!("the directory does not exist") };
+        assert!(is_unix_socket_error(&error));
+        let message = error.to_string();
+        assert!(message.starts_with(&format!("unixsocket {}: ", path.display())), "{message}");
+        assert!(!is_unix_socket_error(&io::Error::other(message)));
     }
 }

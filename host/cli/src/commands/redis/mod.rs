@@ -285,7 +285,7 @@ impl RedisArgs {
 /// Returns the hint for a failed bind.
 fn listen_hint(error: &std::io::Error) -> &'static str {
     match error.kind() {
-        _ if error.to_string().starts_with("unixsocket ") => {
+        _ if nokv_redis::internal::is_unix_socket_error(error) => {
             "choose another path with --unixsocket PATH, or none with --unixsocket \"\""
         }
         std::io::ErrorKind::AddrInUse => {
