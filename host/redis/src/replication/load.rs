@@ -14,6 +14,7 @@ use nokv_core::formats::redis::{SPACES, SYSTEM_MASTER};
 
 use super::apply::place;
 use super::follow::SYNC_FILE;
+use super::load_hints::{WAY_OF_COPY, WAY_OF_DUMP};
 use super::receive::not_stored;
 use super::temporary::Temporary;
 use crate::config::LOADED;
@@ -29,12 +30,6 @@ use crate::server::exec::{Server, now_ms};
 use crate::server::room;
 use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
-
-/// Recovery hints appended to load errors.
-const WAY_OF_COPY: &str = "the next start tries again with this file; without the file, a start with replicaof gets the data from \
-                           the master anew";
-const WAY_OF_DUMP: &str =
-    "the next start tries again with this file; without the file, it begins with no keys";
 
 /// Rejects snapshot records that this server could store but not use: a function library that does not load, or a
 /// `repl-stream-db` above 15.

@@ -28,6 +28,7 @@ pub mod effects;
 mod feed;
 pub mod follow;
 pub mod load;
+pub(crate) mod load_hints;
 pub mod master;
 pub mod pause;
 mod read_ahead;

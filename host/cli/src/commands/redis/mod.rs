@@ -453,7 +453,7 @@ impl<B: Backend> Session<'_, B> {
         served.map_err(|error| {
             let what = error.to_string();
             // The error of a failed load has its own advice, and the database is not at fault.
-            let next = if what.contains("the next start tries again") {
+            let next = if nokv_redis::internal::is_failed_load(&error) {
                 ""
             } else {
                 "run nokv check to see whether the database is damaged; --log info shows more"
