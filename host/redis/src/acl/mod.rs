@@ -24,6 +24,9 @@ use crate::server::diagnosis::LogLimit;
 /// The user of clients that have not sent `AUTH`.
 pub const DEFAULT: &str = "default";
 
+/// Precedes the quoted rule in the error for an invalid one.
+const BAD_RULE: &str = "ERR Error in ACL SETUSER modifier ";
+
 /// All users.
 pub struct Acl {
     users: BTreeMap<String, Rc<User>>,
@@ -62,11 +65,16 @@ pub struct Refusal {
     pub updated_ms: u64,
 }
 
+/// A rule as an error quotes it. [`without_secrets`] searches for this form.
+fn quote_rule(rule: &[u8]) -> String {
+    format!("'{}'", String::from_utf8_lossy(rule))
+}
+
 /// Replaces the rule that an error quotes by its position, if the rule may be a password.
 fn without_secrets(error: &str, rules: &[&[u8]]) -> String {
     let rules = user::merged(rules).unwrap_or_else(|_| rules.iter().map(|rule| rule.to_vec()).collect());
     let secrets = rules.iter().zip(1_usize..).filter(|(rule, _)| user::may_be_secret(rule));
-    let quoted = secrets.map(|(rule, position)| (format!("'{}'", String::from_utf8_lossy(rule)), position));
+    let quoted = secrets.map(|(rule, position)| (quote_rule(rule), position));
     // One rule may be a part of another.
     match quoted.filter(|(rule, _)| error.contains(rule.as_str())).max_by_key(|(rule, _)| rule.len()) {
         Some((rule, position)) => error.replace(&rule, &format!("number {position}")),
@@ -143,7 +151,7 @@ impl Acl {
             self.users.insert(DEFAULT.to_owned(), Rc::new(fresh));
         }
         self.set(name, &rules).map_err(|what| {
-            let what = what.strip_prefix("ERR Error in ACL SETUSER modifier ").unwrap_or(&what);
+            let what = what.strip_prefix(BAD_RULE).unwrap_or(&what);
             format!("user {name}: the rule {}", without_secrets(what, &rules))
         })?;
         self.declared.push(name.to_owned());
@@ -172,9 +180,7 @@ impl Acl {
     pub(crate) fn changed(&self, name: &str, rules: &[&[u8]]) -> Result<User, String> {
         let mut user = self.users.get(name).map_or_else(|| self.fresh(name), |user| User::clone(user));
         for rule in user::merged(rules).map_err(|what| format!("ERR {what}"))? {
-            user.apply(&rule).map_err(|what| {
-                format!("ERR Error in ACL SETUSER modifier '{}': {what}", String::from_utf8_lossy(&rule))
-            })?;
+            user.apply(&rule).map_err(|what| format!("{BAD_RULE}{}: {what}", quote_rule(&rule)))?;
             if rule.eq_ignore_ascii_case(b"reset") {
                 user = self.fresh(name);
             }

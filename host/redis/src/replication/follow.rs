@@ -40,10 +40,18 @@ pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// The length of a diskless transfer's EOF mark, and of a replication id.
 pub(super) const MARK_BYTES: usize = 40;
 
-/// Prefixes of authentication errors: `masterauth` is wrong or missing.
-const LOGIN_ERRORS: [&str; 2] = ["the master refuses masterauth: ", "the master refuses: NOAUTH"];
+/// Precedes the master's error reply to `AUTH`.
+const AUTH_REFUSED: &str = "the master refuses masterauth: ";
+/// Precedes its error reply to any other command of the handshake.
+pub(super) const REFUSED: &str = "the master refuses: ";
 
 pub(super) type Followed<T> = Result<T, String>;
+
+/// Whether the link has failed because `masterauth` is wrong or missing.
+fn is_login_failure(failure: &str) -> bool {
+    failure.starts_with(AUTH_REFUSED)
+        || failure.strip_prefix(REFUSED).is_some_and(|reply| reply.starts_with("NOAUTH"))
+}
 
 /// Why a connection to the master ended.
 pub enum Ended {
@@ -159,7 +167,7 @@ pub async fn handshake(
             None => wire.call(&[b"AUTH", password.as_bytes()]).await?,
         };
         if !said.starts_with('+') {
-            return Err(format!("the master refuses masterauth: {}", said.trim_start_matches('-')));
+            return Err(format!("{AUTH_REFUSED}{}", said.trim_start_matches('-')));
         }
     }
     // Old masters reject these options, which is harmless.
@@ -168,8 +176,7 @@ pub async fn handshake(
         // The login succeeded, so clear a login error. Other errors stay until the replica is in sync: this
         // connection may fail in the same way.
         let link = &mut shared.server.borrow_mut().state.replication.link;
-        let is_over = |failure: &mut String| LOGIN_ERRORS.iter().any(|error| failure.starts_with(error));
-        link.failure.take_if(is_over);
+        link.failure.take_if(|failure| is_login_failure(failure));
     }
     if !own_host.is_empty() {
         wire.call(&[b"REPLCONF", b"ip-address", own_host.as_bytes()]).await?;
@@ -202,7 +209,7 @@ pub async fn handshake(
                 offset.parse().map_err(|_| format!("the master's offset makes no sense: {offset}"))?;
             return Ok((wire, Some((id.to_owned(), offset))));
         }
-        _ => return Err(format!("the master refuses: {}", said.trim_start_matches('-'))),
+        _ => return Err(format!("{REFUSED}{}", said.trim_start_matches('-'))),
     }
     Ok((wire, None))
 }
@@ -342,5 +349,17 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_authentication_errors_are_login_failures() {
+        assert!(is_login_failure(&format!("{AUTH_REFUSED}WRONGPASS invalid password")));
+        assert!(is_login_failure(&format!("{REFUSED}NOAUTH Authentication required.")));
+        assert!(!is_login_failure(&format!("{REFUSED}LOADING")));
     }
 }

@@ -6,7 +6,7 @@ use nokv_db::internal::within_budget;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::follow::{ACK_EVERY, Followed, READ_BYTES};
+use super::follow::{ACK_EVERY, Followed, READ_BYTES, REFUSED};
 use super::replicas::push_command;
 use crate::server::tls_client::TlsClient;
 
@@ -54,7 +54,7 @@ impl Wire {
             return Ok(wire);
         }
         Err(match hello.strip_prefix('-') {
-            Some(error) => format!("the master refuses: {error}"),
+            Some(error) => format!("{REFUSED}{error}"),
             None => format!("the reply is not that of a Redis server: {advice}"),
         })
     }
