@@ -17,6 +17,28 @@ const CACHED_MAX: usize = 16;
 
 const TOO_LARGE: Fail = Fail::of("ERR the regular expression of a JSON path is too large");
 
+/// Why a pattern did not compile.
+#[derive(Debug, PartialEq, Eq)]
+enum Rejection {
+    TooLarge,
+    Unsupported,
+    Invalid,
+}
+
+impl Rejection {
+    /// The error of `regex_lite` has only a message. The test below fails if an upgrade rewords it.
+    fn of(error: &regex_lite::Error) -> Self {
+        let why = error.to_string();
+        if why.contains("size limit") {
+            Self::TooLarge
+        } else if why.contains("nesting") || why.contains("class") && why.contains("not supported") {
+            Self::Unsupported
+        } else {
+            Self::Invalid
+        }
+    }
+}
+
 struct Compiled {
     regex: Regex,
     steps_per_byte: usize,
@@ -51,7 +73,7 @@ impl Work<'_> {
         }
         for size in SIZES {
             self.spend(pattern.len() + size / 32)?;
-            match RegexBuilder::new(pattern).size_limit(size).build().map_err(|error| error.to_string()) {
+            match RegexBuilder::new(pattern).size_limit(size).build() {
                 Ok(regex) => {
                     // Memory estimate: the matcher stores the positions of all capture groups for each state.
                     let bytes = pattern.len() + size * (1 + regex.captures_len());
@@ -59,16 +81,35 @@ impl Work<'_> {
                     self.patterns.charged_bytes += bytes;
                     return Ok(Some(Compiled { regex, steps_per_byte: size / SIZES[0] }));
                 }
-                Err(why) if why.contains("size limit") => {}
-                // RedisJSON accepts these patterns, so treating them as matching nothing could give a wrong answer.
-                Err(why)
-                    if why.contains("nesting") || why.contains("class") && why.contains("not supported") =>
-                {
-                    return Err(Fail::text(format!("ERR regular expression of a JSON path: {why}")));
-                }
-                Err(_) => return Ok(None),
+                Err(why) => match Rejection::of(&why) {
+                    Rejection::TooLarge => {}
+                    // RedisJSON accepts these patterns, so treating them as matching nothing could give a wrong answer.
+                    Rejection::Unsupported => {
+                        return Err(Fail::text(format!("ERR regular expression of a JSON path: {why}")));
+                    }
+                    Rejection::Invalid => return Ok(None),
+                },
             }
         }
         Err(TOO_LARGE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_the_regex_library_are_classified() {
+        let nested = format!("{}a{}", "(".repeat(60), ")".repeat(60));
+        for (pattern, expected) in [
+            ("a{1000}", Rejection::TooLarge),
+            (nested.as_str(), Rejection::Unsupported),
+            (r"\pL", Rejection::Unsupported),
+            ("(", Rejection::Invalid),
+        ] {
+            let error = RegexBuilder::new(pattern).size_limit(SIZES[0]).build().unwrap_err();
+            assert_eq!(Rejection::of(&error), expected, "{pattern}: {error}");
+        }
     }
 }
