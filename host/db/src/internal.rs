@@ -6,7 +6,7 @@ pub use crate::hot::ClientKeys;
 pub use crate::options::hosts::{Host, NODE_MEM_TABLE_BYTES_MIN};
 pub use crate::options::size::{parse_size, show_size};
 #[cfg(not(nokv_lite))]
-pub use crate::options::toml::code_only_setting;
+pub use crate::options::toml::{code_only_setting, unknown_option};
 pub use crate::pacing::WritePace;
 pub use crate::process_memory::{PROCESS_MEMORY, ProcessMemory, within_budget};
 pub use crate::stats::LatencyHistogram;

@@ -25,6 +25,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const NOT_TEXT: [&str; 6] = ["clock", "listener", "fs", "file_system", "background_threads", "seed"];
 /// Follows the name of such a setting in its error message.
 const CODE_ONLY: &str = " cannot be set in a file";
+/// Follows an unknown key in its error message.
+const UNKNOWN: &str = " is not an option";
 
 /// The TOML text and its name, for locating errors by line.
 struct Source<'a> {
@@ -81,14 +83,19 @@ fn unknown(key: &str) -> String {
     }
     let near = OPTION_FIELDS.iter().map(|f| (distance(f.name, key), f.name)).min();
     match near.filter(|(distance, _)| *distance <= 3) {
-        Some((_, name)) => format!("{key} is not an option; did you mean {name}?"),
-        None => format!("{key} is not an option"),
+        Some((_, name)) => format!("{key}{UNKNOWN}; did you mean {name}?"),
+        None => format!("{key}{UNKNOWN}"),
     }
 }
 
 /// The setting that `message`, without its location, rejects because only code can set it.
 pub fn code_only_setting(message: &str) -> Option<&str> {
     message.split_once(CODE_ONLY).map(|(name, _)| name)
+}
+
+/// The key that `message`, without its location, rejects as unknown.
+pub fn unknown_option(message: &str) -> Option<&str> {
+    message.split_once(UNKNOWN).map(|(key, _)| key)
 }
 
 impl Options {
@@ -235,5 +242,20 @@ fn syntax_error(text: &str, error: &toml::de::Error) -> String {
 impl OptionField {
     fn is_cache(&self) -> bool {
         self.name.ends_with("_cache_bytes")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_key_is_recovered_from_its_message() {
+        for key in ["block_byte", "no_such_option"] {
+            assert_eq!(unknown_option(&unknown(key)), Some(key));
+            assert_eq!(code_only_setting(&unknown(key)), None);
+        }
+        assert_eq!(unknown_option(&unknown("clock")), None);
+        assert_eq!(code_only_setting(&unknown("clock")), Some("clock"));
     }
 }

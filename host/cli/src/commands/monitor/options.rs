@@ -55,7 +55,7 @@ pub(crate) fn load(path: &Path) -> Result<Loaded> {
         match rest.split_once(": ").filter(|(line, _)| line.bytes().all(|b| b.is_ascii_digit())) {
             Some((line, what)) => {
                 // The engine knows only its own names, and a flag may be nearer.
-                let unknown = what.split_once(" is not an option").map(|(key, _)| node_file::unknown(key));
+                let unknown = nokv_db::internal::unknown_option(what).map(node_file::unknown);
                 Failure::new(unknown.as_deref().unwrap_or(what), format!("{name} line {line}"), next)
             }
             None => Failure::new(rest.trim(), name.clone(), next),
