@@ -9,6 +9,7 @@
 use futures_util::future::try_join;
 use nokv_percolator::unix_ms;
 use nokv_proto::features::Feature;
+use nokv_proto::internal::NEEDS_CLUSTER_VERSION;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
@@ -250,7 +251,7 @@ impl<N: Net> Cluster<N> {
         let mut backoff = self.backoff();
         while self.post(Post::default()).await?.level < version {
             let why = format!(
-                "this Redis data needs cluster version {version}: upgrade all nodes, and remove any --cluster-version"
+                "this Redis data {NEEDS_CLUSTER_VERSION} {version}: upgrade all nodes, and remove any --cluster-version"
             );
             backoff.wait(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
         }

@@ -1,6 +1,7 @@
 //! Client errors, and how a caller should react to each.
 
 use nokv_proto::Bytes;
+use nokv_proto::internal::NEEDS_CLUSTER_VERSION;
 
 #[cfg(feature = "wire")]
 mod kind;
@@ -127,10 +128,9 @@ pub fn is_wrong_protocol(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Unreachable { why, .. } if why.contains("h2 protocol error"))
 }
 
-/// Whether a command was refused because the cluster version is too low. The protocol has no code for that, and released
-/// stores send this phrase, so it cannot change.
+/// Whether a command was refused because the cluster version is too low.
 pub fn is_cluster_version_too_low(error: &ClusterError) -> bool {
-    matches!(error, ClusterError::Invalid(why) if why.contains("needs cluster version"))
+    matches!(error, ClusterError::Invalid(why) if why.contains(NEEDS_CLUSTER_VERSION))
 }
 
 /// How a caller should react to a [`ClusterError`].

@@ -17,6 +17,7 @@ use nokv_db::Result;
 use nokv_db::core::formats::{Kind, Version};
 use nokv_percolator::{Lock, Reader, blocks_read};
 use nokv_proto::features::Feature;
+use nokv_proto::internal::NEEDS_CLUSTER_VERSION;
 use nokv_proto::spaces::{self, Selection};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
@@ -44,7 +45,7 @@ pub(super) struct Counting {
 }
 
 pub(super) fn unsupported(feature: Feature) -> Answer {
-    refused(Why::Invalid(format!("this command needs cluster version {}", feature.since())))
+    refused(Why::Invalid(format!("this command {NEEDS_CLUSTER_VERSION} {}", feature.since())))
 }
 
 impl Group {

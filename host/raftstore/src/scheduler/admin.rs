@@ -3,6 +3,7 @@
 
 use nokv_proto::Bytes;
 use nokv_proto::features::Feature;
+use nokv_proto::internal::MERGE_NEEDS_UPGRADE;
 use nokv_proto::v1::{MoveLeader, MoveReplica, Peer};
 
 use super::plan::Action;
@@ -48,7 +49,7 @@ impl Scheduler {
     /// Asks for `region` to be merged into its left neighbour.
     pub fn merge(&mut self, region: u64, now_ms: u64) -> AdminStatus {
         if self.cluster_version != 0 && !Feature::Merges.is_in(self.cluster_version) {
-            return AdminStatus::Invalid("merging regions needs cluster version 2: finish the upgrade");
+            return AdminStatus::Invalid(MERGE_NEEDS_UPGRADE);
         }
         let Some(status) = self.regions.get_mut(&region) else {
             return if self.knows_all_regions() { AdminStatus::Done } else { AdminStatus::Pending };

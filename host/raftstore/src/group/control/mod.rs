@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
 use nokv_proto::features::Feature;
+use nokv_proto::internal::{NEEDS_CLUSTER_VERSION, SETTINGS_NEED_UPGRADE};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
@@ -90,7 +91,7 @@ fn below_settings_version(data: &dyn Data) -> Result<AdminStatus> {
             && states.get(&store.id) != Some(&v1::StoreState::Gone)
     };
     Ok(match map::stores(data)?.iter().any(is_old) {
-        true => AdminStatus::Invalid("this command needs cluster version 5: upgrade all nodes"),
+        true => AdminStatus::Invalid(SETTINGS_NEED_UPGRADE),
         false => AdminStatus::Pending,
     })
 }
@@ -147,7 +148,7 @@ impl Control {
     pub(super) fn announce(&mut self, version: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Answer {
         if !Feature::SharedState.is_in(ctx.level) {
             let why = format!(
-                "this command needs cluster version {}: upgrade all nodes",
+                "this command {NEEDS_CLUSTER_VERSION} {}: upgrade all nodes",
                 Feature::SharedState.since()
             );
             return refused(Why::Invalid(why));
