@@ -4,11 +4,19 @@ use core::fmt;
 
 use super::Error;
 
+/// Follows the file name in the message of [`Error::Corrupt`].
+const DAMAGED: &str = " is damaged";
+
+/// Whether corruption has made the database read-only. The released variant keeps only the message of its cause.
+pub fn is_read_only_after_corruption(error: &Error) -> bool {
+    matches!(error, Error::ReadOnly(cause) if cause.contains(DAMAGED))
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io { op, file, source } => write!(f, "{op} {file}: {source}"),
-            Self::Corrupt { file, offset, what } => write!(f, "{file} is damaged at byte {offset}: {what}"),
+            Self::Corrupt { file, offset, what } => write!(f, "{file}{DAMAGED} at byte {offset}: {what}"),
             Self::Unsupported { what, file } => {
                 write!(f, "{file} needs {what}, which this build does not have")
             }
@@ -74,5 +82,17 @@ impl core::error::Error for Error {
             Self::Io { source, .. } => Some(source),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn corruption_is_recognized_as_the_cause_of_read_only_mode() {
+        let after = |cause: Error| Error::ReadOnly(alloc::format!("{cause}"));
+        assert!(is_read_only_after_corruption(&after(Error::corrupt("file", 9, "bad checksum"))));
+        assert!(!is_read_only_after_corruption(&after(Error::Closed)));
     }
 }

@@ -12,6 +12,15 @@ mod display;
 #[cfg_attr(not(target_has_atomic = "ptr"), allow(dead_code, reason = "these targets have no engine"))]
 mod io_op;
 mod kind;
+#[cfg_attr(not(target_has_atomic = "ptr"), allow(dead_code, reason = "these targets have no engine"))]
+pub(crate) mod missing;
+
+/// For the other packages of NoKV. Not part of the API: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::display::is_read_only_after_corruption;
+    pub use super::missing::is_missing_file;
+}
 
 pub(crate) use io_op::IoOp;
 pub use kind::ErrorKind;

@@ -19,7 +19,7 @@ use super::bucket::{Bucket, Segment};
 use super::files::{bucket_dir, list_segments, segment_path};
 use super::sealed::{Reader, SealedFiles};
 use super::value::StoredValue;
-use crate::error::{Error, IoContext, IoOp, Result};
+use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::manifest::ManifestState;
 use crate::planted::{self, Bug};
 use crate::read::budget::{Loader, ReadTier};
@@ -537,7 +537,7 @@ fn check_manifest_segments(dir: &str, state: &ManifestState, found: &[(u16, u32,
         let corrupt = |at, what: &'static str| Error::corrupt(segment_path(dir, *bucket, *segment), at, what);
         let at = found
             .binary_search_by_key(&(*bucket, *segment), |(b, s, _)| (*b, *s))
-            .map_err(|_| corrupt(0, "a value-log segment that the manifest lists is missing"))?;
+            .map_err(|_| corrupt(0, missing::LISTED_VLOG_SEGMENT))?;
         let size = found.get(at).map_or(0, |(_, _, size)| *size);
         if size < named.size || (named.sealed && size > named.size) {
             return Err(corrupt(size, "the length does not match the manifest"));

@@ -12,7 +12,7 @@ use super::open::open_surveyed;
 use super::segment_file::{SegmentFile, State, lock_path};
 use super::survey::{SegmentInfo, list_segments, survey_segment};
 use super::tail::{Rotated, remove_segment};
-use crate::error::{Error, IoContext, IoOp, Result};
+use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::vfs::{IoErrorKind, Vfs, join};
 
 impl<V: Vfs> SegmentFile<V> {
@@ -90,7 +90,7 @@ impl<V: Vfs> SegmentFile<V> {
         self.fs.sync_dir(&self.config.dir).at(IoOp::SyncLogDir.name(), &self.config.dir)?;
         let files = list_segments(&self.fs, &self.config.dir, &self.config.ext)?;
         let file = files.into_iter().find(|f| f.number == self.number);
-        let file = file.ok_or_else(|| Error::corrupt(&self.path, 0, "the file of a segment is missing"))?;
+        let file = file.ok_or_else(|| Error::corrupt(&self.path, 0, missing::SEGMENT))?;
         let surveyed = survey_segment(&self.fs, &file, false)?;
         if surveyed.end != info.end || surveyed.damage.is_some() {
             return Err(Error::corrupt(

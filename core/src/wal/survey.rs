@@ -10,7 +10,7 @@ use nokv_formats::walfs::{
 };
 
 use super::origin::{Origin, WALFS_SEGMENT};
-use crate::error::{Error, IoContext, IoOp, Result};
+use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::frames::{FrameLocation, Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
@@ -322,7 +322,7 @@ pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
         let later = segments.iter().skip(i + 1).fold(0u64, |sum, s| sum.saturating_add(s.entries));
         if previous.is_some_and(|p| p.checked_add(1) != Some(s.number)) {
             let segment = previous.unwrap_or(0).saturating_add(1);
-            let what = "a segment: its file is missing";
+            let what = missing::INNER_SEGMENT;
             let damage = Damage { offset: 0, what, behind: 0 };
             return Verdict::Corrupt { segment, damage, behind: later.saturating_add(s.entries) };
         }

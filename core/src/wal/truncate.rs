@@ -18,7 +18,6 @@
 //! The append lock is held from b to e. A failure before b changes nothing; a later one poisons the log until it is
 //! reopened.
 
-use alloc::format;
 use alloc::vec::Vec;
 use core::cell::Cell;
 
@@ -31,7 +30,7 @@ use super::log::Log;
 use super::open::{fresh, open_surveyed};
 use super::survey::{SegmentInfo, Surveyed, list_segments, read_segment, survey_segment};
 use super::tail::{Config, Rotated, State, Tail, remove_segment, write_temporary};
-use crate::error::{Error, IoContext, IoOp, Result};
+use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::planted::{self, Bug};
 use crate::sync::Ordering;
 use crate::vfs::{IoErrorKind, Vfs, join};
@@ -269,7 +268,7 @@ pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -
         Truncation::Cut { end, .. } => {
             let file = found.pop().filter(|f| f.number == end.segment).ok_or_else(|| {
                 let path = join(&config.dir, TRUNCATION_FILE_NAME);
-                Error::corrupt(path, 0, format!("segment {} is missing", end.segment))
+                Error::corrupt(path, 0, missing::segment(end.segment))
             })?;
             let index = join(&config.dir, &index_file_name(end.segment, &config.ext));
             match fs.unlink(&index) {

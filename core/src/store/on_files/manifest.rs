@@ -19,7 +19,7 @@ use super::limits::UNIT_BYTES;
 use super::log::append_synced;
 use super::table::TableFile;
 use crate::engine::{TABLE_DIR, WAL_DIR, list_or_empty, sync_parents};
-use crate::error::{Error, IoContext, IoOp, Result};
+use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::frames::Frames;
 use crate::limits::LEVELS;
 use crate::manifest::replay::{check_group_identity, parse_name, undecodable, walk};
@@ -158,7 +158,7 @@ impl<V: Vfs> Manifest<V> {
             .map(|found| found.map(|(current, _)| current))
         {
             Ok(None) if is_used => {
-                let what = "CURRENT is missing, but other database files exist";
+                let what = missing::CURRENT_AMONG_FILES;
                 return Err(Error::corrupt(files.path(current::NAME), 0, what));
             }
             Err(error) if error.is_corrupt() && !is_used => None,
@@ -218,7 +218,7 @@ impl<V: Vfs> Manifest<V> {
         let entries = list_or_empty(&files.fs, &files.path(TABLE_DIR))?;
         for table in self.tree.tables() {
             if !entries.iter().any(|e| e.size == table.bytes && parse_table(&e.name) == Some(table.id)) {
-                let what = "the manifest lists this table, but it is missing or has another length";
+                let what = missing::TABLE_OR_WRONG_LENGTH;
                 return Err(Error::corrupt(files.table_path(table.id), 0, what));
             }
         }

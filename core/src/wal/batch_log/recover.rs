@@ -34,7 +34,7 @@ use nokv_formats::envelope::Envelope;
 use nokv_formats::walfs::{FLAG_ACTIVE, HEADER_BYTES, Position, SegmentHeader, segment_file_name};
 
 use super::{BatchLog, BatchLogConfig, BatchLogRecord, SEGMENT_EXT, SeqIndex, Tally};
-use crate::error::{Error, IoContext, IoOp, Result};
+use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::frames::{Frames, ParsedFrame, WINDOW_BYTES};
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
@@ -387,7 +387,7 @@ fn walk<V: Vfs>(
     let listed = match list_segments(fs, dir, SEGMENT_EXT) {
         // The caller knows that a log existed, so this is corruption.
         Err(Error::Io { source, .. }) if source.kind == IoErrorKind::NotFound => {
-            return Err(Error::corrupt(dir, 0, "the directory of the log is missing"));
+            return Err(Error::corrupt(dir, 0, missing::LOG_DIRECTORY));
         }
         listed => listed?,
     };
@@ -410,11 +410,7 @@ fn walk<V: Vfs>(
     };
     let path_of = |number| join(dir, &segment_file_name(number, SEGMENT_EXT));
     if live.first().is_none_or(|f| f.number != from.floor_segment) {
-        return Err(Error::corrupt(
-            path_of(from.floor_segment),
-            0,
-            "the first segment of the log is missing",
-        ));
+        return Err(Error::corrupt(path_of(from.floor_segment), 0, missing::FIRST_SEGMENT));
     }
     let mut segments = Vec::new();
     let mut cut_bytes = 0u64;
@@ -440,7 +436,7 @@ fn walk<V: Vfs>(
         let origin = Origin::of(&mut frames)?;
         origin.refuse_foreign(&found.path)?;
         if last_number.is_some_and(|n: u32| n.checked_add(1) != Some(found.number)) {
-            walk.break_at(walk.at, "the next segment: its file is missing");
+            walk.break_at(walk.at, missing::NEXT_SEGMENT);
         }
         last_number = Some(found.number);
         if header.is_err() {

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use nokv_core::error::internal::{is_missing_file, is_read_only_after_corruption};
 use nokv_core::vfs::{IoErrorKind, join};
 use nokv_core::wal::Cut;
 use nokv_db::{Error, OpenReport};
@@ -186,7 +187,7 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
         }
         Error::Corrupt { file, offset, what } => {
             // A missing file has no offset.
-            let (said, place) = match what.contains("missing") {
+            let (said, place) = match is_missing_file(error) {
                 true => (format!("the database is damaged ({what})"), file.clone()),
                 false => (format!("the file is damaged ({what})"), format!("{file} byte {offset}")),
             };
@@ -200,7 +201,7 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
             let what = format!("{} has the database open", holder(*pid));
             Failure::new(what, file.clone(), lock_holder_advice(file, *pid))
         }
-        Error::ReadOnly(cause) if cause.contains(" is damaged") => {
+        Error::ReadOnly(_) if is_read_only_after_corruption(error) => {
             Failure::new(error.to_string(), dir, beside(DAMAGE_ADVICE))
         }
         Error::ReadOnly(_) => {
