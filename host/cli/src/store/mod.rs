@@ -468,8 +468,15 @@ pub struct Finding {
 
 impl Finding {
     /// Returns whether `file` names a Redis database or key instead of a file.
+    #[cfg(feature = "redis")]
     pub(crate) fn is_in_redis_data(&self) -> bool {
-        self.offset == 0 && self.file.starts_with("Redis data")
+        self.offset == 0 && nokv_redis::internal::is_redis_place(&self.file)
+    }
+
+    /// This build does not check Redis data.
+    #[cfg(not(feature = "redis"))]
+    pub(crate) fn is_in_redis_data(&self) -> bool {
+        false
     }
 }
 

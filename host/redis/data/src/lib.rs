@@ -45,3 +45,9 @@ pub mod unit;
 
 #[doc(hidden)]
 pub use {compat::cluster, nokv_db::internal::within_budget};
+
+/// For the other packages of NoKV. Not part of the API: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::store::check::finding::is_redis_place;
+}

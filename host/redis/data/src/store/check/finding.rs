@@ -6,6 +6,16 @@ use nokv_core::formats::redis::value::OwnedRows;
 
 use crate::store::backend::Table;
 
+/// Begins the place of a finding in one database.
+const DATABASE: &str = "Redis database";
+/// The place of any other finding.
+const ALL_DATA: &str = "Redis data";
+
+/// Whether `place` comes from [`Finding::place`], and is not a file name.
+pub fn is_redis_place(place: &str) -> bool {
+    place.starts_with(DATABASE) || place.starts_with(ALL_DATA)
+}
+
 /// How serious a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Severity {
@@ -72,9 +82,9 @@ impl Finding {
     /// Where it is, such as `Redis database 1, key "cart"`.
     pub fn place(&self) -> String {
         match (self.db, &self.key) {
-            (Some(db), Some(key)) => format!("Redis database {db}, key \"{}\"", key.escape_ascii()),
-            (Some(db), None) => format!("Redis database {db}"),
-            (None, _) => "Redis data".to_owned(),
+            (Some(db), Some(key)) => format!("{DATABASE} {db}, key \"{}\"", key.escape_ascii()),
+            (Some(db), None) => format!("{DATABASE} {db}"),
+            (None, _) => ALL_DATA.to_owned(),
         }
     }
 
@@ -100,5 +110,19 @@ impl Finding {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.place(), self.what)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_distinguished_from_file_names() {
+        let mut finding = Finding::missing_family("no family");
+        assert!(is_redis_place(&finding.place()));
+        finding.db = Some(1);
+        assert!(is_redis_place(&finding.place()));
+        assert!(!is_redis_place("db/tables/1.sst"));
     }
 }

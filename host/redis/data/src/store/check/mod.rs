@@ -22,7 +22,7 @@ use super::backend::Table;
 
 mod buckets;
 mod expiries;
-mod finding;
+pub(crate) mod finding;
 mod losses;
 mod numbers;
 mod rows;
