@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use nokv_db::Options;
 
-use crate::args::{Cli, Command};
+use crate::args::{Cli, Command, config_files};
 use crate::commands::monitor::options;
 #[cfg(feature = "redis")]
 use crate::commands::redis;
@@ -29,7 +29,7 @@ pub(crate) struct Session<'a, B> {
     pub has_go_flags: bool,
     /// The database options loaded from `--config`.
     pub config: Option<Options>,
-    /// The TOML file that they came from.
+    /// The TOML files that they came from, merged.
     pub file: Option<options::Loaded>,
     /// The Redis server runs on a cluster.
     #[cfg(feature = "redis")]
@@ -67,24 +67,15 @@ impl<'a, B: Backend> Session<'a, B> {
         }
     }
 
-    /// Loads the `--config` file and returns the database directory that it names, if any.
+    /// Loads the `--config` files and returns the database directory that they name, if any.
     pub(crate) fn load_config(&mut self, cli: &Cli) -> Result<Option<PathBuf>> {
         #[cfg(feature = "redis")]
         if let Command::Redis(args) = &cli.command
             && let Some(config) = redis::load(&cli.config_files(), &args.setting)?
         {
-            let mut dir = redis::database_of(&config);
-            if let Some(path) = &config.options_file {
-                if let Some(other) = cli.config_files().into_iter().rfind(|other| redis::is_toml(other))
-                    && other != path
-                {
-                    self.note(&format!(
-                        "the options in {} are ignored, because nokv-options names another file",
-                        other.display()
-                    ))?;
-                }
-                dir = dir.or(self.load_options(path, &cli.command)?);
-            }
+            let files = config_files::of_server(cli, config.options_file.as_deref(), &args.setting);
+            let work_dir = self.load_options(&files, &cli.command)?;
+            let dir = redis::database_of(&config).or(work_dir);
             self.redis_config = Some(config);
             return Ok(dir);
         }
@@ -93,15 +84,26 @@ impl<'a, B: Backend> Session<'a, B> {
         {
             self.config_path = Some(path.to_owned());
         }
-        self.load_options(path, &cli.command)
+        let files = if cli.replaced_configs().is_empty() { cli.config_files() } else { vec![path] };
+        self.load_options(&files, &cli.command)
     }
 
-    /// Loads a TOML file, unless that has been done, and returns the database directory that it names.
-    fn load_options(&mut self, path: &Path, command: &Command) -> Result<Option<PathBuf>> {
-        let file = self.file.take().map_or_else(|| options::load(path), Ok)?;
-        if hangup::is_server(command) && !matches!(command, Command::Serve(_)) {
-            file.node.refuse()?;
+    /// Loads TOML files, unless that has been done, and returns the database directory that they name.
+    fn load_options(&mut self, paths: &[&Path], command: &Command) -> Result<Option<PathBuf>> {
+        let mut merged = self.file.take();
+        if merged.is_none() {
+            for path in paths {
+                let file = options::load(path)?;
+                if hangup::is_server(command) && !matches!(command, Command::Serve(_)) {
+                    file.node.refuse()?;
+                }
+                merged = Some(match merged {
+                    Some(earlier) => config_files::merge(earlier, file, path)?,
+                    None => file,
+                });
+            }
         }
+        let Some(file) = merged else { return Ok(None) };
         self.config = Some(file.options.clone());
         Ok(self.file.insert(file).work_dir.clone())
     }

@@ -255,12 +255,38 @@ fn habits_from_redis_get_the_right_hint() {
 }
 
 #[test]
+fn all_options_files_apply_and_the_later_one_wins() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let first = "work_dir = \"first\"\nsync_writes = true\nread_only = true\n";
+    fs::write(dir.path().join("a.toml"), first).expect("a file");
+    fs::write(dir.path().join("b.toml"), "read_only = false\n").expect("a file");
+    let shown = ok(dir.path(), &["--config=a.toml", "options", "--toml", "--config", "b.toml"]);
+    for expected in ["work_dir = \"first\"", "sync_writes = true", "read_only = false"] {
+        assert!(shown.lines().any(|line| line == expected), "{expected}: {shown}");
+    }
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn a_server_checks_config_and_nokv_options_together() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    fs::write(dir.path().join("redis.conf"), "nokv-options a.toml\n").expect("a file");
+    fs::write(dir.path().join("a.toml"), "num_level_zero_tables = 14\n").expect("a file");
+    fs::write(dir.path().join("b.toml"), "level0_stop_tables = 13\n").expect("a file");
+    let said = refused(dir.path(), &["redis", "--config", "redis.conf", "--config", "b.toml"]);
+    assert!(said.contains("b.toml: this file conflicts with an earlier one"), "{said}");
+}
+
+#[cfg(feature = "cluster")]
+#[test]
 fn a_replaced_config_file_is_named() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    fs::write(dir.path().join("b.toml"), "").expect("a file");
-    let output = nokv(dir.path(), &["--config=a.toml", "options", "--config", "b.toml"]);
-    assert!(output.status.success());
-    assert_eq!(text(&output.stderr), "nokv: note: a.toml is ignored, because a later --config replaces it\n");
+    let output = nokv(dir.path(), &["--config=a.json", "config", "stores", "--config", "b.json"]);
+    let said = text(&output.stderr);
+    assert!(
+        said.starts_with("nokv: note: a.json is ignored, because a later --config replaces it\n"),
+        "{said}"
+    );
 }
 
 #[cfg(feature = "cluster")]

@@ -3,7 +3,11 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::Cli;
+use nokv_db::{OPTION_FIELDS, Options};
+
+use super::{Cli, Command};
+use crate::commands::monitor::options::Loaded;
+use crate::store::{Failure, Result};
 
 /// Returns the values of all `--config` flags but the last.
 pub(crate) fn earlier(args: &[OsString]) -> Vec<PathBuf> {
@@ -27,14 +31,49 @@ impl Cli {
         self.earlier_configs.iter().chain(&self.config).map(PathBuf::as_path).collect()
     }
 
-    /// The files that a later one replaces. A Redis server reads every `redis.conf`, so none of those is among them.
-    pub(crate) fn replaced_configs(&self) -> Vec<&Path> {
-        let mut files = self.config_files();
-        #[cfg(feature = "redis")]
-        if matches!(self.command, super::Command::Redis(_)) {
-            files.retain(|file| crate::commands::redis::is_toml(file));
+    /// The files that a later one replaces. A node or a topology has one file: the service `nokv-node` names a
+    /// default, which `node.env` can replace.
+    pub(crate) fn replaced_configs(&self) -> &[PathBuf] {
+        match self.command {
+            Command::Serve(_) | Command::Cluster(_) | Command::Pd(_) | Command::Config(_) => {
+                self.earlier_configs.as_slice()
+            }
+            _ => &[],
         }
-        files.pop();
-        files
     }
+}
+
+/// Adds the options of `earlier` that `later` does not set. `later` was read from `path`.
+pub(crate) fn merge(earlier: Loaded, mut later: Loaded, path: &Path) -> Result<Loaded> {
+    let mut lines = Vec::new();
+    for field in OPTION_FIELDS {
+        let source = if later.keys.contains(field.name) { &later } else { &earlier };
+        lines.push(format!("{} = {}", field.name, field.value(&source.options)));
+    }
+    later.options = Options::from_toml_str(&lines.join("\n"), "the merged options").map_err(|error| {
+        let next = "this file conflicts with an earlier one: set related options in one file";
+        Failure::new(error.to_string(), path.display().to_string(), next)
+    })?;
+    later.work_dir = later.work_dir.or(earlier.work_dir);
+    later.keys.extend(earlier.keys);
+    Ok(later)
+}
+
+/// Returns the TOML files of a Redis server, lowest precedence first. `named` is the value of `nokv-options`, and
+/// `settings` are those of the command line.
+#[cfg(feature = "redis")]
+pub(crate) fn of_server<'a>(cli: &'a Cli, named: Option<&'a Path>, settings: &[String]) -> Vec<&'a Path> {
+    let mut files = cli.config_files();
+    files.retain(|file| crate::commands::redis::is_toml(file));
+    if let Some(named) = named
+        && !files.contains(&named)
+    {
+        // The command line overrides a `redis.conf`, where `CONFIG REWRITE` may have stored an earlier start's file.
+        if settings.iter().any(|line| line.starts_with("nokv-options ")) {
+            files.push(named);
+        } else {
+            files.insert(0, named);
+        }
+    }
+    files
 }

@@ -302,7 +302,7 @@ pub(crate) fn addresses(cli: &Cli) -> Result<Option<String>> {
 fn names_database(cli: &Cli) -> bool {
     let is_process = matches!(&cli.command, Command::Top(args) if args.expvar.is_some());
     // The command reads the file again and reports its errors, which a pipe would not allow.
-    let is_pipe = cli.config.as_deref().is_some_and(|path| !path.is_file());
+    let is_pipe = cli.config_files().iter().any(|path| !path.is_file());
     let mut out = std::io::sink();
     let mut err = std::io::sink();
     let mut session =
