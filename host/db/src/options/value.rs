@@ -314,6 +314,7 @@ const ENGINES: &[(&str, MemTableEngine, bool)] = &[
     ("skiplist", MemTableEngine::Skiplist, true),
     #[cfg(not(feature = "skiplist"))]
     ("skiplist", MemTableEngine::None, false),
+    // The default of a build without an index, which must read back what it prints.
     ("none", MemTableEngine::None, true),
 ];
 
@@ -322,7 +323,9 @@ impl Setting for MemTableEngine {
 
     #[cfg(not(nokv_lite))]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
-        word(value, ENGINES)
+        // Errors do not offer `none`, with which no built-in index opens.
+        let offered: Vec<_> = ENGINES.iter().copied().filter(|(name, ..)| *name != "none").collect();
+        word(value, ENGINES).or_else(|_| word(value, &offered))
     }
 
     fn show(&self, _: OptionKind) -> String {

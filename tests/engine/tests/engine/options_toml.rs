@@ -243,3 +243,9 @@ fn superseded_options_are_marked() {
     assert_eq!(OptionField::find("sync_writes").unwrap().default_value(), "false");
     assert!(OptionField::find("sync").is_none());
 }
+
+#[test]
+fn the_error_for_mem_table_engine_does_not_offer_none() {
+    let message = refusal("mem_table_engine = \"btree\"\n");
+    assert!(!message.contains("none"), "{message}");
+}
