@@ -327,3 +327,19 @@ fn a_rewrite_overrides_other_files_also_with_a_default() {
         assert_eq!(values(&start(&rewritten(text.as_bytes(), &config, &[]))), values(&config));
     }
 }
+
+#[test]
+fn a_default_user_that_overrides_requirepass_is_detected() {
+    for (lines, expected) in [
+        ("requirepass a\nuser default on nopass", true),
+        ("requirepass a\nuser default on >b", true),
+        ("requirepass a\nuser default on >a", false),
+        ("requirepass a", false),
+        ("user default on nopass", false),
+    ] {
+        let mut config = Config::default();
+        assert!(read(lines, &mut config).is_ok(), "{lines}");
+        let acl = Acl::new(&config).expect("valid users");
+        assert_eq!(is_password_overridden(&config, &acl), expected, "{lines}");
+    }
+}

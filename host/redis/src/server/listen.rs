@@ -288,6 +288,11 @@ impl Bound {
         }
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
+        if crate::conf_file::is_password_overridden(&state.config, &state.acl) {
+            tracing::warn!(
+                "requirepass has no effect, because a `user default` line overrides it: change or delete that line"
+            );
+        }
         state.ledger.request_bytes_min = self.request_bytes;
         state.ledger.loan = self.loan;
         state.loading = to_load.is_some().then(Arc::default);
