@@ -54,12 +54,14 @@ def embedded(name: str, args: argparse.Namespace, stack: contextlib.ExitStack, c
 
     longest_ms, tenth = 0.0, max(1, args.keys // 10)
     for part, numbers in ("a tenth of the data", range(tenth)), ("all data", range(tenth, args.keys)):
-        longest_ms = max(longest_ms, measure(target, functools.partial(writer.write, numbers, 1)).bystander_ms)
+        ordered = random.Random(3).sample(numbers, len(numbers)) if args.random_order else numbers
+        longest_ms = max(longest_ms, measure(target, functools.partial(writer.write, ordered, 1)).bystander_ms)
         settle([server])
         # Fills the caches.
         read(numbers.stop)
         yield f"peak heap with {part}, MiB", max(heap)
-    yield "load in key order: bytes written for one stored", usage(server).written_bytes / live_bytes(args)
+    order = "random" if args.random_order else "key"
+    yield f"load in {order} order: bytes written for one stored", usage(server).written_bytes / live_bytes(args)
     yield "longest `GET` of a hot key during the load, ms", longest_ms
 
     if cap.error:
@@ -166,6 +168,7 @@ def arguments() -> argparse.Namespace:
     one.set_defaults(rows=embedded)
     one.add_argument("--only", choices=["nokv", "kvrocks"], help="run one of the two servers")
     one.add_argument("--json", action="store_true", help="store JSON text instead of incompressible values")
+    one.add_argument("--random-order", action="store_true", help="load in random order instead of key order")
     one.add_argument("--kvrocks", metavar="PROGRAM", default="kvrocks")
     one.add_argument("--benchmark", metavar="PROGRAM", type=program, default="valkey-benchmark")
     three = forms.add_parser("cluster", help="three nodes, and a gateway without a cap")
