@@ -18,6 +18,7 @@ from subprocess import SubprocessError
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
+import tsv
 import workloads
 from disk_load import KEY, KEY_BYTES, Writer, disk_bytes, drop_page_cache, json_values, random_keys, settle, usage
 from measure import Target, measure
@@ -173,6 +174,8 @@ def arguments() -> argparse.Namespace:
     one.add_argument("--benchmark", metavar="PROGRAM", type=program, default="valkey-benchmark")
     three = forms.add_parser("cluster", help="three nodes, and a gateway without a cap")
     three.set_defaults(rows=cluster, only="nokv")
+    for form in one, three:
+        form.add_argument("--tsv", metavar="FILE", type=Path, help="also write the figures to this file")
     for flag, defaults, text in [
         ("cap", {one: 128, three: 768}, "MiB of memory for each server"),
         ("keys", {one: 800_000, three: 1_000_000}, "strings that are loaded"),
@@ -215,6 +218,8 @@ def main() -> int:
                 failures.append(f"{name} FAILED: {cap.explain(error)}")
     print(f"{args.keys:,} keys with values of {args.value:,} bytes; {cap}.\n")
     print_table(f"{live_bytes(args) / MIB:,.0f} MiB of data", columns)
+    if args.tsv:
+        tsv.save(args.tsv, columns)
     for failure in failures:
         print(f"\n{failure}")
     return int(bool(failures))

@@ -23,6 +23,7 @@ from subprocess import SubprocessError
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import open_loop
+import tsv
 from beyond_memory import Rows, cell, live_bytes, print_table, server_command
 from disk_load import Writer, disk_bytes, random_keys, settle, usage
 from measure import Target
@@ -154,6 +155,7 @@ def arguments() -> tuple[argparse.Namespace, list[Column]]:
     add("nokv", metavar="NOKV", nargs="+", type=program, help="optimized builds of nokv")
     add("--servers", metavar="LIST", default="embedded,kvrocks,valkey", help="may include cluster (%(default)s)")
     add("--flags", type=shlex.split, default="", help="more flags for the embedded server or the nodes")
+    add("--tsv", metavar="FILE", type=Path, help="also write the medians to this file, by server and column number")
     for kind, binary in PEERS.items():
         add(f"--{kind}", metavar="PROGRAM", default=binary)
     for flag, default, text in [
@@ -197,6 +199,8 @@ def main() -> int:
     print(f"{args.sets:,} `SET`s and {2 * args.gets:,} `GET`s a second for {args.seconds} s; median of {args.runs}.")
     print(f"{args.keys:,} keys with values of {args.value:,} bytes; {cap}. Valkey and gateways have no cap.\n")
     print_table(f"{live_bytes(args) / MIB:,.0f} MiB of data", {column.name: column.medians() for column in columns})
+    if args.tsv:
+        tsv.save(args.tsv, {f"{column.kind} {number}": column.medians() for number, column in enumerate(columns, 1)})
     for failure in failures:
         print(f"\n{failure}")
     return int(bool(failures))

@@ -24,6 +24,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
+import tsv
 import workloads
 from measure import Sample, Target, summarize
 from report import Table
@@ -69,6 +70,7 @@ def arguments() -> tuple[argparse.Namespace, list[Group]]:
     add("--benchmark", metavar="PROGRAM", type=program, help="valkey-benchmark 9 (default: beside the peer)")
     add("--cold-reads", metavar="PROGRAM", type=program, help="default: examples/cold_reads beside NOKV")
     add("--config", metavar="FILE", type=os.path.abspath, help="database options of the embedded server")
+    add("--tsv", metavar="FILE", type=Path, help="also write the rates, named FORM/REGIONS/PIPELINE WORKLOAD")
     add("--seconds", type=float, default=1.0, help="length of a run (%(default)s)")
     for name, default, text in [
         ("regions", 1, "regions over which the strings are split; `table` sets its own"),
@@ -134,7 +136,7 @@ def start_targets(
     return targets
 
 
-def run_group(group: Group, targets: Sequence[Target], load: workloads.Load, rounds: int) -> None:
+def run_group(group: Group, targets: Sequence[Target], load: workloads.Load, rounds: int) -> Table:
     regions = f", regions: {group.regions}" if group.form == "cluster" else ""
     title = f"{group.form}{regions}, clients: {load.clients}, pipeline: {load.pipeline}"
     table = Table(title, [target.name for target in targets])
@@ -148,17 +150,29 @@ def run_group(group: Group, targets: Sequence[Target], load: workloads.Load, rou
         for row, samples in rows.items():
             table.add(row, [summarize(samples[target.name]) for target in targets])
     table.finish()
+    return table
+
+
+def add_rates(rates: tsv.Figures, group: Group, table: Table) -> None:
+    for row, samples in table.rows.items():
+        name = f"{group.form}/{group.regions}/{group.pipeline} {row}"
+        for server, sample in zip(table.servers, samples, strict=True):
+            rates.setdefault(server, {})[name] = sample.per_second
 
 
 def main() -> int:
     args, groups = arguments()
     unwind_on_sigterm()
     load = workloads.Load(args.benchmark, args.clients, 1, args.keys, args.members, args.seconds)
+    rates: tsv.Figures = {}
     for (form, regions), sharing in itertools.groupby(groups, lambda group: (group.form, group.regions)):
         with contextlib.ExitStack() as stack:
             targets = start_targets(stack, args, form, regions, load)
             for group in sharing:
-                run_group(group, targets, replace(load, pipeline=group.pipeline), args.rounds)
+                table = run_group(group, targets, replace(load, pipeline=group.pipeline), args.rounds)
+                add_rates(rates, group, table)
+    if args.tsv:
+        tsv.save(args.tsv, rates)
     if {"table", "cold"} & set(args.rows):
         example = args.cold_reads or Path(args.nokv).parent / "examples" / "cold_reads"
         if not os.path.exists(example):

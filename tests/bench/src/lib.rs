@@ -12,4 +12,5 @@ pub mod process;
 pub mod regress;
 pub mod report;
 pub mod run;
+pub mod tsv;
 pub mod workload;

@@ -106,6 +106,9 @@ struct Args {
     /// Where the data goes.
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     dir: PathBuf,
+    /// Also writes the medians to this file.
+    #[arg(long)]
+    tsv: Option<PathBuf>,
 }
 
 impl Args {
@@ -175,6 +178,9 @@ async fn run(args: &Args) -> Result<()> {
     // A failed round does not discard the rounds before it.
     if columns.iter().any(|column| !column.figures.is_empty()) {
         table::print(&columns, args);
+    }
+    if let Some(path) = &args.tsv {
+        table::tsv(&columns).save(path)?;
     }
     result
 }

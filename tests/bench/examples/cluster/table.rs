@@ -1,5 +1,9 @@
 //! Prints the medians of all rounds, and the ratios between the columns.
 
+use std::collections::BTreeSet;
+
+use nokv_bench::tsv::Tsv;
+
 use crate::measure::{
     Figures, READ_CPU, SUSTAINED_P99, SUSTAINED_RATE, WRITE_CPU, WRITE_FOREGROUND_CPU, WRITE_P99, reads_row,
     writes_row,
@@ -47,6 +51,18 @@ pub fn columns(args: &Args) -> Vec<Column> {
         }
     }
     columns
+}
+
+pub fn tsv(columns: &[Column]) -> Tsv {
+    let mut tsv = Tsv::default();
+    for column in columns {
+        let rows: BTreeSet<&str> = column.figures.iter().map(|(what, _)| what.as_str()).collect();
+        for row in rows {
+            let median = column.median(row).expect("the column has this row");
+            tsv.add(&column.title, row.trim(), median);
+        }
+    }
+    tsv
 }
 
 pub fn print(columns: &[Column], args: &Args) {
