@@ -1,0 +1,106 @@
+//! The process of one engine. For each line of its input, it runs the next step and prints `CPU_SECONDS DIGEST`.
+
+use std::hint::black_box;
+
+use nokv_bench::engines::{Transactional, Write};
+use nokv_bench::workload::dist::{Scrambled, YCSB_ITEMS};
+use nokv_bench::workload::record::{Key, Rng, fill_value};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::Result;
+use crate::plan::{self, Step};
+
+const VALUE_BYTES: usize = 256;
+const ROWS_PER_COMMIT: usize = 1000;
+const OVERWRITTEN_PERCENT: u64 = 15;
+
+pub fn serve(db: &dyn Transactional, rows: u64) -> Result<()> {
+    let mut rng = Rng(1);
+    let mut previous = cpu_seconds(ClockId::ProcessCPUTime);
+    for (step, line) in plan::all_steps(rows).into_iter().zip(std::io::stdin().lines()) {
+        line?;
+        let before_keys = cpu_seconds(ClockId::ThreadCPUTime);
+        let keys = keys_of(step, rows, &mut rng);
+        let key_seconds = cpu_seconds(ClockId::ThreadCPUTime) - before_keys;
+        let digest = run(db, step, &keys, rows);
+        // Counting from the previous reply includes background work during the other engines' turns.
+        let now = cpu_seconds(ClockId::ProcessCPUTime);
+        println!("{} {digest}", now - previous - key_seconds);
+        previous = now;
+    }
+    Ok(())
+}
+
+fn cpu_seconds(clock: ClockId) -> f64 {
+    let time = clock_gettime(clock);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
+fn keys_of(step: Step, rows: u64, rng: &mut Rng) -> Vec<Key> {
+    let distribution = match step {
+        Step::UniformScans { .. } => Scrambled::uniform(rows),
+        _ => Scrambled::new(YCSB_ITEMS, rows),
+    };
+    let count = match step {
+        Step::Fill => rows * OVERWRITTEN_PERCENT / 100,
+        _ => step.operations(),
+    };
+    (0..count).map(|_| Key::of(distribution.next(rng))).collect()
+}
+
+/// Returns a digest of the values that were read, and of their order.
+fn run(db: &dyn Transactional, step: Step, keys: &[Key], rows: u64) -> u64 {
+    let mut reader = Reader { copy: [0; VALUE_BYTES], digest: 0 };
+    match step {
+        Step::Fill => {
+            let all: Vec<Key> = (0..rows).map(Key::of).collect();
+            write(db, &all, 0);
+            db.settle();
+            write(db, keys, 1);
+        }
+        Step::Settle => db.settle(),
+        Step::ScanAll => {
+            db.scan(&[0], usize::MAX, &mut |_, value| reader.read(value));
+        }
+        Step::Gets { .. } => {
+            for key in keys {
+                let is_found = db.get(&key.bytes, &mut |value| reader.read(value));
+                assert!(is_found, "a key is missing");
+            }
+        }
+        Step::Scans { length, .. } | Step::UniformScans { length, .. } => {
+            for key in keys {
+                db.scan(&key.bytes, length, &mut |_, value| reader.read(value));
+            }
+        }
+    }
+    reader.digest
+}
+
+fn write(db: &dyn Transactional, keys: &[Key], nonce: u64) {
+    for batch in keys.chunks(ROWS_PER_COMMIT) {
+        db.commit(&mut batch.iter().map(|key| row(key, nonce)), false);
+    }
+}
+
+fn row(key: &Key, nonce: u64) -> Write {
+    let mut value = vec![0; VALUE_BYTES];
+    fill_value(key.hash, nonce, &mut value);
+    (key.bytes.to_vec(), Some(value))
+}
+
+/// Copies each value, because an engine that lends a mapped page has not read it yet.
+struct Reader {
+    copy: [u8; VALUE_BYTES],
+    digest: u64,
+}
+
+impl Reader {
+    fn read(&mut self, value: &[u8]) {
+        self.copy.copy_from_slice(value);
+        black_box(&self.copy);
+        // This word depends on both the key and the nonce.
+        let word = u64::from_le_bytes(value[16..24].try_into().expect("eight bytes"));
+        self.digest = self.digest.rotate_left(7).wrapping_add(word);
+    }
+}
