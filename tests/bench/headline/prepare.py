@@ -62,7 +62,12 @@ def rocksdb_variables() -> dict[str, str]:
     libraries = str(prefix_of(ROCKSDB) / "lib")
     # This libclang comes without stdbool.h and the other headers of a compiler.
     headers = subprocess.check_output(["cc", "-print-file-name=include"], text=True).strip()
-    return {"ROCKSDB_LIB_DIR": libraries, "LIBCLANG_PATH": libraries, "BINDGEN_EXTRA_CLANG_ARGS": f"-isystem {headers}"}
+    return {
+        # The caller may name the static library of rocksdb.sh instead.
+        "ROCKSDB_LIB_DIR": os.environ.get("ROCKSDB_LIB_DIR", libraries),
+        "LIBCLANG_PATH": libraries,
+        "BINDGEN_EXTRA_CLANG_ARGS": f"-isystem {headers}",
+    }
 
 
 def build_examples(measurements: Sequence[Measurement]) -> Path:
