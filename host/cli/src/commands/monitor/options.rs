@@ -27,7 +27,6 @@ pub(crate) struct Loaded {
     /// `work_dir`, only if the file sets it explicitly.
     pub(crate) work_dir: Option<PathBuf>,
     /// The names of the options that the file sets.
-    #[cfg(any(feature = "redis", feature = "cluster"))]
     pub(crate) keys: BTreeSet<String>,
     /// The keys for `nokv serve`.
     pub(crate) node: NodeKeys,
@@ -70,7 +69,6 @@ pub(crate) fn load(path: &Path) -> Result<Loaded> {
     Ok(Loaded {
         options,
         work_dir,
-        #[cfg(any(feature = "redis", feature = "cluster"))]
         keys,
         node,
     })
