@@ -192,6 +192,21 @@ fn the_backup_of_a_server_is_restored_to_moments_before_and_after_a_restart() {
     restore_both_moments("v0_6/redis");
 }
 
+#[test]
+fn a_change_file_of_format_2_restores_a_new_expiry_with_the_old_value() {
+    restore_both_moments("v0_7/redis");
+}
+
+#[test]
+fn a_stopped_master_continues_from_its_replication_position() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("v0_7/redis", dir.path());
+    let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
+    let psync = std::fs::read_to_string(dir.path().join("psync.txt")).expect("a file");
+    assert_eq!(server.connect().ask(&psync), "+CONTINUE");
+    compare(&server, &dir.path().join("second.txt"));
+}
+
 fn restore_both_moments(archive: &str) {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(archive, dir.path());
