@@ -100,14 +100,9 @@ pub fn run(
     let earlier_configs = args::config_files::earlier(&args);
     let mut cli = match command.try_get_matches_from(args).and_then(|matches| Cli::from_arg_matches(&matches))
     {
-        Ok(cli) => Cli { earlier_configs, ..cli },
+        Ok(cli) => cli.with_earlier_configs(earlier_configs, err),
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
-    for file in cli.replaced_configs() {
-        // Failing to print a note is not an error.
-        let _ =
-            writeln!(err, "nokv: note: {} is ignored, because a later --config replaces it", file.display());
-    }
     let is_server = hangup::is_server(&cli.command);
     let out: &mut dyn Write = if is_server { &mut hangup::Output::new(out) } else { out };
     let result = cluster::addresses(&cli).and_then(|addresses| {

@@ -35,7 +35,7 @@ pub(crate) struct Session<'a, B> {
     #[cfg(feature = "redis")]
     pub is_gateway: bool,
     #[cfg(feature = "cluster")]
-    pub config_path: Option<PathBuf>,
+    pub config_paths: Vec<PathBuf>,
     /// The Redis settings loaded from `--config` and the arguments.
     #[cfg(feature = "redis")]
     pub redis_config: Option<nokv_redis::Config>,
@@ -61,7 +61,7 @@ impl<'a, B: Backend> Session<'a, B> {
             #[cfg(feature = "redis")]
             is_gateway: false,
             #[cfg(feature = "cluster")]
-            config_path: None,
+            config_paths: Vec::new(),
             #[cfg(feature = "redis")]
             redis_config: None,
         }
@@ -79,12 +79,11 @@ impl<'a, B: Backend> Session<'a, B> {
             self.redis_config = Some(config);
             return Ok(dir);
         }
-        let Some(path) = cli.config.as_deref() else { return Ok(None) };
+        let files = cli.config_files();
         #[cfg(feature = "cluster")]
         {
-            self.config_path = Some(path.to_owned());
+            self.config_paths = files.iter().copied().map(Path::to_path_buf).collect();
         }
-        let files = if cli.replaced_configs().is_empty() { cli.config_files() } else { vec![path] };
         self.load_options(&files, &cli.command)
     }
 

@@ -185,16 +185,16 @@ impl Local {
         config: Option<&Path>,
         metrics: bool,
     ) -> io::Result<Self> {
-        Self::start_within(dir, nodes, program, config, metrics, None)
+        Self::start_within(dir, nodes, program, config.as_slice(), metrics, None)
     }
 
-    /// Like [`Local::start_with`], with `memory` as the budget of each node.
+    /// Like [`Local::start_with`], with several options files, and `memory` as the budget of each node.
     #[doc(hidden)]
     pub fn start_within(
         dir: &Path,
         nodes: Option<u64>,
         program: &Path,
-        config: Option<&Path>,
+        configs: &[&Path],
         metrics: bool,
         memory: Option<u64>,
     ) -> io::Result<Self> {
@@ -219,8 +219,8 @@ impl Local {
             since: Instant::now(),
             backoff: Duration::ZERO,
         });
-        let config = config.map(std::path::absolute).transpose()?;
-        let config = config.into_iter().flat_map(|path| [OsString::from("--config"), path.into()]);
+        let configs = configs.iter().map(std::path::absolute).collect::<io::Result<Vec<_>>>()?;
+        let config = configs.into_iter().flat_map(|path| [OsString::from("--config"), path.into()]);
         let mut local = Self {
             dir,
             program: program.to_owned(),

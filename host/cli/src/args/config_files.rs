@@ -1,6 +1,7 @@
 //! A repeated `--config`. The argument parser keeps only its last value.
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use nokv_db::{OPTION_FIELDS, Options};
@@ -25,21 +26,36 @@ pub(crate) fn earlier(args: &[OsString]) -> Vec<PathBuf> {
     files
 }
 
+/// Returns whether a node skips this file, if it is not the last. The service `nokv-node` always names `node.toml`,
+/// which an operator may have deleted after naming another file in `node.env`.
+pub(super) fn is_missing(file: &Path) -> bool {
+    matches!(file.try_exists(), Ok(false))
+}
+
 impl Cli {
     /// All files of `--config`, in order.
     pub(crate) fn config_files(&self) -> Vec<&Path> {
         self.earlier_configs.iter().chain(&self.config).map(PathBuf::as_path).collect()
     }
 
-    /// The files that a later one replaces. A node or a topology has one file: the service `nokv-node` names a
-    /// default, which `node.env` can replace.
-    pub(crate) fn replaced_configs(&self) -> &[PathBuf] {
-        match self.command {
-            Command::Serve(_) | Command::Cluster(_) | Command::Pd(_) | Command::Config(_) => {
-                self.earlier_configs.as_slice()
-            }
-            _ => &[],
+    /// Stores the result of [`earlier`], and reports each file that does not apply.
+    pub(crate) fn with_earlier_configs(mut self, files: Vec<PathBuf>, err: &mut dyn Write) -> Self {
+        for file in files {
+            let (level, reason) = match self.command {
+                // Topologies cannot be merged.
+                Command::Pd(_) | Command::Config(_) => ("note", "a later --config replaces it"),
+                Command::Serve(_) | Command::Cluster(_) if is_missing(&file) => {
+                    ("warning", "it does not exist")
+                }
+                _ => {
+                    self.earlier_configs.push(file);
+                    continue;
+                }
+            };
+            // Failing to print a note is not an error.
+            let _ = writeln!(err, "nokv: {level}: {} is ignored, because {reason}", file.display());
         }
+        self
     }
 }
 

@@ -81,7 +81,7 @@ pub struct Cli {
     /// work_dir. For `serve`, the file can also set every flag and, below a line `[redis]`, Redis settings. `redis` also
     /// accepts a redis.conf (any file whose name does not end in .toml). `pd` and `config` expect a topology file instead.
     ///
-    /// If the flag is repeated, all files apply, and later ones take precedence. `serve`, `cluster`, `pd` and `config`
+    /// If the flag is repeated, all files apply, and later ones take precedence. `pd` and `config`
     /// use only the last file.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
     // The service `nokv-node` names a file, and its `node.env` may name another.

@@ -8,9 +8,10 @@
 //! ```
 //! 1. The keys come from the argument parser, which also checks their values. There is no second list.
 //! 2. A key becomes an argument unless the command line has its flag, so flags override the file.
+//! 3. A key of a later file replaces that of an earlier one. Each file must be valid by itself.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::parser::ValueSource;
@@ -18,7 +19,7 @@ use clap::{Arg, ArgAction, Command};
 use nokv_db::{OPTION_FIELDS, OptionField};
 use toml::de::{DeTable, DeValue};
 
-use super::help;
+use super::{config_files, help};
 use crate::commands::monitor::options::{self, Loaded};
 use crate::store::{Failure, Result};
 
@@ -46,6 +47,9 @@ pub(crate) struct NodeKeys {
     /// The settings of the table `[redis]`, if it has any.
     #[cfg(feature = "redis")]
     pub(crate) redis: Option<nokv_redis::Config>,
+    /// The lines that those settings were read from.
+    #[cfg(feature = "redis")]
+    redis_lines: Vec<redis::Line>,
     /// The first of these keys, and its place.
     first: Option<(String, String)>,
 }
@@ -179,7 +183,7 @@ pub(crate) fn split(text: &str, name: &str) -> Result<(NodeKeys, String)> {
         match (entry.value, find(&root, entry.key).cloned()) {
             #[cfg(feature = "redis")]
             (DeValue::Table(table), _) if entry.key == "redis" => {
-                node.redis = redis::read(&source, table, &root)?
+                node.redis = redis::read(&source, table, &root, &mut node.redis_lines)?
             }
             (_, Some(arg)) => node.add(arg, &entry, &mut root).map_err(|what| source.wrong(&entry, what))?,
             (DeValue::Table(_), None) if OptionField::find(entry.key).is_none() => {
@@ -230,7 +234,36 @@ impl NodeKeys {
     }
 }
 
-/// For `nokv serve --config`, loads the file and appends its flags to `args`. `typed` are the arguments before any
+/// Adds the keys of `earlier` that `later` does not set. `later` was read from `path`.
+fn merge(mut earlier: Loaded, mut later: Loaded, path: &Path) -> Result<Loaded> {
+    for flag in std::mem::take(&mut earlier.node.flags) {
+        let is_replaced = match flag.arg.get_long() {
+            // The option `work_dir` is the same key.
+            Some("workdir") => later.work_dir.is_some(),
+            _ => later.node.flags.iter().any(|other| other.arg.get_id() == flag.arg.get_id()),
+        };
+        if !is_replaced {
+            later.node.flags.push(flag);
+        }
+    }
+    #[cfg(feature = "redis")]
+    if earlier.node.redis.is_some() {
+        let lines = std::mem::take(&mut earlier.node.redis_lines);
+        later.node.redis = Some(redis::merge(lines, &mut later.node.redis_lines)?);
+    }
+    config_files::merge(earlier, later, path)
+}
+
+/// Loads a file on top of those before it.
+fn load(earlier: Option<Loaded>, path: &Path) -> Result<Loaded> {
+    let file = options::load(path)?;
+    match earlier {
+        Some(earlier) => merge(earlier, file, path),
+        None => Ok(file),
+    }
+}
+
+/// For `nokv serve --config`, loads the files and appends their flags to `args`. `typed` are the arguments before any
 /// rewriting, which still have the switches that were turned off as `--NAME=false`.
 pub(crate) fn apply(root: &Command, typed: &[OsString], args: &mut Vec<OsString>) -> Result<Option<Loaded>> {
     if !args.iter().any(|arg| arg == "serve") {
@@ -240,7 +273,13 @@ pub(crate) fn apply(root: &Command, typed: &[OsString], args: &mut Vec<OsString>
     let matches = root.clone().ignore_errors(true).try_get_matches_from(&*args).unwrap_or_default();
     let Some(("serve", given)) = matches.subcommand() else { return Ok(None) };
     let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(None) };
-    let file = options::load(path)?;
+    let mut merged = None;
+    for earlier in config_files::earlier(args) {
+        if !config_files::is_missing(&earlier) {
+            merged = Some(load(merged, &earlier)?);
+        }
+    }
+    let file = load(merged, path)?;
     let typed = || typed.iter().filter_map(|word| word.to_str()?.strip_prefix('-')?.split_once('='));
     for Flag { arg, words } in &file.node.flags {
         let is_given = given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine)

@@ -11,6 +11,45 @@ use crate::store::{Failure, Result};
 /// The lines of `redis.conf` that are not settings, and may be repeated.
 const DIRECTIVES: [&str; 3] = ["include", "rename-command", "user"];
 
+const NEXT: &str = "docs/redis-compatibility.md lists the Redis settings";
+
+/// A line of `redis.conf`, and the location of its key.
+#[derive(Debug)]
+pub(super) struct Line {
+    name: String,
+    words: String,
+    location: String,
+}
+
+impl Line {
+    fn apply(&self, config: &mut Config) -> Result<()> {
+        conf_file::read(format!("{} {}", self.name, self.words), config).map_err(|error| {
+            let what = match error.file {
+                Some(file) => format!("{} line {}: {}", file.display(), error.line, error.what),
+                None => error.what,
+            };
+            Failure::new(what, self.location.clone(), NEXT)
+        })
+    }
+
+    fn first_word(&self) -> &str {
+        self.words.split_whitespace().next().unwrap_or_default()
+    }
+
+    /// A directive replaces only one about the same subject, so adding a user does not drop `user default off`.
+    fn replaces(&self, earlier: &Self) -> bool {
+        if self.name != earlier.name {
+            return false;
+        }
+        match self.name.as_str() {
+            "include" => self.words == earlier.words,
+            "rename-command" => self.first_word().eq_ignore_ascii_case(earlier.first_word()),
+            "user" => self.first_word() == earlier.first_word(),
+            _ => true,
+        }
+    }
+}
+
 fn name_of(key: &str) -> String {
     key.replace('_', "-").to_lowercase()
 }
@@ -38,21 +77,16 @@ fn lines(name: &str, value: &DeValue<'_>) -> Option<Vec<String>> {
     Some(if DIRECTIVES.contains(&name) { all } else { vec![all.join(" ")] })
 }
 
-/// Returns the settings of the table, or `None` if it is empty.
+/// Returns the settings of the table, or `None` if it is empty. Appends its lines to `applied`.
 pub(super) fn read<'a>(
     source: &Source<'a>,
     table: &'a DeTable<'a>,
     root: &Command,
+    applied: &mut Vec<Line>,
 ) -> Result<Option<Config>> {
     let mut config = crate::process::memory::redis_defaults();
     for entry in source.entries(table) {
-        let wrong = |what: String| {
-            Failure::new(
-                what,
-                source.location_of(&entry),
-                "docs/redis-compatibility.md lists the Redis settings",
-            )
-        };
+        let wrong = |what: String| Failure::new(what, source.location_of(&entry), NEXT);
         let key = entry.key.escape_debug();
         let name = name_of(entry.key);
         if !is_setting(&name) {
@@ -69,11 +103,20 @@ pub(super) fn read<'a>(
             wrong(format!("{key} must be a string, a number, true, false or a list of them"))
         })?;
         for words in lines {
-            conf_file::read(format!("{name} {words}"), &mut config).map_err(|error| match error.file {
-                Some(file) => wrong(format!("{} line {}: {}", file.display(), error.line, error.what)),
-                None => wrong(error.what),
-            })?;
+            let line = Line { name: name.clone(), words, location: source.location_of(&entry) };
+            line.apply(&mut config)?;
+            applied.push(line);
         }
     }
     Ok((!table.is_empty()).then_some(config))
+}
+
+/// Prepends to `later` the lines of `earlier` that it does not replace, and returns the settings of them all.
+pub(super) fn merge(mut earlier: Vec<Line>, later: &mut Vec<Line>) -> Result<Config> {
+    earlier.retain(|old| !later.iter().any(|new| new.replaces(old)));
+    earlier.append(later);
+    *later = earlier;
+    let mut config = crate::process::memory::redis_defaults();
+    later.iter().try_for_each(|line| line.apply(&mut config))?;
+    Ok(config)
 }

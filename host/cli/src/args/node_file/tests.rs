@@ -8,11 +8,22 @@ use crate::commands::cluster::ServeArgs;
 
 /// Parses `nokv serve --config FILE` and `more`.
 fn parse(file: impl AsRef<[u8]>, more: &str) -> Result<(Option<PathBuf>, ServeArgs, Loaded)> {
+    parse_files(&[("node.toml", file)], more)
+}
+
+/// Like [`parse`], with a `--config` for each name and content.
+fn parse_files(
+    files: &[(&str, impl AsRef<[u8]>)],
+    more: &str,
+) -> Result<(Option<PathBuf>, ServeArgs, Loaded)> {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("node.toml");
-    std::fs::write(&path, file).unwrap();
-    let line =
-        ["nokv", "serve", "--config", path.to_str().unwrap()].into_iter().chain(more.split_whitespace());
+    let mut start = vec!["nokv".to_owned(), "serve".to_owned()];
+    for (name, content) in files {
+        let path = dir.path().join(name);
+        std::fs::write(&path, content).unwrap();
+        start.extend(["--config".to_owned(), path.display().to_string()]);
+    }
+    let line = start.iter().map(String::as_str).chain(more.split_whitespace());
     let (typed, command): (Vec<OsString>, _) = (line.map(OsString::from).collect(), help::command());
     let mut args = go_flags::take(&command, typed.clone());
     let file = apply(&command, &typed, &mut args)?.unwrap();
@@ -71,6 +82,33 @@ fn flags_override_the_file() {
     assert_eq!((dir, args.store_id, args.node.insecure), (Some("other".into()), 2, false));
     assert_eq!(args.node.join, ["c:1"]);
     assert_eq!((args.split_bytes, args.node.service.metrics_allow_remote), (Some(64 << 20), true));
+}
+
+#[test]
+fn all_files_apply_and_later_keys_win() {
+    let second = "work_dir = 'other'\njoin = ['c:1']\ninsecure = false";
+    let third = "store_id = 3\n[redis]\nmaxclients = 9\nuser = ['bob on', 'eve off']";
+    let (dir, args, file) =
+        parse_files(&[("a.toml", FILE), ("b.toml", second), ("c.toml", third)], "").unwrap();
+    assert_eq!(dir.or(file.work_dir), Some(PathBuf::from("other")));
+    assert_eq!((args.store_id, args.split_bytes, args.node.insecure), (3, Some(64 << 20), false));
+    assert_eq!(args.node.join, ["c:1"]);
+    assert_eq!(file.options.block_cache_bytes, 1 << 30);
+    let redis = file.node.redis.unwrap();
+    assert_eq!(redis.password.as_deref(), Some("a \"b\" #c"));
+    assert_eq!((redis.clients_max, redis.users.len()), (9, 3));
+}
+
+#[test]
+fn a_mistake_names_its_own_file() {
+    for text in ["\nhistory = 15", "\nblock_cache_bytes = 'lots'", "[redis]\nmaxclients = 'many'"] {
+        let good = ("good.toml", FILE);
+        let bad = ("bad.toml", text);
+        for files in [&[good, bad], &[bad, good]] {
+            let failure = parse_files(files, "").err().unwrap();
+            assert!(failure.place.ends_with("bad.toml line 2"), "{failure}");
+        }
+    }
 }
 
 #[test]

@@ -181,9 +181,9 @@ impl<B: Backend> Session<'_, B> {
         let budgets = Budget::new(args.budget.memory).among(node_count(dir, args.nodes).map_err(system)?)?;
         #[cfg(feature = "redis")]
         let bound = crate::commands::redis::bind(&args.redis_addr, dir, budgets.gateway)?;
-        let config = self.config_path.clone();
+        let configs: Vec<&Path> = self.config_paths.iter().map(AsRef::<Path>::as_ref).collect();
         let mut local =
-            Local::start_within(dir, args.nodes, &program, config.as_deref(), page.is_some(), budgets.node)
+            Local::start_within(dir, args.nodes, &program, &configs, page.is_some(), budgets.node)
                 .map_err(system)?;
         let addresses: Vec<String> = local.nodes().map(|node| node.addr.clone()).collect();
         let client = Client::new(&addresses, ClusterOptions::default())
