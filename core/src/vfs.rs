@@ -276,7 +276,10 @@ pub trait VfsFile: Send + Sync + 'static {
 
     /// Several reads at once; all are filled, or it is the error of [`VfsFile::read_exact_at`].
     fn read_many(&self, requests: &mut [ReadRequest<'_>]) -> IoResult<()> {
-        requests.iter_mut().try_for_each(|r| self.read_exact_at(r.buf, r.offset))
+        for r in requests {
+            self.read_exact_at(r.buf, r.offset)?;
+        }
+        Ok(())
     }
 
     /// Writes all of `bytes` at `offset`; the file grows as needed, a gap reads as zeros. After an error any

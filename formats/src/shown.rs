@@ -21,7 +21,10 @@ pub struct Escaped<'b>(pub &'b [u8]);
 
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "\\x{byte:02x}"))
+        for byte in self.0.iter() {
+            write!(f, "\\x{byte:02x}")?;
+        }
+        Ok(())
     }
 }
 

@@ -167,7 +167,9 @@ impl<const WORDS: usize, const N: usize> Small<WORDS, N> {
         let count = self.head.count.load(Ordering::Acquire);
         if count != bitmap.count() {
             *bitmap = KeyBitmap::of(count);
-            (0..count as usize).for_each(|at| bitmap.add(self.bytes.get(at)));
+            for at in 0..count as usize {
+                bitmap.add(self.bytes.get(at));
+            }
         }
     }
 
@@ -513,10 +515,10 @@ impl<'a> InnerRef<'a> {
             Body::Sixteen(node) => &node.slots,
             Body::FortyEight(_) | Body::Full(_) => return,
         };
-        slots.iter().map_while(load).for_each(|child| {
+        for child in slots.iter().map_while(load) {
             prefetch::line(child.node.addr().get());
             prefetch::line(child.node.addr().get().wrapping_add(prefetch::LINE_BYTES));
-        });
+        }
     }
 
     /// The first child, after `branch` if one is given. `bitmap` must be empty or belong to this node.

@@ -204,7 +204,9 @@ impl MemIndex for Skiplist {
     }
 
     fn prepare_memory(&self) {
-        self.nodes.arenas().into_iter().for_each(Arena::prepare_chunk);
+        for arena in self.nodes.arenas() {
+            arena.prepare_chunk();
+        }
     }
 
     fn len(&self) -> usize {

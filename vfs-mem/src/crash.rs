@@ -201,7 +201,9 @@ impl<'a> Plan<'a> {
                 other => other,
             };
             let point = self.point(fate, sector);
-            sector.patches.iter().take(point).for_each(|patch| patch.apply(&mut content, n));
+            for patch in sector.patches.iter().take(point) {
+                patch.apply(&mut content, n);
+            }
             if point == 0 {
                 old.insert(n);
             }
@@ -266,7 +268,9 @@ impl<'a> Plan<'a> {
                     bytes.copy_from_slice(&page[at..at + SECTOR as usize]);
                 }
                 None => {
-                    bytes.chunks_exact_mut(8).for_each(|b| b.copy_from_slice(&self.rng.next().to_le_bytes()))
+                    for b in bytes.chunks_exact_mut(8) {
+                        b.copy_from_slice(&self.rng.next().to_le_bytes());
+                    }
                 }
             }
             content.copy_in(&bytes, sector * SECTOR);

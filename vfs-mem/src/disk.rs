@@ -223,7 +223,9 @@ impl Disk {
         if self.caps.directory_sync {
             self.names.push(NameOp { parts, replaced, lost: false });
         } else {
-            parts.iter().for_each(|part| self.persist_name(part));
+            for part in &parts {
+                self.persist_name(part);
+            }
         }
     }
 

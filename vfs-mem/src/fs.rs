@@ -138,9 +138,13 @@ impl MemFs {
     /// Makes all bytes and names durable, as `sync(2)` does.
     pub fn sync_all(&self) {
         let mut disk = self.shared.disk.write();
-        disk.files.values_mut().for_each(crate::file::FileNode::sync);
+        for file in disk.files.values_mut() {
+            file.sync();
+        }
         let dirs: Vec<u64> = disk.dirs.keys().copied().collect();
-        dirs.into_iter().for_each(|dir| disk.sync_dir(dir));
+        for dir in dirs {
+            disk.sync_dir(dir);
+        }
     }
 
     /// The bytes of a file.

@@ -204,10 +204,9 @@ impl Volume {
             let mut tail = vec![0; len - end];
             self.read(slot, end, &mut tail)?;
             let entry = &mut self.entries[slot];
-            entry
-                .blocks
-                .drain(end.div_ceil(block_bytes)..)
-                .for_each(|block| self.pool.release(block & !ESCAPED));
+            for block in entry.blocks.drain(end.div_ceil(block_bytes)..) {
+                self.pool.release(block & !ESCAPED);
+            }
             if end == 0 {
                 entry.head = None;
             }

@@ -142,7 +142,9 @@ impl Entry {
         }
         if changes & changed::END != 0 {
             emit(format::END, self.end, &[])?;
-            self.tail.chunks(PIECE_BYTES).try_for_each(|piece| emit(format::TAIL, 0, piece))?;
+            for piece in self.tail.chunks(PIECE_BYTES) {
+                emit(format::TAIL, 0, piece)?;
+            }
         }
         let mut data = [0; 8 + HEAD_BYTES];
         let mut index = usize::from(blocks.start);
@@ -179,7 +181,9 @@ impl Entry {
     pub fn apply(&mut self, Op { tag, arg, data }: Op<'_>, pool: &mut Pool) -> Option<()> {
         match tag {
             format::RESET => {
-                self.blocks.iter().for_each(|block| pool.set(block & !ESCAPED, AVOIDED));
+                for block in &self.blocks {
+                    pool.set(block & !ESCAPED, AVOIDED);
+                }
                 *self =
                     Self { kind: *[Kind::Vacant, Kind::File, Kind::Directory].get(arg)?, ..Self::default() };
             }

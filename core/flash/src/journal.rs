@@ -88,7 +88,10 @@ fn single_record(encode: &dyn Fn(&mut Emit<'_>) -> IoResult<()>) -> IoResult<Rec
 }
 
 fn encode_entries(entries: &[Entry], whole: bool, emit: &mut Emit<'_>) -> IoResult<()> {
-    entries.iter().enumerate().try_for_each(|(slot, entry)| entry.encode(slot, whole, emit))
+    for (slot, entry) in entries.iter().enumerate() {
+        entry.encode(slot, whole, emit)?;
+    }
+    Ok(())
 }
 
 fn encode_holds(pool: &Pool, flags: u8, emit: &mut Emit<'_>) -> IoResult<()> {
@@ -132,7 +135,9 @@ impl Volume {
 
     fn mark_committed(&mut self, flags: u8) {
         self.pool.clear_all(flags);
-        self.entries.iter_mut().for_each(Entry::mark_committed);
+        for entry in &mut self.entries {
+            entry.mark_committed();
+        }
     }
 
     /// Replaces the journal by one that starts with the whole state.
@@ -146,8 +151,12 @@ impl Volume {
             *block = self.pool.take(&mut self.chip, Prefer::LeastWorn)?;
         }
         self.moves_allowed += count;
-        old.blocks().iter().for_each(|block| self.pool.release(*block));
-        old.blocks().iter().take(1).for_each(|block| self.pool.set(*block, OLDER));
+        for block in old.blocks() {
+            self.pool.release(*block);
+        }
+        for block in old.blocks().iter().take(1) {
+            self.pool.set(*block, OLDER);
+        }
         self.write_journal(header)?;
         match self.journal.append(&mut self.chip, &mut single_record(&|emit| emit(format::WEAR, 0, &[]))?) {
             // Without the proof, a mount only avoids more blocks.

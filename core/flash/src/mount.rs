@@ -10,7 +10,6 @@ use nokv_core::vfs::IoResult;
 
 use crate::MountError;
 use crate::chip::{CHUNK_BYTES, Chip};
-use crate::entry::Entry;
 use crate::format::{self, ESCAPED, Header, Op, Record};
 use crate::journal::Cursor;
 use crate::pool::{AVOIDED, NEWER, OLDER, Pool, USED};
@@ -77,7 +76,9 @@ impl Volume {
             && kept.clone().count() > 1
             && let Some(newest) = kept.max_by_key(|header| header.generation)
         {
-            newest.blocks().iter().for_each(|block| self.pool.clear(*block, AVOIDED));
+            for block in newest.blocks() {
+                self.pool.clear(*block, AVOIDED);
+            }
         }
     }
 
@@ -92,8 +93,12 @@ impl Volume {
                 break;
             }
             if self.replay(&header, !headers.is_empty())? {
-                headers.iter().for_each(|older| self.pool.set(older.list[0], OLDER));
-                newer.iter().for_each(|block| self.pool.set(*block, NEWER));
+                for older in &headers {
+                    self.pool.set(older.list[0], OLDER);
+                }
+                for block in &newer {
+                    self.pool.set(*block, NEWER);
+                }
                 // A header whose erase was torn may be unreadable now and readable later. If a running mount wrote it, it
                 // has the generation that is skipped here. If it was a mount's first, the next checkpoint takes its block.
                 self.journal.header = Header { generation: generation_max.saturating_add(1), ..header };
@@ -109,8 +114,12 @@ impl Volume {
         }
         self.pool = Pool::new(self.chip.geometry.blocks);
         self.entries = Vec::new();
-        newer.iter().for_each(|block| self.pool.set(*block, NEWER));
-        headers.iter().for_each(|first| self.pool.set(first.list[0], OLDER | AVOIDED));
+        for block in &newer {
+            self.pool.set(*block, NEWER);
+        }
+        for first in &headers {
+            self.pool.set(first.list[0], OLDER | AVOIDED);
+        }
         self.journal.header.generation = floor;
         Ok(())
     }
@@ -185,7 +194,9 @@ impl Volume {
                 return None;
             }
         }
-        self.entries.iter_mut().for_each(Entry::mark_committed);
+        for entry in &mut self.entries {
+            entry.mark_committed();
+        }
         self.entries.iter().all(|entry| entry.is_valid(self.chip.geometry)).then_some(())
     }
 }

@@ -124,7 +124,9 @@ impl Volume {
         let entry = &mut self.entries[slot];
         entry.kind = Kind::Unlinked;
         entry.changed = changed::ALL;
-        entry.blocks.iter().for_each(|block| self.pool.set(block & !ESCAPED, HELD));
+        for block in &entry.blocks {
+            self.pool.set(block & !ESCAPED, HELD);
+        }
         self.tidy(slot);
     }
 
@@ -135,7 +137,9 @@ impl Volume {
             return;
         }
         if entry.kind == Kind::Unlinked {
-            entry.blocks.iter().for_each(|block| self.pool.release(block & !ESCAPED));
+            for block in &entry.blocks {
+                self.pool.release(block & !ESCAPED);
+            }
             *entry = Entry { changed: entry.changed, ..Entry::default() };
         }
         entry.blocks.shrink_to_fit();

@@ -90,7 +90,9 @@ impl Pool {
     }
 
     pub fn clear_all(&mut self, flags: u8) {
-        self.flags.iter_mut().for_each(|state| *state &= !flags);
+        for state in self.flags.iter_mut() {
+            *state &= !flags;
+        }
     }
 
     pub fn release(&mut self, block: u16) {

@@ -114,7 +114,9 @@ impl Survey {
             survey.journals.append(&mut repaired);
         }
         for void in survey.journals.iter().filter(|header| header.generation <= survey.journal_floor) {
-            void.blocks().iter().for_each(|block| survey.flags[usize::from(*block)] |= AVOIDED);
+            for block in void.blocks() {
+                survey.flags[usize::from(*block)] |= AVOIDED;
+            }
         }
         survey.journals.retain(|header| header.generation > survey.journal_floor);
         if survey.claims == 0 && !claim::are_unused(chip, survey.known_blocks as u16)? {

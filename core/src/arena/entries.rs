@@ -203,7 +203,9 @@ impl EntryList {
     #[inline]
     pub fn prefetch(&self) {
         let start = self.head.load(Ordering::Relaxed).addr();
-        (0..3).for_each(|line| prefetch::line(start.wrapping_add(line * prefetch::LINE_BYTES)));
+        for line in 0..3 {
+            prefetch::line(start.wrapping_add(line * prefetch::LINE_BYTES));
+        }
     }
 
     /// The position of the newest entry.

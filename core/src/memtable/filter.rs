@@ -82,7 +82,9 @@ impl KeyFilter {
         }
         if hashes.len() == FIRST_WRITES {
             let full = zeroed(self.full_bytes);
-            core::mem::take(&mut *hashes).into_iter().for_each(|hash| set(&full, hash));
+            for hash in core::mem::take(&mut *hashes) {
+                set(&full, hash);
+            }
             self.full.fill(full);
         }
     }

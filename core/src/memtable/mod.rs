@@ -195,7 +195,9 @@ impl<I: MemIndex> Memtable<I> {
     /// Prefetches the memory that inserts of these keys touch.
     #[inline]
     pub(crate) fn prefetch(&self, keys: &[KeyRef<'_>]) {
-        keys.iter().for_each(|key| self.keys.prefetch(key_hash(*key)));
+        for key in keys {
+            self.keys.prefetch(key_hash(*key));
+        }
         self.index.prefetch(keys);
     }
 

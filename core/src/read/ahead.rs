@@ -57,6 +57,10 @@ pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_
             Ok(block.is_none())
         });
     }
-    blocks.iter().flatten().for_each(|(slot, _)| slot.prefetch(Part::End));
-    blocks.iter().flatten().for_each(|(slot, hash)| slot.prefetch_entry(*hash));
+    for (slot, _) in blocks.iter().flatten() {
+        slot.prefetch(Part::End);
+    }
+    for (slot, hash) in blocks.iter().flatten() {
+        slot.prefetch_entry(*hash);
+    }
 }

@@ -61,7 +61,9 @@ impl ReadFaults {
         if gone.is_empty() {
             return Vec::new();
         }
-        live().iter().for_each(|file| drop(gone.remove(file)));
+        for file in live().iter() {
+            drop(gone.remove(file));
+        }
         let now_ns = self.clock.monotonic_ns();
         let mut by_file = self.by_file.lock();
         by_file.retain(|file, (_, until_ns)| now_ns < *until_ns && !gone.contains_key(file));

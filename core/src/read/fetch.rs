@@ -118,7 +118,9 @@ impl Fetch {
         for ((_, offset, len), file) in missed().skip(1) {
             file.with_file(&mut |file| file.start_read(*offset, *len as u64));
         }
-        fetches.iter_mut().enumerate().for_each(|(at, fetch)| fetch.wait(kept_bytes_max, || is_wanted(at)));
+        for (at, fetch) in fetches.iter_mut().enumerate() {
+            fetch.wait(kept_bytes_max, || is_wanted(at));
+        }
     }
 
     fn wait(&mut self, kept_bytes_max: usize, is_wanted: impl Fn() -> bool) {
@@ -206,7 +208,9 @@ pub fn overlapped(
                 Fetch::load(core::slice::from_mut(&mut fetch), OVERLAPPED_BYTES_MAX);
             }
         }
-        due.into_iter().try_for_each(|at| read(at, None))?;
+        for at in due {
+            read(at, None)?;
+        }
     }
     Ok(())
 }

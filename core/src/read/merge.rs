@@ -150,7 +150,9 @@ impl<C: Cursor> MergeCursor<C> {
     /// Seeks to the first key at or after `key`.
     pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
         if crate::prefetch::WORKS && self.sources.len() > 1 {
-            self.sources.iter_mut().for_each(|source| source.prepare_seek(key));
+            for source in &mut self.sources {
+                source.prepare_seek(key);
+            }
         }
         self.seek_all(Direction::Forward, |c| c.seek(key))
     }
@@ -158,7 +160,9 @@ impl<C: Cursor> MergeCursor<C> {
     /// Seeks to the last key at or before `key`.
     pub fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
         if crate::prefetch::WORKS {
-            self.sources.iter_mut().for_each(|source| source.prepare_seek(key));
+            for source in &mut self.sources {
+                source.prepare_seek(key);
+            }
         }
         self.seek_all(Direction::Backward, |c| c.seek_for_prev(key))
     }

@@ -87,10 +87,14 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
     /// Prefetches the filters of all sources that may hold `key`, overlapping the cache misses.
     #[inline]
     pub(crate) fn prefetch_filters(&self, key: KeyRef<'_>, hash: u64) {
-        self.memtables().for_each(|memtable| memtable.prefetch_filter(hash));
+        for memtable in self.memtables() {
+            memtable.prefetch_filter(hash);
+        }
         for (n, level) in self.tables.occupied_levels() {
             let single = if n == 0 { &level.tables } else { &level.ingest };
-            single.iter().for_each(|table| table.prefetch_filter(hash));
+            for table in single {
+                table.prefetch_filter(hash);
+            }
             if n > 0 && !level.tables.is_empty() {
                 reaching(&level.tables, key)
                     .first()

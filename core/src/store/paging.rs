@@ -29,7 +29,11 @@ pub(super) fn fill(pairs: &mut Pairs<'_>) -> Result<Vec<u8>> {
     let mut page = Vec::new();
     while page.len() < PAGE_BYTES {
         match pairs.next() {
-            Some(Ok((key, value))) => [key, value].iter().for_each(|bytes| put(&mut page, bytes)),
+            Some(Ok((key, value))) => {
+                for bytes in &[key, value] {
+                    put(&mut page, bytes);
+                }
+            }
             Some(Err(error)) if page.is_empty() || !error.is_corrupt() => return Err(error),
             _ => break,
         }

@@ -342,7 +342,9 @@ impl<V: Vfs> Table<V> {
             ));
         }
         if let Some(seq) = self.meta.global_seq {
-            ranges.iter_mut().for_each(|range| range.seq = seq);
+            for range in &mut ranges {
+                range.seq = seq;
+            }
         }
         let ranges_bytes =
             ranges.iter().map(|r| size_of::<RangeDelete>() + r.start.len() + r.end.len()).sum::<usize>();

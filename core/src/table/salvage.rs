@@ -136,7 +136,9 @@ fn ranges_of(
     let fits = |ranges: &Vec<RangeDelete>| ranges.len() as u64 == count;
     let stamped = |mut ranges: Vec<RangeDelete>| {
         if let Some(seq) = meta.global_seq {
-            ranges.iter_mut().for_each(|range| range.seq = seq);
+            for range in &mut ranges {
+                range.seq = seq;
+            }
         }
         ranges
     };

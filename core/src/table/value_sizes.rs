@@ -113,7 +113,9 @@ impl<V: Vfs> Table<V> {
             let wanted = Vec::from_iter(
                 irregular.chain([0, blocks - 1]).filter(|at| *at < blocks && !sample.contains_key(at)),
             );
-            wanted.iter().try_for_each(|block| self.start_read(*block..block + 1))?;
+            for block in &wanted {
+                self.start_read(*block..block + 1)?;
+            }
             for block in wanted {
                 sample.insert(block, read(block)?);
             }

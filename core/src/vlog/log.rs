@@ -368,7 +368,9 @@ impl<V: Vfs> ValueLog<V> {
 
     /// The next append of every bucket starts a new segment. For a checkpoint and before collecting a head.
     pub fn seal_heads(&self) {
-        self.buckets.iter().for_each(|state| state.lock().seal());
+        for state in &self.buckets {
+            state.lock().seal();
+        }
     }
 
     /// The next append of the bucket starts a new segment; false if `segment` is not its head.
@@ -442,7 +444,9 @@ impl<V: Vfs> ValueLog<V> {
             settled: true,
         }));
         let not_settled = self.not_settled.lock();
-        all.iter_mut().for_each(|s| s.settled &= !not_settled.contains_key(&(s.bucket, s.segment)));
+        for s in &mut all {
+            s.settled &= !not_settled.contains_key(&(s.bucket, s.segment));
+        }
         all.sort_unstable();
         all
     }

@@ -125,8 +125,12 @@ impl<V: Vfs> ValueLog<V> {
                 }
                 state.open_segments()
             };
-            dirty.iter().try_for_each(|segment| sync_segment(segment))?;
-            dirty.iter().try_for_each(|segment| record_final_len(state, segment))?;
+            for segment in &dirty {
+                sync_segment(segment)?;
+            }
+            for segment in &dirty {
+                record_final_len(state, segment)?;
+            }
         }
         // ORDER: sync data before directory entries. An entry without data is an empty segment.
         if self.fs.capabilities().directory_sync && !new_names.is_empty() {

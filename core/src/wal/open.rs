@@ -67,7 +67,9 @@ impl<V: Vfs> Log<V> {
         })?;
         let mut surveyed = survey(&fs, dir, &options.ext)?;
         check_markers(&surveyed, &options)?;
-        surveyed.iter().try_for_each(|s| s.origin.refuse_foreign(&s.path))?;
+        for s in &surveyed {
+            s.origin.refuse_foreign(&s.path)?;
+        }
         if let Some(truncation) = pending(&fs, dir)? {
             copy_unknown(&fs, &surveyed)?;
             // ORDER: the truncation intent is durable before anything is removed.
@@ -155,7 +157,10 @@ pub(super) fn config_of(dir: &str, options: &LogOptions) -> Result<Config> {
 fn check_markers(surveyed: &[Surveyed], options: &LogOptions) -> Result<()> {
     let validator = options.marker_validator.as_ref();
     let headers = surveyed.iter().filter_map(|s| Some((s, s.header.as_ref().ok()?)));
-    headers.into_iter().try_for_each(|(s, header)| check_marker(validator, &s.path, header.marker))
+    for (s, header) in headers {
+        check_marker(validator, &s.path, header.marker)?;
+    }
+    Ok(())
 }
 
 /// Rebuilds torn headers from the records. The first log index is derived from the previous segment, or else read

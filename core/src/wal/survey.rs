@@ -85,7 +85,9 @@ pub(crate) fn list_segments<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<Vec<
         // Firmware has few segments, and the standard sort is 4 KiB of its code.
         for end in 1..found.len() {
             let at = found[..end].partition_point(|f| f.number <= found[end].number);
-            (at..end).for_each(|at| found.swap(at, end));
+            for at in at..end {
+                found.swap(at, end);
+            }
         }
     } else {
         found.sort_by_key(|f| f.number);

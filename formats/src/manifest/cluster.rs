@@ -68,7 +68,9 @@ impl RaftPointer {
             self.truncated_index,
             self.truncated_term,
         ];
-        fields.iter().for_each(|v| varint::encode(*v, out));
+        for v in &fields {
+            varint::encode(*v, out);
+        }
     }
 
     pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, Malformed> {

@@ -359,7 +359,9 @@ impl Group {
     /// Appends the group as one frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut writer = GroupWriter::new(self.db_id, self.number, self.durable, out);
-        self.edits.iter().for_each(|edit| writer.push(edit));
+        for edit in &self.edits {
+            writer.push(edit);
+        }
         writer.finish();
     }
 

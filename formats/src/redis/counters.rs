@@ -60,7 +60,9 @@ impl Totals {
         let high = (self.expiry_sum >> 64) as i64;
         let fields = [self.keys, self.bytes, self.expiring, low, high, self.volatile_hashes];
         let used = fields.iter().rposition(|field| *field != 0).map_or(0, |last| last + 1);
-        fields.iter().take(used).for_each(|field| varint::encode(field.cast_unsigned(), out));
+        for field in fields.iter().take(used) {
+            varint::encode(field.cast_unsigned(), out);
+        }
     }
 
     /// Reads the stored form.

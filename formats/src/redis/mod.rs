@@ -371,7 +371,9 @@ impl Counts {
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(8 * (1 + SPACES));
         out.extend_from_slice(&self.seq.to_le_bytes());
-        self.keys.iter().for_each(|count| out.extend_from_slice(&count.to_le_bytes()));
+        for count in &self.keys {
+            out.extend_from_slice(&count.to_le_bytes());
+        }
         out
     }
 

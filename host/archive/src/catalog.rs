@@ -54,9 +54,9 @@ pub(crate) fn plan_of(bases: &[BaseName], changes: &[(ChangesName, u64)]) -> Pla
             changes[at].follows(&changes[at - 1]) && changes[at].from != changes[at - 1].to;
     }
     let bases = Vec::from_iter(bases);
-    changes
-        .chunk_by_mut(|a, b| a.history == b.history)
-        .for_each(|files| end_at_false_downtime(files, &bases));
+    for files in changes.chunk_by_mut(|a, b| a.history == b.history) {
+        end_at_false_downtime(files, &bases);
+    }
     Plan { bases, changes }
 }
 
@@ -90,7 +90,9 @@ impl Catalog {
         if !is_damage(&error) {
             return Err(error);
         }
-        parts.into_iter().for_each(|part| self.plan.mark_damaged(part));
+        for part in parts {
+            self.plan.mark_damaged(part);
+        }
         self.damage.push(error);
         Ok(())
     }

@@ -96,7 +96,9 @@ fn prepare_target(fs: &impl Vfs, dir: &str) -> Result<()> {
     let is_own = |path: &&String| {
         [STAGING_DIR, "MANIFEST-", "tables/", "vlog/", "wal/"].iter().any(|own| path.starts_with(own))
     };
-    files.iter().filter(is_own).try_for_each(|path| remove(fs, &join(dir, path)))?;
+    for path in files.iter().filter(is_own) {
+        remove(fs, &join(dir, path))?;
+    }
     // ORDER: the marker is durable before any file that it explains.
     sync_dir(fs, dir)?;
     create_dir(fs, &join(dir, STAGING_DIR))
@@ -115,7 +117,9 @@ fn publish(fs: &impl Vfs, dir: &str) -> Result<()> {
             fs.rename(&join(&staging, &path), &join(dir, &path))
                 .map_err(|e| Error::io("rename", join(&staging, &path), e))?;
         }
-        dirs.iter().map(String::as_str).chain([dir]).try_for_each(|dir| sync_dir(fs, dir))?;
+        for dir in dirs.iter().map(String::as_str).chain([dir]) {
+            sync_dir(fs, dir)?;
+        }
     }
     remove(fs, &join(dir, MARKER))
 }

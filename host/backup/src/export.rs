@@ -128,7 +128,9 @@ impl Export<'_, '_> {
         // When all Redis keys are exported, three full scans are cheaper than several scans per key.
         let has_all_keys = is_whole(Space::of_family(CfId::DEFAULT)?) && is_whole(KEYS);
         if has_all_keys {
-            [ELEMENTS, SCORES, EXPIRIES].into_iter().try_for_each(|space| self.copy(all_of(space)))?;
+            for space in [ELEMENTS, SCORES, EXPIRIES] {
+                self.copy(all_of(space))?;
+            }
         }
         for space in spaces {
             scan(
@@ -137,7 +139,9 @@ impl Export<'_, '_> {
                 Span { with_attached: has_all_keys, ..within(span, space) },
                 |pair| {
                     if has_redis && !has_all_keys {
-                        rows_of(&pair)?.into_iter().try_for_each(|rows| self.copy(rows))?;
+                        for rows in rows_of(&pair)? {
+                            self.copy(rows)?;
+                        }
                     }
                     self.put(pair)
                 },

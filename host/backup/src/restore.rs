@@ -154,7 +154,9 @@ async fn write_batch(
         if txn.get(RESTORE_MARK).await?.is_none_or(|mark| mark.version != run) {
             return Ok(false);
         }
-        batch.iter().for_each(|mutation| txn.write(mutation.clone()));
+        for mutation in &batch {
+            txn.write(mutation.clone());
+        }
         match txn.commit().await {
             Err(error) if retries < RETRIES && is_conflict(&error) => retries += 1,
             result => return result.map(|_| true),
@@ -274,7 +276,9 @@ impl<V: Vfs> Backups<V> {
             backup.as_ref().is_some_and(|backup| shift_in(mark, &name_of(backup, at)).is_some())
         };
         if let Some(begun) = catalog.backups.iter().position(is_begun) {
-            catalog.plan.bases[begun + 1..].iter_mut().for_each(|later| later.is_damaged = true);
+            for later in &mut catalog.plan.bases[begun + 1..] {
+                later.is_damaged = true;
+            }
         }
         catalog.find(at, |point| self.verify_point(point, progress)).map_err(|error| match error {
             BackupError::NotCovered(_) => {
@@ -336,7 +340,9 @@ impl<V: Vfs> Backups<V> {
             let mut batches =
                 (0..BATCHES).map(|_| next_batch(&mut content, shift)).collect::<Result<Vec<_>>>()?;
             rows += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
-            batches.iter_mut().for_each(|batch| batch.retain(|row| !is_restored_first(&row.key)));
+            for batch in &mut batches {
+                batch.retain(|row| !is_restored_first(&row.key));
+            }
             write(client, run, batches)?;
             written(rows);
         }

@@ -211,7 +211,9 @@ impl<V: Vfs> Backups<V> {
             let reader = |rest| Reader { backups: self, backup: backup.clone(), rest, cursor: None };
             readers.extend(backup.layers().into_iter().map(reader));
         }
-        readers.iter_mut().try_for_each(Reader::advance)?;
+        for reader in &mut readers {
+            reader.advance()?;
+        }
         Ok(Content { readers, keys: 0, is_counted: true, has_packed: false })
     }
 

@@ -290,7 +290,9 @@ impl Drop for Pool {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.is_stopped = true;
-        state.queues.values_mut().flat_map(|queue| queue.idle.drain(..)).for_each(|idle| idle.send(None));
+        for idle in state.queues.values_mut().flat_map(|queue| queue.idle.drain(..)) {
+            idle.send(None);
+        }
         self.0.alarm_changed.notify_one();
         // A job that remains has closed its own database, perhaps on this thread. On Windows, no thread can exit while
         // this one runs the destructors of its thread-locals.
@@ -348,7 +350,9 @@ impl Jobs {
 
     pub(crate) fn wake(&self) {
         let mut state = self.shared.state.lock();
-        self.ids.clone().for_each(|id| self.shared.wake(&mut state, id));
+        for id in self.ids.clone() {
+            self.shared.wake(&mut state, id);
+        }
     }
 
     pub(crate) fn wake_role(&self, role: Role) {

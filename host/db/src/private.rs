@@ -52,9 +52,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 /// Leaves every directory that has a file.
 fn remove_empty_tree(dir: &Path) {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries
-        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
-        .for_each(|entry| remove_empty_tree(&entry.path()));
+    for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
+        remove_empty_tree(&entry.path());
+    }
     let _ = fs::remove_dir(dir);
 }
 

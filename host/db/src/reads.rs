@@ -164,7 +164,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn multi_get(&self, cf: CfId, keys: &[&[u8]]) -> Result<Vec<Option<Value>>> {
         self.check(cf)?;
         let keys: Vec<KeyRef<'_>> = keys.iter().map(|key| KeyRef::new(cf, key)).collect();
-        keys.iter().for_each(|key| self.inner.hot.on_read(*key));
+        for key in &keys {
+            self.inner.hot.on_read(*key);
+        }
         let hits = self.inner.engine.multi_get(&keys)?;
         if hits.iter().flatten().any(|hit| self.is_chunked(cf, hit.meta, &hit.value)) {
             // Read all keys again, at a snapshot that also covers the chunks.

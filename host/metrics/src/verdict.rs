@@ -49,7 +49,9 @@ impl Verdict {
     pub fn render(&self, text: &mut String) {
         const NAME: &str = "nokv_conditions";
         let mut counts: BTreeMap<(&str, &str), u64> = BTreeMap::new();
-        self.0.iter().for_each(|one| *counts.entry((&one.name, one.severity.name())).or_default() += 1);
+        for one in self.0.iter() {
+            *counts.entry((&one.name, one.severity.name())).or_default() += 1;
+        }
         if !counts.is_empty() {
             // Writing to a string does not fail.
             let _ = writeln!(

@@ -56,9 +56,9 @@ pub(crate) fn note_commit(flushes: &mut Flushes, spaces: u32, commit: u64) {
 /// The state of two regions that merge.
 pub(crate) fn merged(mut left: Flushes, right: Flushes) -> Flushes {
     left.locks.extend(right.locks);
-    (0..SPACES)
-        .zip(right.last_commits)
-        .for_each(|(space, commit)| note_commit(&mut left, 1 << space, commit));
+    for (space, commit) in (0..SPACES).zip(right.last_commits) {
+        note_commit(&mut left, 1 << space, commit);
+    }
     left
 }
 

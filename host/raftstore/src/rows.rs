@@ -180,7 +180,9 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
         return Err(Error::corrupt(format!("family {FAMILY_NAME}"), 0, "two rows of each replica"));
     }
     // The replicas' state rows and apply state rows are both sorted by peer id, so they pair up in order.
-    stored.peers.iter_mut().zip(applied).for_each(|((_, row), applied)| *row = applied);
+    for ((_, row), applied) in stored.peers.iter_mut().zip(applied) {
+        *row = applied;
+    }
     Ok(stored)
 }
 

@@ -200,9 +200,10 @@ impl<V: Vfs> Receive<V> {
         self.file.sync().map_err(|e| Error::io("sync", &self.part, e))?;
         self.fs.rename(&self.part, &self.path).map_err(|e| Error::io("rename", &self.part, e))?;
         // Sync the parent directory too, because the snapshot directory may be new.
-        [&self.folder, &self.dir]
-            .into_iter()
-            .try_for_each(|dir| self.fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e)))
+        for dir in [&self.folder, &self.dir] {
+            self.fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+        }
+        Ok(())
     }
 }
 

@@ -29,13 +29,17 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
     }
     batch.from_mark = None;
     batch.to_mark = None;
-    batch.messages.iter_mut().flat_map(|message| &mut message.message).for_each(|raft| raft.everywhere = 0);
+    for raft in batch.messages.iter_mut().flat_map(|message| &mut message.message) {
+        raft.everywhere = 0;
+    }
     if level >= 2 {
         return batch.beat.iter_mut().for_each(|beat| (beat.brief, beat.knows_all) = (false, false));
     }
     batch.level = 0;
     batch.orders.retain(|order| !matches!(order.what, Some(What::Judge(_) | What::Resolve(_))));
-    batch.orders.iter_mut().for_each(|order| order.automatic = false);
+    for order in &mut batch.orders {
+        order.automatic = false;
+    }
     batch.beat = batch.beat.take().map(|Beat { led, reports, lost, replicas, stores, .. }| {
         let old = |RegionReport { members, ready, bytes, cut, .. }| RegionReport {
             members,

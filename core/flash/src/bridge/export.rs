@@ -69,7 +69,9 @@ impl Volume {
     /// Step 2, up to the commit. The names get shorter, so no rename commits.
     fn publish(&mut self, name: &str) -> IoResult<()> {
         let staging = staging_dir(name);
-        [WAL_DIR, TABLE_DIR].iter().try_for_each(|dir| self.create_dir_all(&join(name, dir)))?;
+        for dir in &[WAL_DIR, TABLE_DIR] {
+            self.create_dir_all(&join(name, dir))?;
+        }
         let files = self.entries.iter().filter(|entry| entry.kind == Kind::File);
         let moves: Vec<_> = files
             .filter_map(|entry| Some((entry.path.clone(), join(name, below(&entry.path, &staging)?))))
@@ -79,6 +81,9 @@ impl Volume {
                 return Err(IoError::new(IoErrorKind::AlreadyExists));
             }
         }
-        moves.iter().try_for_each(|(from, to)| self.rename(from, to, true))
+        for (from, to) in &moves {
+            self.rename(from, to, true)?;
+        }
+        Ok(())
     }
 }

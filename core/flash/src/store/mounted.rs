@@ -142,7 +142,9 @@ impl Volume {
                     self.pool.clear(block, USED | HELD | NEWER);
                 }
             }
-            self.journal.header.blocks().iter().for_each(|block| self.pool.set(*block, AVOIDED));
+            for block in self.journal.header.blocks() {
+                self.pool.set(*block, AVOIDED);
+            }
             self.entries = Vec::new();
             self.journal = Journal::default();
             self.journal.header.generation = self.pool.journal_floor;

@@ -56,7 +56,9 @@ impl Page {
             let len = self.start(index + 1) - at;
             self.bytes.drain(at..at + len);
             self.starts.remove(index);
-            self.starts[index..].iter_mut().for_each(|start| *start -= len as u32);
+            for start in &mut self.starts[index..] {
+                *start -= len as u32;
+            }
         }
         let Some(value) = value else { return Ok(()) };
         let len = HEAD_BYTES + key.len() + value.len();
@@ -80,7 +82,9 @@ impl Page {
             self.bytes[to..to + part.len()].copy_from_slice(part);
             to += part.len();
         }
-        self.starts[index..].iter_mut().for_each(|start| *start += len as u32);
+        for start in &mut self.starts[index..] {
+            *start += len as u32;
+        }
         self.starts.insert(index, at as u32);
         Ok(())
     }

@@ -48,10 +48,9 @@ impl<D: Device> Tree<D> {
         match work(self) {
             Err(fault) if matches!(fault, Fault::Io(_)) || self.failure.is_some() => Err(fault),
             Err(_) => {
-                self.leaves
-                    .iter_mut()
-                    .filter(|leaf| leaf.segment.head == head)
-                    .for_each(|leaf| leaf.is_left_alone = true);
+                for leaf in self.leaves.iter_mut().filter(|leaf| leaf.segment.head == head) {
+                    leaf.is_left_alone = true;
+                }
                 Ok(false)
             }
             done => done,

@@ -130,7 +130,9 @@ impl<D: Device> Tree<D> {
         let bytes = self.flash.layout.marked(len + FRAME_BYTES);
         let mut writer = self.flash.writer(leaf.segment.head, at, at + bytes);
         writer.begin_frame(len);
-        ops.iter().for_each(|op| store(0, op, &mut |bytes| writer.put(bytes)));
+        for op in ops.iter() {
+            store(0, op, &mut |bytes| writer.put(bytes));
+        }
         writer.end_frame();
         writer.commit().inspect_err(|fault| self.failure = Some(*fault))?;
         leaf.segment.end = (at + bytes) as u32;

@@ -131,7 +131,9 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
         let appended = (self.table_bytes / APPENDED_SHARE).max(4 << 10)..self.table_bytes / 2;
         if level == LAST && sizes.iter().filter(|size| appended.contains(size)).count() > APPENDED_TABLES_MIN
         {
-            sizes.iter_mut().filter(|size| appended.contains(size)).for_each(|size| *size = self.table_bytes);
+            for size in sizes.iter_mut().filter(|size| appended.contains(size)) {
+                *size = self.table_bytes;
+            }
         }
         // In a sorted level the output must stay below the size at which it is split.
         let limit = if level == 0 { self.table_bytes / 2 } else { self.table_bytes / 10 * 9 };

@@ -301,7 +301,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let (tables, opened) = outputs.commit_and_open()?;
         let written: u64 = tables.iter().map(|t| t.file_bytes).sum();
         if !self.health.is_stopping() {
-            opened.iter().for_each(|table| table.warm_after_merge(&taken));
+            for table in &opened {
+                table.warm_after_merge(&taken);
+            }
         }
         let value_bytes = |tables: &[Arc<Table<V>>]| sum(tables.iter().map(|table| table.value_bytes()));
         let dropped_value_bytes = value_bytes(&taken).saturating_sub(value_bytes(&opened));

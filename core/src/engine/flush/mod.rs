@@ -124,7 +124,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         let reads = self.schedule.reads_since_last_flush(self.counters.point_reads());
         if !self.health.is_stopping() {
-            opened.iter().for_each(|table| table.warm_after_flush(reads));
+            for table in &opened {
+                table.warm_after_flush(reads);
+            }
         }
         let build = watch.lap();
         let mut install = self.install.lock();

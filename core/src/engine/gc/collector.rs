@@ -122,7 +122,9 @@ impl Collector {
         let (jobs, empty): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(|job| !job.victims.is_empty());
         let count = jobs.len();
         let mut gc = self.state.lock();
-        empty.iter().for_each(|job| self.end_locked(&mut gc, job));
+        for job in &empty {
+            self.end_locked(&mut gc, job);
+        }
         if let Some(last) = jobs.last() {
             gc.barrier = last.barrier;
             self.unmoved_bytes.fetch_add(live_bytes, Ordering::Relaxed);
@@ -179,7 +181,9 @@ impl Collector {
     /// Ends the automatic jobs that are between two steps, which frees their buckets.
     pub(crate) fn abandon_queued(&self) {
         let mut gc = self.state.lock();
-        core::mem::take(&mut gc.queue).iter().for_each(|job| self.end_locked(&mut gc, job));
+        for job in core::mem::take(&mut gc.queue).iter() {
+            self.end_locked(&mut gc, job);
+        }
     }
 
     pub(super) fn set_draining(&self, segments: Vec<SegmentId>) {

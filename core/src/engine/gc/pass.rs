@@ -78,7 +78,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             GcPlan::Run { .. } => {}
         }
         let mut jobs = BTreeMap::<u16, Vec<SegmentUse>>::new();
-        picked.iter().for_each(|s| jobs.entry(s.bucket).or_default().push(*s));
+        for s in &picked {
+            jobs.entry(s.bucket).or_default().push(*s);
+        }
         self.gc.reserve_automatic(&mut jobs);
         let live_bytes = jobs.values().flatten().map(|s| s.live).sum();
         let jobs: Vec<Job> = jobs.values().map(|segments| self.gc_job(segments, true)).collect();

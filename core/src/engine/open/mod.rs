@@ -343,7 +343,9 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         let sealed = replay.done;
         let opened_ns = environment.clock.monotonic_ns();
         report.open_ns = opened_ns.saturating_sub(started_ns);
-        sealed.iter().for_each(|memtable| memtable.note_sealed_at(opened_ns));
+        for memtable in &sealed {
+            memtable.note_sealed_at(opened_ns);
+        }
         // Read it again: creating the WAL sets the floor.
         let wal_floor = manifest.state().wal_floor;
         let view = View {

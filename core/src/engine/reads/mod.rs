@@ -225,7 +225,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         #[cfg(feature = "std")]
         crate::read::fetch::overlapped(keys.len(), &mut read)?;
         #[cfg(not(feature = "std"))]
-        (0..keys.len()).try_for_each(|at| read(at, None))?;
+        for at in 0..keys.len() {
+            read(at, None)?;
+        }
         Ok(hits)
     }
 

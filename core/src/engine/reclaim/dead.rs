@@ -129,7 +129,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let next =
             self.record_tree(&mut install, TreeChange { removed: &removed, added: Vec::new() }, edits, true)?;
         // Their surveys counted the removed tables.
-        next.tables().filter(has_ranges).for_each(|table| drop(table.survey.replace(None)));
+        for table in next.tables().filter(has_ranges) {
+            drop(table.survey.replace(None));
+        }
         self.view.replace(|old| old.with_tables(next));
         self.gc
             .growth

@@ -212,11 +212,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 break;
             }
             if n.is_multiple_of(OVERLAPPED_LOOKUPS) {
-                may_hide
-                    .clone()
-                    .skip(n)
-                    .take(OVERLAPPED_LOOKUPS)
-                    .try_for_each(|write| sampler.start_reads(write))?;
+                for write in may_hide.clone().skip(n).take(OVERLAPPED_LOOKUPS) {
+                    sampler.start_reads(write)?;
+                }
             }
             hidden = sample.add_hidden(sampler.hidden_by_write(write)?);
         }

@@ -95,10 +95,9 @@ impl<V: Vfs> Sampler<'_, V> {
         let key = write.key.as_ref();
         let after = [key.user_key, &[0]].concat();
         for Source { table, .. } in self.tables.sources_for_key(key).filter(|s| self.is_older(s)) {
-            table
-                .blocks_in(key, Some(&after))?
-                .take(1)
-                .try_for_each(|block| table.start_read(block..block + 1))?;
+            for block in table.blocks_in(key, Some(&after))?.take(1) {
+                table.start_read(block..block + 1)?;
+            }
         }
         Ok(())
     }
@@ -185,7 +184,9 @@ pub(super) fn survey<V: Vfs>(
     let mut dropped = 0u64;
     let mut previous = None;
     let version_min = tables.tables().map(|table| table.meta().props.version_min).min();
-    strata(0..table.blocks()?, TABLE_BLOCKS).try_for_each(|(block, _)| table.start_read(block..block + 1))?;
+    for (block, _) in strata(0..table.blocks()?, TABLE_BLOCKS) {
+        table.start_read(block..block + 1)?;
+    }
     for (block, weight) in strata(0..table.blocks()?, TABLE_BLOCKS) {
         cursor.visit_block(block, &mut |key, entry| {
             let bytes = entry_bytes(table, key, &entry);
@@ -219,7 +220,9 @@ pub(super) fn survey<V: Vfs>(
     for writes in [deletes, puts] {
         let picked =
             || strata(0..writes.len(), if has_values && is_small { LOOKUPS_WITH_VALUE_LOG } else { LOOKUPS });
-        picked().try_for_each(|(n, _)| sampler.start_reads(&writes[n]))?;
+        for (n, _) in picked() {
+            sampler.start_reads(&writes[n])?;
+        }
         for (n, weight) in picked() {
             hidden = hidden.saturating_add(sampler.hidden_by_write(&writes[n])?.saturating_mul(weight));
         }

@@ -45,7 +45,9 @@ pub fn apply_repair<V: Vfs>(fs: &V, dir: &str, plan: &RepairPlan) -> Result<()> 
         return Err(Error::io("merge the tables of", dir, IoError::new(IoErrorKind::NoSpace)));
     }
     // ORDER: no backup continues on data that a repair has changed.
-    [NOTES_FILE, STORED_FILES_FILE].into_iter().try_for_each(|name| backup_notes::remove(fs, dir, name))?;
+    for name in [NOTES_FILE, STORED_FILES_FILE] {
+        backup_notes::remove(fs, dir, name)?;
+    }
     Repair { fs, dir, values: Values::new(fs, dir), next_table: 0 }.run(now.work)
 }
 
@@ -122,7 +124,10 @@ impl<V: Vfs> Repair<'_, V> {
         for path in aside {
             fs.unlink(path).at(IoOp::Unlink.name(), path)?;
         }
-        dirs.iter().try_for_each(|dir| self.sync_dir(dir))
+        for dir in &dirs {
+            self.sync_dir(dir)?;
+        }
+        Ok(())
     }
 
     fn sync_dir(&self, dir: &str) -> Result<()> {
@@ -159,7 +164,9 @@ impl<V: Vfs> Repair<'_, V> {
                 builder.add(key, entry)
             }
         })?;
-        salvaged.ranges.iter().flatten().for_each(|range| builder.add_range_delete(range));
+        for range in salvaged.ranges.iter().flatten() {
+            builder.add_range_delete(range);
+        }
         // Tables of one ingest may share their seq in level 0.
         Ok(self.finish(id, builder)?.map(|meta| TableMeta { global_seq: old.global_seq, ..meta }))
     }
@@ -217,7 +224,9 @@ impl<V: Vfs> Repair<'_, V> {
         for entry in &entries {
             builder.add(entry.key.as_ref(), &entry.as_ref())?;
         }
-        ranges.iter().for_each(|range| builder.add_range_delete(range));
+        for range in &ranges {
+            builder.add_range_delete(range);
+        }
         self.finish(id, builder)
     }
 
@@ -242,7 +251,10 @@ impl<V: Vfs> Repair<'_, V> {
             dirs.insert(parent(&path));
             state.vlog_segments.insert(at, VlogSegmentState { sealed: false, size: 0 });
         }
-        dirs.iter().try_for_each(|dir| self.sync_dir(dir))
+        for dir in &dirs {
+            self.sync_dir(dir)?;
+        }
+        Ok(())
     }
 
     /// Links or copies a file to a `.damaged` name, keeping the original.

@@ -46,7 +46,9 @@ impl SeenFamilies {
 
     pub fn note(&mut self, key: KeyRef<'_>) {
         let fits = self.0.entry(key.cf).or_insert([true; NAMES.len()]);
-        fits.iter_mut().zip(can_hold(key.user_key)).for_each(|(fits, can_hold)| *fits &= can_hold);
+        for (fits, can_hold) in fits.iter_mut().zip(can_hold(key.user_key)) {
+            *fits &= can_hold;
+        }
     }
 
     /// The ids and names of five consecutive families that can be the Redis server's. The last has only system rows.

@@ -273,7 +273,9 @@ impl<V: Vfs> Survey<'_, V> {
     }
 
     pub(super) fn note_families(&mut self, meta: &TableMeta) -> Result<()> {
-        [meta.props.smallest.cf, meta.props.largest.cf].into_iter().for_each(|id| self.families.note_id(id));
+        for id in [meta.props.smallest.cf, meta.props.largest.cf] {
+            self.families.note_id(id);
+        }
         let mut cursor = self.table(meta).cursor(CursorOptions::COMPACTION);
         cursor.seek_first()?;
         while cursor.valid() {
@@ -287,7 +289,9 @@ impl<V: Vfs> Survey<'_, V> {
     fn name_families(&mut self, salvaged: &BTreeMap<CfId, String>) -> Result<()> {
         if may_hide_redis(&self.plan.work.state) {
             let tables: Vec<_> = self.plan.work.state.tables().map(|(_, _, meta)| meta.clone()).collect();
-            tables.iter().try_for_each(|meta| self.note_families(meta))?;
+            for meta in &tables {
+                self.note_families(meta)?;
+            }
         }
         for Named { id, name, source } in self.families.name(&mut self.plan.work.state, salvaged) {
             let path = join(self.dir, "CURRENT");
@@ -412,7 +416,9 @@ impl<V: Vfs> Survey<'_, V> {
             Ok(())
         })?;
         let Salvaged { blocks, bad_blocks, entries, ranges, gaps } = salvaged;
-        gaps.into_iter().for_each(|gap| self.plan.work.losses.add(gap));
+        for gap in gaps {
+            self.plan.work.losses.add(gap);
+        }
         self.plan.work.aside.push(path.clone());
         let has_ranges = ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
         if entries == 0 && !has_ranges {

@@ -126,7 +126,9 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
     }
 
     pub(crate) fn release_followed_segments(&self) {
-        self.lists.lock().segments.iter_mut().for_each(|segment| segment.logged_up_to = Seq::ZERO);
+        for segment in self.lists.lock().segments.iter_mut() {
+            segment.logged_up_to = Seq::ZERO;
+        }
     }
 
     /// Keeps at most `bytes` of segments for a backup. It is least likely to need the oldest.
@@ -152,7 +154,9 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
 
     pub(crate) fn revoke_pins(&self) {
         let revoked = core::mem::take(&mut self.lists.lock().pins);
-        revoked.into_iter().for_each(|slot| drop(TablePin(slot)));
+        for slot in revoked {
+            drop(TablePin(slot));
+        }
     }
 
     /// The size of the obsolete files that readers and followers keep.

@@ -117,7 +117,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let mut copies =
             Copies { engine: self, files: Cell::default(), imports: Vec::new(), families: Vec::new() };
-        paths.iter().try_for_each(|path| copies.add(path, replace))?;
+        for path in paths {
+            copies.add(path, replace)?;
+        }
         let dir = self.directory.path(TABLE_DIR);
         self.fs().sync_dir(&dir).at(IoOp::Sync.name(), &dir)?;
         retry(&|| {
@@ -232,7 +234,9 @@ impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
     /// Writes are paused, and everything before `seq` is flushed.
     fn commit(&self, replace: Option<&ReplacedRange>, seq: Seq, ticket: u64) -> Result<()> {
         let engine = self.engine;
-        self.families.iter().try_for_each(|(cf, path)| self.check_family(*cf, path))?;
+        for (cf, path) in &self.families {
+            self.check_family(*cf, path)?;
+        }
         // The range tombstone gets the lower seq, so it covers only the old entries.
         let last = Seq(seq.0 + u64::from(replace.is_some()));
         let finish =

@@ -379,7 +379,9 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         let table_switches = core::mem::take(&mut self.table_switches);
         let seeks =
             if is_quiet { tables.clone().count() as u64 + table_switches / SWITCHES_PER_SEEK } else { 1 };
-        tables.for_each(|table| table.add_extra_seeks(seeks));
+        for table in tables {
+            table.add_extra_seeks(seeks);
+        }
     }
 
     /// Returns and resets the number of invisible keys skipped.

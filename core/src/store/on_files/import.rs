@@ -79,9 +79,9 @@ impl<V: Vfs> Import<V> {
                 files.remove(&files.dir, &|name| {
                     [current::NAME, "LOCK"].contains(&name) || parse_name(name).is_some()
                 })?;
-                [WAL_DIR, TABLE_DIR]
-                    .iter()
-                    .try_for_each(|name| files.remove(&files.path(name), &|_| true))?;
+                for name in &[WAL_DIR, TABLE_DIR] {
+                    files.remove(&files.path(name), &|_| true)?;
+                }
                 self.raw.finish_import()?;
                 *self.phase = Phase::Done;
             }

@@ -266,14 +266,18 @@ impl<V: Vfs> Manifest<V> {
         }
         let mut frame = Vec::new();
         let mut group = GroupWriter::new(self.db_id(), self.next_group, self.bytes, &mut frame);
-        edits.iter().for_each(|edit| group.push(edit));
+        for edit in edits {
+            group.push(edit);
+        }
         group.finish();
         let file = self.file.take().ok_or(Error::Closed)?;
         append_synced(&file, &self.path(files), self.bytes, &frame)?;
         self.file = Some(file);
         self.bytes += frame.len() as u64;
         self.next_group += 1;
-        edits.iter().for_each(|edit| self.tree.apply(edit));
+        for edit in edits {
+            self.tree.apply(edit);
+        }
         Ok(())
     }
 

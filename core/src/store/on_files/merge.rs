@@ -48,7 +48,9 @@ impl<'a, V: Vfs> Merge<'a, V> {
     /// Merges `memory` with the keys of `runs` from `start` on, and has space for one [`Merge::push`].
     pub fn new(files: &'a Files<V>, memory: &'a [Entry], runs: &[Table], start: &[u8]) -> Result<Self> {
         let mut merge = Self { files, memory, sources: Vec::with_capacity(runs.len() + 1), key: Vec::new() };
-        runs.chunks(1).try_for_each(|run| merge.push(run, start))?;
+        for run in runs.chunks(1) {
+            merge.push(run, start)?;
+        }
         Ok(merge)
     }
 

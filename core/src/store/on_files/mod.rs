@@ -114,7 +114,9 @@ impl<V: Vfs> FileStore<V> {
             self.cache.get_mut().clear();
         }
         self.change(&mut |store| store.log.append(store.last_seq, batch).map(|()| true))?;
-        batch.ops().for_each(|op| self.memtable.apply(&op));
+        for op in batch.ops() {
+            self.memtable.apply(&op);
+        }
         self.last_seq.0 += batch.len() as u64;
         Ok(())
     }

@@ -589,7 +589,9 @@ impl<V: Vfs> BatchLog<V> {
 
 fn count<V: Vfs>(state: &mut State<V>, first_seq: Seq, start: Position, sections: &[Section<'_>]) {
     state.seqs.add(first_seq, start);
-    sections.iter().for_each(|s| state.tally.add(start, s.kind, s.group));
+    for s in sections {
+        state.tally.add(start, s.kind, s.group);
+    }
 }
 
 #[inline]

@@ -110,7 +110,9 @@ impl State {
 
     /// Appends the stored form.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        [self.last, self.first, self.highest_deleted].iter().for_each(|id| id.encode(out));
+        for id in &[self.last, self.first, self.highest_deleted] {
+            id.encode(out);
+        }
         for number in [self.added, self.groups, self.next_group] {
             out.extend_from_slice(&number.to_le_bytes());
         }

@@ -449,7 +449,9 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         }
         let history = self.history.take().unwrap_or_else(|| {
             states.waiting = states.waiting.pop_back().into_iter().collect();
-            states.waiting.iter_mut().for_each(|state| state.ms = unix_ms);
+            for state in &mut states.waiting {
+                state.ms = unix_ms;
+            }
             let history =
                 History::new(self.next_history(), self.target.destination.clone(), pinned.seq, unix_ms);
             self.clock.watch(&db);

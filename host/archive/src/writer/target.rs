@@ -23,9 +23,9 @@ impl<D: Vfs, V: Vfs> Target<D, V> {
     /// On an object store, this stops the present writer. So the caller first proves its right to the address.
     pub(super) fn open(archive: &Archive<D>, db: Db<V>, destination: Destination) -> Result<Self> {
         let dir = &archive.dir;
-        [dir, &archive.pieces_dir(), &join(dir, "changes")]
-            .into_iter()
-            .try_for_each(|dir| create_dir(&archive.fs, dir))?;
+        for dir in [dir, &archive.pieces_dir(), &join(dir, "changes")] {
+            create_dir(&archive.fs, dir)?;
+        }
         let (fs, anchor) = archive.fs.anchor(dir).map_err(|e| Error::io("open", dir, e))?;
         let _lock = lock(&fs, dir)?;
         let archive = Archive::new(fs, dir);

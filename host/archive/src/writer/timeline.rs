@@ -97,7 +97,9 @@ pub(super) fn present<V: Vfs>(db: &Db<V>) -> Result<Option<(u64, Families)>> {
         return Ok(None);
     }
     let mut all = Vec::from_iter((0..).take_while(|id| families.was_made(CfId(*id))).map(|_| None));
-    families.iter().for_each(|(name, id)| all[id.0 as usize] = Some(name.to_owned()));
+    for (name, id) in families.iter() {
+        all[id.0 as usize] = Some(name.to_owned());
+    }
     Ok(Some((snapshot.seq().0, all)))
 }
 
@@ -200,7 +202,9 @@ impl States {
         let mut previous = None;
         backup_notes::append(&mut bytes, position.seqs.0, &to_json(&self.seen_ms));
         backup_notes::append(&mut bytes, position.seqs.1, &position.history);
-        self.waiting.iter().for_each(|state| state.encode(previous.replace(state), &mut bytes));
+        for state in &self.waiting {
+            state.encode(previous.replace(state), &mut bytes);
+        }
         match write_file(db.engine().fs(), db.engine().dir(), NOTES_FILE, &bytes) {
             Ok(()) => {
                 self.noted_bytes = Some(bytes.len() as u64);

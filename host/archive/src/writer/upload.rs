@@ -113,7 +113,9 @@ impl<V: Vfs> Upload<V> {
             };
             if !self.reads_back(target, &name)? {
                 tracing::warn!(piece = name, "a stored piece of the backup is damaged; checking all");
-                self.base.files.iter_mut().for_each(|file| file.pieces.clear());
+                for file in &mut self.base.files {
+                    file.pieces.clear();
+                }
                 self.checks_all = true;
                 self.file = 0;
                 self.sample = None;

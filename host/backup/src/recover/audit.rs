@@ -69,7 +69,9 @@ impl Survivors {
             audit.links(replica, range, tick)?;
         }
         let committed: BTreeSet<u64> = audit.partial.keys().map(|(start, _)| *start).collect();
-        audit.losses.locks.iter_mut().for_each(|lock| lock.is_committed = committed.contains(&lock.start));
+        for lock in &mut audit.losses.locks {
+            lock.is_committed = committed.contains(&lock.start);
+        }
         Ok(Losses { partial: audit.partial.into_values().collect(), ..audit.losses })
     }
 

@@ -83,7 +83,9 @@ impl Pairs<'_> {
                 self.tombstones = Tombstones(tombstones);
                 let both =
                     [cursor(db, CfId::DEFAULT, &range, reverse)?, cursor(db, CfId::LOCK, &range, reverse)?];
-                self.cursors.insert(both).iter_mut().try_for_each(Iter::rewind)?;
+                for cursor in self.cursors.insert(both).iter_mut() {
+                    cursor.rewind()?;
+                }
                 continue;
             };
             let (key, order) = match (versions.key(), locks.key()) {

@@ -186,10 +186,9 @@ impl Survivors {
     /// The key ranges of which no survivor has a copy.
     pub fn missing(&self) -> Vec<KeyRange> {
         let mut missing = Vec::new();
-        self.parts
-            .iter()
-            .filter(|part| part.replica.is_none())
-            .for_each(|p| push_range(&mut missing, &p.range));
+        for p in self.parts.iter().filter(|part| part.replica.is_none()) {
+            push_range(&mut missing, &p.range);
+        }
         missing
     }
 

@@ -150,7 +150,9 @@ impl<N: Net> Cluster<N> {
         // of the subrange. If every page started with the short timeout, it would time out and be halved again, and
         // reading a backlog of changes would take quadratic time.
         let mut timeout_doublings = part.timeout_doublings;
-        (0..timeout_doublings).for_each(|_| backoff.double_timeout());
+        for _ in 0..timeout_doublings {
+            backoff.double_timeout();
+        }
         loop {
             let route = self.locate(&part.start, &mut backoff).await?;
             let changes = Command::Changes(Changes {

@@ -89,7 +89,10 @@ impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tag = self.cluster().map(|id| [TAG, &id.to_be_bytes()].concat()).unwrap_or_default();
         write!(f, "{}{}", self.after, if self.key.is_empty() && tag.is_empty() { "" } else { "." })?;
-        self.key.iter().chain(&tag).try_for_each(|byte| write!(f, "{byte:02x}"))
+        for byte in self.key.iter().chain(&tag) {
+            write!(f, "{byte:02x}")?;
+        }
+        Ok(())
     }
 }
 

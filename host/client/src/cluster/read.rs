@@ -188,10 +188,9 @@ impl<N: Net> Cluster<N> {
                         self.ensure_timestamp(reader, backoff).await?;
                     }
                     found.pass = found.pass.max(values.pass);
-                    group
-                        .into_iter()
-                        .zip(values.values)
-                        .for_each(|((_, at), value)| found.values[at] = value);
+                    for ((_, at), value) in group.into_iter().zip(values.values) {
+                        found.values[at] = value;
+                    }
                     remaining.extend(rest);
                     continue;
                 }

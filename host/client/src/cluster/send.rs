@@ -117,7 +117,9 @@ impl Retry {
     /// Addresses the answer to a new leader's challenge to `key`, because the client's access token may not cover the
     /// region's start key.
     pub(super) fn challenged_at(mut self, key: &Bytes) -> Self {
-        self.challenges.iter_mut().for_each(|challenge| challenge.key = key.clone());
+        for challenge in &mut self.challenges {
+            challenge.key = key.clone();
+        }
         self
     }
 

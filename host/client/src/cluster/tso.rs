@@ -191,7 +191,9 @@ impl<N: Net> Cluster<N> {
                 }
                 Ok(TsoReply::Limit(limit)) => tso.refuse_above(batch, limit),
                 Err(error @ ClusterError::Denied { .. }) => {
-                    batch.into_iter().for_each(|waiter| drop(waiter.sender.send(Err(error.clone()))));
+                    for waiter in batch {
+                        drop(waiter.sender.send(Err(error.clone())));
+                    }
                 }
                 Err(error) => {
                     tso.requeue(batch, error.clone());

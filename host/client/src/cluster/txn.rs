@@ -205,7 +205,9 @@ impl<N: Net> Txn<N> {
         let others: Vec<Bytes> = keys.iter().filter(|key| !self.writes.contains_key(*key)).cloned().collect();
         let mut backoff = self.cluster.backoff();
         let read = self.cluster.read(&others, &mut self.reader, &mut backoff).await?;
-        others.iter().zip(&read).for_each(|(key, value)| self.note_expiry(key, value.as_ref()));
+        for (key, value) in others.iter().zip(&read) {
+            self.note_expiry(key, value.as_ref());
+        }
         let mut read = read.into_iter();
         let own_or_read = |key| match self.writes.get(key) {
             Some(own) => own_value(own, self.reader.at),
@@ -223,7 +225,9 @@ impl<N: Net> Txn<N> {
     /// separate ranges.
     pub async fn scan(&mut self, span: &Span, limit: u32) -> Result<Page> {
         let mut page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
-        page.pairs.iter().for_each(|pair| self.note_expiry(&pair.key, pair.value.as_ref()));
+        for pair in &page.pairs {
+            self.note_expiry(&pair.key, pair.value.as_ref());
+        }
         // Compute the key range that this scan page covers.
         let boundary = page.rest.as_ref().map(|rest| if span.reverse { &rest.end } else { &rest.start });
         let (start, end) = match (boundary, span.reverse) {

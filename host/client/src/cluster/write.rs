@@ -88,7 +88,9 @@ impl PendingWrite {
             }
             is_same
         });
-        mutations.iter().try_for_each(|mutation| check_key(&mutation.key))?;
+        for mutation in &mutations {
+            check_key(&mutation.key)?;
+        }
         if mutations.iter().any(|mutation| mutation.bytes() > PAIR_BYTES_MAX) {
             return Err(ClusterError::TooLarge(PAIR_BYTES_MAX as u64));
         }

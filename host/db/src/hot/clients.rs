@@ -81,7 +81,9 @@ impl ClientKeys {
     pub fn count_reads<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         if let Some(ring) = &self.0.read {
             let now = self.0.now(ring);
-            keys.for_each(|key| ring.record(KeyRef::new(CfId::DEFAULT, prefix(key)), now));
+            for key in keys {
+                ring.record(KeyRef::new(CfId::DEFAULT, prefix(key)), now);
+            }
         }
     }
 
@@ -98,7 +100,9 @@ impl ClientKeys {
             self.0.limited.fetch_add(1, Ordering::Relaxed);
             return false;
         }
-        keys.for_each(|key| ring.record(key, now));
+        for key in keys {
+            ring.record(key, now);
+        }
         true
     }
 

@@ -49,7 +49,9 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
             self.db.check_families(&state.writes)?;
             return self.db.commit_separated(batch, &rows, bytes, options);
         }
-        rows.into_iter().flat_map(Row::ops).try_for_each(|op| batch.push(&op))?;
+        for op in rows.into_iter().flat_map(Row::ops) {
+            batch.push(&op)?;
+        }
         debug_assert_eq!(batch.bytes(), bytes);
         drop(state);
         self.db.write(batch, options)
@@ -71,8 +73,10 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     fn check_families(&self, writes: &WriteSet) -> Result<()> {
-        std::iter::successors(Some(CfId::DEFAULT), |cf| writes.family_after(*cf))
-            .try_for_each(|cf| self.check(cf))
+        for cf in std::iter::successors(Some(CfId::DEFAULT), |cf| writes.family_after(*cf)) {
+            self.check(cf)?;
+        }
+        Ok(())
     }
 
     /// Commits rows that fit a memtable only without their large values, which are never copied into the batch. The

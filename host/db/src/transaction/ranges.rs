@@ -76,7 +76,9 @@ impl ScannedRanges {
         gaps.sort_unstable_by(|a, b| b.cmp(a));
         gaps.truncate(JOINED_AT_ONCE);
         gaps.sort_unstable_by_key(|(_, at)| *at);
-        gaps.into_iter().rev().for_each(|(_, at)| self.join(at, at + 2));
+        for (_, at) in gaps.into_iter().rev() {
+            self.join(at, at + 2);
+        }
     }
 }
 

@@ -101,7 +101,9 @@ impl Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         if !self.is_complete {
-            self.in_flight.iter().for_each(JoinHandle::abort);
+            for task in &self.in_flight {
+                task.abort();
+            }
             let clients = &self.bucket.0.clients;
             let abort = clients.retry.run(|| clients.store.abort_multipart(&self.key, &self.id));
             // The error that ended the upload has been reported. Parts that remain are invisible.

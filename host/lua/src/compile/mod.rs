@@ -102,7 +102,9 @@ impl Compiler<'_> {
     }
 
     fn land_all(&mut self, jumps: Vec<usize>) {
-        jumps.into_iter().for_each(|jump| self.land(jump));
+        for jump in jumps {
+            self.land(jump);
+        }
     }
 
     fn too_complex(&self) -> SyntaxError {

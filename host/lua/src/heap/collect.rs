@@ -27,7 +27,9 @@ impl Heap {
     /// Frees everything that neither `roots`, nor what they reach, nor what is kept needs.
     pub(crate) fn collect(&mut self, roots: impl Iterator<Item = Value>) {
         let mut open: Open = Vec::new();
-        roots.for_each(|value| self.reach(value, &mut open));
+        for value in roots {
+            self.reach(value, &mut open);
+        }
         for at in 0..self.kept.len() {
             self.reach(self.kept[at], &mut open);
         }
@@ -44,9 +46,13 @@ impl Heap {
                 weak.push(table);
             }
             self.look_into(value, &mut inside, &mut code);
-            inside.drain(..).for_each(|value| self.reach(value, &mut open));
+            for value in inside.drain(..) {
+                self.reach(value, &mut open);
+            }
         }
-        weak.into_iter().for_each(|table| self.clear_unreached(table));
+        for table in weak {
+            self.clear_unreached(table);
+        }
         self.sweep();
         self.bytes += code.bytes + self.waiting_bytes;
         // Garbage counts against the limit, so it may take only half of the room that is left.

@@ -208,7 +208,9 @@ impl Heap {
     /// Counts newly compiled code.
     pub(crate) fn add_code(&mut self, proto: &Proto) {
         self.bytes += proto.bytes();
-        proto.protos.iter().for_each(|inner| self.add_code(inner));
+        for inner in &proto.protos {
+            self.add_code(inner);
+        }
     }
 
     /// Takes a coroutine out to run it. The thread that resumes it is counted in its place.

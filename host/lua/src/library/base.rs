@@ -31,7 +31,9 @@ fn assert(args: &mut Args<'_>) -> Result<(), Error> {
             _ => Error::Message(c_string(&args.text(1)?).to_vec()),
         });
     }
-    (0..args.len()).for_each(|at| args.give(args.get(at)));
+    for at in 0..args.len() {
+        args.give(args.get(at));
+    }
     Ok(())
 }
 
@@ -162,7 +164,9 @@ fn select(args: &mut Args<'_>) -> Result<(), Error> {
     if from < 1 {
         return Err(args.bad(0, "index out of range"));
     }
-    (from..count).for_each(|at| args.give(args.get(at as usize)));
+    for at in from..count {
+        args.give(args.get(at as usize));
+    }
     Ok(())
 }
 

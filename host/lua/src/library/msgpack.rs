@@ -145,7 +145,9 @@ fn read_all(args: &mut Args<'_>, limit: i64, from: i64) -> Result<(), Error> {
     if !is_all {
         args.give(if left == 0 { -1.0 } else { (data.len() - left) as f64 });
     }
-    values.into_iter().for_each(|value| args.give(value));
+    for value in values {
+        args.give(value);
+    }
     Ok(())
 }
 

@@ -192,7 +192,9 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
         }
         at += size;
     }
-    found.into_iter().for_each(|value| args.give(value));
+    for value in found {
+        args.give(value);
+    }
     args.give(at as f64 + 1.0);
     Ok(())
 }

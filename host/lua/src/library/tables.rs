@@ -111,7 +111,9 @@ fn insert(args: &mut Args<'_>) -> Result<(), Error> {
     if at < end {
         set(args, table, end, get(args, table, end - 1))?;
         if !shift_at_once(args, table, at, end - 1, |items| items.rotate_right(1))? {
-            (at..end - 1).rev().try_for_each(|from| set(args, table, from + 1, get(args, table, from)))?;
+            for from in (at..end - 1).rev() {
+                set(args, table, from + 1, get(args, table, from))?;
+            }
         }
     }
     set(args, table, at, args.get(args.len() - 1))
@@ -126,7 +128,9 @@ fn remove(args: &mut Args<'_>) -> Result<(), Error> {
     }
     args.give(get(args, table, at));
     if !shift_at_once(args, table, at, len, |items| items.rotate_left(1))? {
-        (at..len).try_for_each(|to| set(args, table, to, get(args, table, to + 1)))?;
+        for to in at..len {
+            set(args, table, to, get(args, table, to + 1))?;
+        }
     }
     set(args, table, len, Value::Nil)
 }

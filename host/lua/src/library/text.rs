@@ -66,7 +66,9 @@ fn byte(args: &mut Args<'_>) -> Result<(), Error> {
     if range.len() > RESULTS_MAX {
         return Err(format!("string slice too long (limit is {RESULTS_MAX})").into());
     }
-    text[range].iter().for_each(|byte| args.give(f64::from(*byte)));
+    for byte in text[range].iter() {
+        args.give(f64::from(*byte));
+    }
     Ok(())
 }
 

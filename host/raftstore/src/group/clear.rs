@@ -62,7 +62,9 @@ impl Group {
             commit = commit.max(row.newest + 1);
             row.newest = commit;
             let cleared = (0..).zip(&mut row.totals).filter(|(space, _)| rows.has_space(*space));
-            cleared.for_each(|(_, totals)| *totals = Totals::ZERO);
+            for (_, totals) in cleared {
+                *totals = Totals::ZERO;
+            }
             counters = Some(row.to_message());
         }
         let up_to = if of_keys { commit - 1 } else { rows_up_to };

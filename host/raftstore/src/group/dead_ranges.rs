@@ -148,7 +148,9 @@ pub(crate) struct DeadRanges {
 impl DeadRanges {
     /// Records that a lock or a live version of `key` is proposed.
     pub(super) fn cut(&mut self, key: &[u8]) {
-        self.ranges.iter_mut().for_each(|range| range.cut(key));
+        for range in &mut self.ranges {
+            range.cut(key);
+        }
     }
 
     /// The range of an origin. It is created at the second call.

@@ -186,7 +186,9 @@ impl Group {
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
         self.timestamps.on_read(commit);
-        locks.iter().for_each(|lock| note_commit(&mut flushes, lock.spaces, commit));
+        for lock in locks {
+            note_commit(&mut flushes, lock.spaces, commit);
+        }
         let spaces = locks.iter().find(|lock| self.is_whole(lock)).map(|lock| lock.spaces);
         if let Some(rows) = spaces.and_then(|spaces| self.leader.overlay.since_flush.rows_of(spaces)) {
             // ORDER: the lock goes last. After a crash in between, the next leader adds tombstones.
@@ -202,7 +204,9 @@ impl Group {
                 row.newest = row.newest.max(commit);
                 let flushed =
                     (0..).zip(&mut row.totals).filter(|(at, _)| Selection::keys(spaces).has_space(*at));
-                flushed.for_each(|(_, totals)| *totals = Totals::ZERO);
+                for (_, totals) in flushed {
+                    *totals = Totals::ZERO;
+                }
                 row.to_message()
             }
             // This row is valid for no version of the region, so its keys are counted again.

@@ -77,6 +77,8 @@ impl Group {
     pub fn broadcast(&mut self, note: Note) {
         let own = self.peer();
         let peers = self.applied.state().region.iter().flat_map(|region| &region.peers);
-        peers.filter(|peer| peer.id != own).for_each(|peer| self.mailbox.send(peer.id, note));
+        for peer in peers.filter(|peer| peer.id != own) {
+            self.mailbox.send(peer.id, note);
+        }
     }
 }

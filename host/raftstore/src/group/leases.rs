@@ -90,7 +90,9 @@ impl Leases {
         }
         self.leases.retain(|lease| lease.until_ms > now_ms && lease.id != wanted.id);
         // The client no longer waits for an earlier request.
-        self.waiters.iter_mut().filter(|old| old.wanted.id == wanted.id).for_each(|old| old.until_ms = 0);
+        for old in self.waiters.iter_mut().filter(|old| old.wanted.id == wanted.id) {
+            old.until_ms = 0;
+        }
         if wanted.ms == 0 {
             return Some(Answer::Done(Done {}));
         }

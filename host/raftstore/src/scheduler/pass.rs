@@ -166,7 +166,9 @@ impl Scheduler {
         } else {
             BTreeMap::new()
         };
-        self.regions.values_mut().for_each(|status| status.count_pending(&mut views, now_ms));
+        for status in self.regions.values_mut() {
+            status.count_pending(&mut views, now_ms);
+        }
         let colocated = if Feature::ColocatedLeaders.is_in(version) {
             self.colocated_leaders(&views)
         } else {
@@ -178,7 +180,9 @@ impl Scheduler {
         let mut may_balance = !views.values().any(|store| store.state == StoreState::Gone && store.bytes > 0);
         let ranked = self.ranked(&views, now_ms);
         let mut counts = [0; Rank::Bytes as usize + 1];
-        ranked.iter().for_each(|(rank, _)| counts[*rank as usize] += 1);
+        for (rank, _) in ranked.iter() {
+            counts[*rank as usize] += 1;
+        }
         for (rank, id) in ranked {
             let may_split = self.regions.len() < REGIONS_MAX && !healing.unsplit.contains(&id);
             let Some(status) = self.regions.get_mut(&id) else { continue };

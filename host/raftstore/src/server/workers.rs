@@ -31,7 +31,9 @@ impl Workers for WorkerPool {
         let finish = |job: &mut &mut dyn Job| while job.step() {};
         match &self.0 {
             Some(pool) => pool.in_place_scope(|scope| {
-                jobs.iter_mut().for_each(|job| scope.spawn(move |_| finish(job)));
+                for job in jobs {
+                    scope.spawn(move |_| finish(job));
+                }
             }),
             None => jobs.iter_mut().for_each(finish),
         }

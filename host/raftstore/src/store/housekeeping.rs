@@ -93,7 +93,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.ticks.is_multiple_of(LOG_TICKS) {
             let past =
                 ctx.time_limit.saturating_sub(TIME_LIMIT_LEAD_MS << crate::group::control::COUNTER_BITS);
-            self.groups.values_mut().for_each(|group| group.trim_counters(past));
+            for group in self.groups.values_mut() {
+                group.trim_counters(past);
+            }
         }
         Ok(())
     }
@@ -140,7 +142,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         // Hibernating groups keep their caches, so this covers all groups.
         if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.resources.has_cached() {
-            self.groups.values_mut().for_each(|group| group.cache().evict(now.mono_ms));
+            for group in self.groups.values_mut() {
+                group.cache().evict(now.mono_ms);
+            }
         }
     }
 

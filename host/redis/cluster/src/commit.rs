@@ -70,7 +70,9 @@ impl<N: BlockingNet> Gateway<N> {
         } else {
             self.reader.wait(cluster.write(mutations)).map_err(failed)?
         };
-        entries.iter().for_each(|(key, exists)| expiry_index.want(key, *exists));
+        for (key, exists) in entries.iter() {
+            expiry_index.want(key, *exists);
+        }
         Ok(commit)
     }
 
@@ -146,7 +148,9 @@ impl<N: BlockingNet> Gateway<N> {
         if !holds(&mut txn).map_err(store_error)? {
             return Err(CommitError::Conflict);
         }
-        mutations.into_iter().for_each(|mutation| txn.write(mutation));
+        for mutation in mutations {
+            txn.write(mutation);
+        }
         let (deadline_ms, lease) = {
             let snapshot = self.snapshot.lock();
             (snapshot.deadline_ms, snapshot.lease)

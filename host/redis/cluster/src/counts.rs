@@ -22,7 +22,9 @@ pub(crate) type ClusterTotals = (u64, [Totals; SPACES]);
 
 pub(crate) fn sum(regions: &[RegionTotals], space: u8) -> Totals {
     let mut sum = Totals::ZERO;
-    regions.iter().for_each(|region| sum += region.totals[usize::from(space)]);
+    for region in regions {
+        sum += region.totals[usize::from(space)];
+    }
     sum
 }
 

@@ -77,7 +77,9 @@ impl Outbox {
     fn follow(&mut self, board: u64, now_ms: u64) {
         if board > self.board {
             self.board = board;
-            self.posted.drain(..).rev().for_each(|(_, notice)| self.waiting.push_front(notice));
+            for (_, notice) in self.posted.drain(..).rev() {
+                self.waiting.push_front(notice);
+            }
         }
         while self.posted.front().is_some_and(|(at_ms, _)| at_ms + REPOST_MS <= now_ms) {
             self.forget_oldest();

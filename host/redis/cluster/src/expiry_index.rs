@@ -203,8 +203,9 @@ impl<N: Net> ExpiryIndex<N> {
                 let page = self.cluster.scan(0, &span, 0).await?;
                 let is_over = |time| time <= nokv_client::unix_ms(page.at);
                 let over = page.pairs.iter().filter(|pair| attached::expiry(&pair.key).is_some_and(is_over));
-                over.filter_map(|pair| Expiry::of_colocated(&pair.key))
-                    .for_each(|at| self.want(&attached::hint(&at.separate), true));
+                for at in over.filter_map(|pair| Expiry::of_colocated(&pair.key)) {
+                    self.want(&attached::hint(&at.separate), true);
+                }
                 rest = page.rest;
             }
         }

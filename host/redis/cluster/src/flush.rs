@@ -75,7 +75,9 @@ impl<N: BlockingNet> Gateway<N> {
         // The flush has committed, so it goes on whatever becomes of the shared state.
         let rest = self.unversioned();
         let finished = || {
-            left.into_iter().try_for_each(|span| rest.delete_each(at, span, |key| !own.contains(key)))?;
+            for span in left {
+                rest.delete_each(at, span, |key| !own.contains(key))?;
+            }
             rest.delete_flushed_rows(changes, at, &own)
         };
         finished().map_err(|error| {

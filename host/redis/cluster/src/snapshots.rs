@@ -191,7 +191,9 @@ impl<N: Net> Snapshots<N> {
                         && !waiter.sender.is_closed()
                 };
                 let (waiting, late): (Vec<_>, Vec<_>) = waiters.into_iter().partition(may_wait);
-                late.into_iter().for_each(|waiter| drop(waiter.sender.send(Err(error.clone()))));
+                for waiter in late {
+                    drop(waiter.sender.send(Err(error.clone())));
+                }
                 waiting
             }
         }

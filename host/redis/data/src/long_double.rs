@@ -93,11 +93,15 @@ impl LongDouble {
             return None;
         }
         let rounded = if exponent >= 0 {
-            (0..exponent).for_each(|_| number.mul_add(10, 0));
+            for _ in 0..exponent {
+                number.mul_add(10, 0);
+            }
             round(is_negative, &number, 0, false)
         } else {
             let mut divisor = Big::from(1);
-            (0..-exponent).for_each(|_| divisor.mul_add(10, 0));
+            for _ in 0..-exponent {
+                divisor.mul_add(10, 0);
+            }
             // Scale for a quotient of at least 66 bits, which covers the 64-bit mantissa and a rounding bit.
             let shift = (divisor.bits() + 66).saturating_sub(number.bits());
             number.shift_left(shift);
@@ -144,7 +148,9 @@ impl LongDouble {
             number.shift_left(usize::try_from(self.exponent).unwrap_or(0));
         } else {
             scaled_by = DIGITS;
-            (0..DIGITS).for_each(|_| number.mul_add(10, 0));
+            for _ in 0..DIGITS {
+                number.mul_add(10, 0);
+            }
             number.shift_right_round(usize::try_from(-self.exponent).unwrap_or(0));
         }
         let digits = number.to_decimal();
@@ -359,7 +365,9 @@ impl Big {
         }
         let Some((first, others)) = parts.split_last() else { return "0".to_owned() };
         let mut text = first.to_string();
-        others.iter().rev().for_each(|part| text.push_str(&format!("{part:09}")));
+        for part in others.iter().rev() {
+            text.push_str(&format!("{part:09}"));
+        }
         text
     }
 }

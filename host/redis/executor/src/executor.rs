@@ -142,7 +142,9 @@ impl Executor<'_> {
         // Finding the keys allocates, so do it only if some argument would be an invalid name.
         if args.iter().any(|arg| check_name(arg).is_err()) {
             let keys = spec.keys.positions(args).unwrap_or_default();
-            keys.iter().filter_map(|at| args.get(*at)).try_for_each(|key| check_name(key))?;
+            for key in keys.iter().filter_map(|at| args.get(*at)) {
+                check_name(key)?;
+            }
         }
         if !self.site.is_paused() {
             self.journal.before(spec, args, self.db, origin);

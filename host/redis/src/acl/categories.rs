@@ -103,7 +103,9 @@ impl Categories {
         add("json", name.starts_with("json."));
         add("bloom", name.starts_with("bf."));
         let is_sort = matches!(name, "sort" | "sort_ro");
-        ["list", "set", "sortedset"].into_iter().for_each(|category| add(category, is_sort));
+        for category in ["list", "set", "sortedset"] {
+            add(category, is_sort);
+        }
         all
     }
 }

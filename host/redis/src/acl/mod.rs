@@ -110,7 +110,9 @@ impl Acl {
     /// A user definition is invalid.
     pub fn of_lines(config: &Config) -> Result<Self, String> {
         let mut acl = Self::empty(config.all_channels);
-        config.users.iter().try_for_each(|line| acl.add(line))?;
+        for line in &config.users {
+            acl.add(line)?;
+        }
         Ok(acl)
     }
 

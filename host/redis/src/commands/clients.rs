@@ -196,7 +196,9 @@ pub const COMMANDS: &[Command] = &[Command {
                 call.state.pause = call.state.shutdown_pause();
                 let me = call.client.borrow().id;
                 let others = call.state.clients.iter().filter(|(id, _)| **id != me);
-                others.for_each(|(_, client)| client.borrow().wake.notify_one());
+                for (_, client) in others {
+                    client.borrow().wake.notify_one();
+                }
                 Ok(Reply::Ok)
             },
             since: "6.2.0",

@@ -167,13 +167,15 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         )));
     }
     apply(call.state, &old);
-    done.iter().for_each(|name| call.state.config.warn_if_ignored(name));
+    for name in &done {
+        call.state.config.warn_if_ignored(name);
+    }
     if is_shared {
         let stored =
             done.iter().filter(|name| **name != "requirepass").filter_map(|name| settings::find(name));
-        stored
-            .filter(|setting| setting.is_shared)
-            .try_for_each(|setting| call.change(Change::Setting(setting)))?;
+        for setting in stored.filter(|setting| setting.is_shared) {
+            call.change(Change::Setting(setting))?;
+        }
     }
     match default {
         Some(user) if is_shared => call.change(Change::Password(user, old.password))?,

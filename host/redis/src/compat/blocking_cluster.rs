@@ -109,7 +109,9 @@ impl Remote for BlockingCluster {
             }
             Event::Committed(effects, _) if !effects.swapped.is_empty() => self.cluster.tell(News::Swapped),
             Event::Written(keys) => {
-                keys.iter().for_each(|(db, key)| self.cluster.tell(News::Written(*db, key.clone())))
+                for (db, key) in keys.iter() {
+                    self.cluster.tell(News::Written(*db, key.clone()));
+                }
             }
             _ => {}
         }
@@ -129,7 +131,9 @@ impl Remote for BlockingCluster {
             if server.state.config.active_expire {
                 self.cluster.find_lost_expiries();
             }
-            (0..SPACES as u8).for_each(|space| server.keys.expect_expiry(space, 0));
+            for space in 0..SPACES as u8 {
+                server.keys.expect_expiry(space, 0);
+            }
         }
         if now_ms >= self.blocked_due_ms.get() || server.state.remote_status.peers.is_none() {
             self.blocked_due_ms.set(now_ms + BLOCKED_POLL_MS);

@@ -29,7 +29,10 @@ impl Reader<'_> {
         if found.is_empty() && !is_pattern(pattern.as_ref()) {
             return Err(format!("include: there is no file {pattern}"));
         }
-        found.iter().try_for_each(|file| self.include_file(file))
+        for file in &found {
+            self.include_file(file)?;
+        }
+        Ok(())
     }
 
     fn include_file(&mut self, file: &Path) -> Result<(), String> {

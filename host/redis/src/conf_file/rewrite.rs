@@ -84,7 +84,9 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
         let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
         format!("user {}", words.join(" "))
     });
-    more.chain(users).for_each(|line| add(line.as_bytes()));
+    for line in more.chain(users) {
+        add(line.as_bytes());
+    }
     out
 }
 

@@ -100,7 +100,9 @@ impl State {
                 self.trim_backlog();
             }
         }
-        self.replication.replicas.values_mut().for_each(|replica| replica.wake());
+        for replica in self.replication.replicas.values_mut() {
+            replica.wake();
+        }
     }
 
     /// Begins to record the stream at the present offset, or ends that. Either drops what was recorded.

@@ -136,8 +136,9 @@ impl Counters {
         counters.failed += calls.failed;
         counters.rejected += calls.rejected;
         if keeps_times {
-            (0..calls.calls.min(SAMPLES_MAX))
-                .for_each(|_| counters.times.note(Duration::from_nanos(nanos / calls.calls)));
+            for _ in 0..calls.calls.min(SAMPLES_MAX) {
+                counters.times.note(Duration::from_nanos(nanos / calls.calls));
+            }
         }
     }
 

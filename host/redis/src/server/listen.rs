@@ -29,7 +29,6 @@ use crate::acl::Acl;
 use crate::config::{Config, SyncPolicy, TlsClients};
 use crate::fail::Fail;
 use crate::rdb::{start, unread};
-use crate::replication::replicas::Replica;
 use crate::replication::temporary::remove_leftovers;
 use crate::replication::{follow, load};
 use crate::store::backend::Backend;
@@ -372,12 +371,16 @@ impl Bound {
                 break;
             }
         }
-        accepting.iter().for_each(tokio::task::JoinHandle::abort);
+        for task in &accepting {
+            task.abort();
+        }
         following.abort();
         measuring.abort();
         shared.server.borrow_mut().state.listeners.close();
         let clients: Vec<_> = shared.server.borrow().state.clients.values().cloned().collect();
-        clients.iter().for_each(|client| client.borrow_mut().end(Close::AfterReplies));
+        for client in &clients {
+            client.borrow_mut().end(Close::AfterReplies);
+        }
         // Give clients time to read their pending replies.
         let until = Instant::now() + SHUTDOWN_TIMEOUT;
         while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {
@@ -505,7 +508,9 @@ impl Server {
         self.state.scheduler.iter().for_each(|scheduler| scheduler.abort_scripts(None));
         self.state.saver.stop();
         self.state.eraser.stop();
-        self.state.replication.replicas.values().for_each(Replica::stop);
+        for replica in self.state.replication.replicas.values() {
+            replica.stop();
+        }
         self.state.resync.retention.stop();
         if let Some(loading) = &self.state.loading {
             loading.stop.store(true, Ordering::Relaxed);

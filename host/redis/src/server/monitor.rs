@@ -79,7 +79,9 @@ fn line(table: &Table, peer: &str, db: u8, args: &[&[u8]]) -> String {
     let mut line = format!("{}.{:06} [{} {}]", since.as_secs(), since.subsec_micros(), db, peer);
     for arg in shown(table, args) {
         line.push_str(" \"");
-        arg.iter().for_each(|byte| push_escaped(&mut line, *byte));
+        for byte in arg.iter() {
+            push_escaped(&mut line, *byte);
+        }
         line.push('"');
     }
     line

@@ -409,7 +409,9 @@ impl State {
     pub fn end_pause(&mut self) {
         self.pause = self.shutdown_pause();
         self.resume_tasks();
-        self.clients.values().for_each(|client| client.borrow().wake.notify_one());
+        for client in self.clients.values() {
+            client.borrow().wake.notify_one();
+        }
     }
 
     /// Publishes the counters to other threads.

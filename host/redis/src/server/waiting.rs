@@ -181,7 +181,9 @@ impl Waiting {
     #[doc(hidden)]
     pub fn note_database_ready(&self, db: u8) {
         let mut expected = self.expected.borrow_mut();
-        expected.iter_mut().filter(|((of, _), _)| *of == db).for_each(|(_, (_, writes))| *writes += 1);
+        for (_, (_, writes)) in expected.iter_mut().filter(|((of, _), _)| *of == db) {
+            *writes += 1;
+        }
         drop(expected);
         self.note_ready(self.keys_of(db).into_iter().map(|key| (db, key)));
     }

@@ -29,7 +29,9 @@ impl ColdStart {
             }
         }
         self.down.extend(running);
-        (0..rng.below(stores + 1)).for_each(|_| self.start_one(world, rng));
+        for _ in 0..rng.below(stores + 1) {
+            self.start_one(world, rng);
+        }
     }
 
     /// Starts a random store among those that are still down.

@@ -123,8 +123,12 @@ impl<'a> FaultInjector<'a> {
             Part::Blackout => {
                 let running: Vec<u64> =
                     (1..=self.stores).filter(|id| world.incarnation(*id).is_some()).collect();
-                running.iter().for_each(|id| world.power_cut(*id));
-                running.iter().for_each(|id| world.start(*id));
+                for id in &running {
+                    world.power_cut(*id);
+                }
+                for id in &running {
+                    world.start(*id);
+                }
             }
             Part::ColdStart => self.cold_start.begin(world, rng, self.stores),
             Part::OlderDisk => world.roll_back_disk(store, self.older[store as usize - 1].kill_clone()),

@@ -153,14 +153,20 @@ impl Simulation {
         world.limit_bandwidth(rng.chance(400).then_some(BYTES_PER_MS));
         world.delay_messages(if rng.chance(250) { 40 } else { 0 });
         if rng.chance(500) {
-            running.iter().for_each(|id| world.set_utilization(*id, 10));
+            for id in &running {
+                world.set_utilization(*id, 10);
+            }
         }
         for &store in &minority {
             for _ in 0..=rng.below(2) {
                 let other = (store + rng.below(self.stores - 1)) % self.stores + 1;
                 let fault = rng.below(12);
                 match fault {
-                    0..=2 => [(store, other), (other, store)].into_iter().for_each(|(a, b)| world.cut(a, b)),
+                    0..=2 => {
+                        for (a, b) in [(store, other), (other, store)] {
+                            world.cut(a, b);
+                        }
+                    }
                     3 => world.cut(store, other),
                     4 => world.cut(other, store),
                     5 => world.refuse(other, store),

@@ -189,8 +189,12 @@ impl Simulation {
         if extra == Extra::WriteLimit {
             let world = &mut self.clients.world;
             world.limit_hot_writes(2 + self.rng.below(8) as u32);
-            (1..=self.stores).for_each(|id| world.kill(id));
-            (1..=self.stores).for_each(|id| world.start(id));
+            for id in 1..=self.stores {
+                world.kill(id);
+            }
+            for id in 1..=self.stores {
+                world.start(id);
+            }
         }
         let plan = self.plan.clone();
         let mut injector =

@@ -12,7 +12,9 @@ pub struct Stats(BTreeMap<String, u64>);
 impl Stats {
     /// Adds the counters of `other` to these.
     pub fn merge(&mut self, other: &Self) {
-        other.0.iter().for_each(|(what, count)| self.add(what, *count));
+        for (what, count) in other.0.iter() {
+            self.add(what, *count);
+        }
     }
 
     /// Returns the counter named `what`, or 0 if there is none.
@@ -48,6 +50,9 @@ impl Stats {
 
 impl fmt::Display for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(what, count)| writeln!(f, "{count:>12}  {what}"))
+        for (what, count) in self.0.iter() {
+            writeln!(f, "{count:>12}  {what}")?;
+        }
+        Ok(())
     }
 }

@@ -37,7 +37,9 @@ impl World {
     /// top.
     pub fn step_clocks(&mut self, ms: i64) {
         self.log(format!("all wall clocks are stepped by {ms} ms"));
-        self.nodes.values_mut().for_each(|node| node.step_ms += ms);
+        for node in self.nodes.values_mut() {
+            node.step_ms += ms;
+        }
     }
 
     /// The reading of a wall clock without skew, in Unix milliseconds.

@@ -30,7 +30,9 @@ impl World {
     /// Sets `write_hot_key_limit` for the next start of each store.
     #[doc(hidden)]
     pub fn limit_hot_writes(&mut self, limit: u32) {
-        self.nodes.values_mut().for_each(|node| node.write_hot_key_limit = limit);
+        for node in self.nodes.values_mut() {
+            node.write_hot_key_limit = limit;
+        }
     }
 
     /// Starts a store that is down. If the store is running, only cancels a scheduled power failure.

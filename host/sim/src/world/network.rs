@@ -6,7 +6,7 @@ use nokv_db::Result;
 use nokv_proto::v1::RaftBatch;
 use nokv_proto::v1::response::Answer;
 use nokv_raftstore::group::{Now, Reply, Ticket};
-use nokv_raftstore::store::{CLUSTER_VERSION, Event, Outbox, Reclaim};
+use nokv_raftstore::store::{CLUSTER_VERSION, Event, Outbox};
 use nokv_vfs_mem::MemFs;
 
 use super::{Scheduled, World};
@@ -59,7 +59,9 @@ impl World {
             let after = self.rng.below(slowest);
             self.push(after, from, Scheduled::ColdRead(Box::new(job)));
         }
-        out.reclaims.into_iter().for_each(Reclaim::run);
+        for reclaim in out.reclaims {
+            reclaim.run();
+        }
         for (region, install) in out.installs {
             self.phase = Some(("a snapshot", from));
             let after = 1 + self.rng.below(20);

@@ -145,7 +145,10 @@ pub fn update_map(from: &StoreInfo, led: &[Region], data: &dyn Data, ops: &mut V
     if data.plain(&key)?.as_ref() != Some(&row) {
         put(ops, &key, &row);
     }
-    led.iter().try_for_each(|region| update_region(region, data, ops))
+    for region in led {
+        update_region(region, data, ops)?;
+    }
+    Ok(())
 }
 
 fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<()> {

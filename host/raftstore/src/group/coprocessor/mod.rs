@@ -224,7 +224,9 @@ impl Group {
         let touched = effects.touched.units();
         if run.writes {
             self.stats.load.count_units(&touched);
-            touched.iter().for_each(|(lowest, highest)| self.stats.affinities.count(lowest, highest));
+            for (lowest, highest) in touched.iter() {
+                self.stats.affinities.count(lowest, highest);
+            }
         } else {
             self.stats.load.count_reading_units(&touched);
         }

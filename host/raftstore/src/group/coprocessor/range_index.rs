@@ -148,7 +148,9 @@ impl RangeIndex {
         });
         if matches!(read, Err(nokv_db::Error::WouldBlock)) {
             // A later request reads this part again. Until then, the rows read so far must not hide proposed ones.
-            overlay.versions(&from, &end).for_each(|(key, version)| self.write(key, version));
+            for (key, version) in overlay.versions(&from, &end) {
+                self.write(key, version);
+            }
             return read;
         }
         read.inspect_err(|_| self.abandon())?;

@@ -57,14 +57,18 @@ impl Block {
         self.bytes.extend_from_slice(key);
         let added = self.bytes.len() - before;
         self.bytes[start..].rotate_right(added);
-        self.starts[entry..].iter_mut().for_each(|start| *start += added as u32);
+        for start in &mut self.starts[entry..] {
+            *start += added as u32;
+        }
         self.starts.insert(entry, start as u32);
     }
 
     fn remove(&mut self, entry: usize) {
         let removed = self.bytes.drain(self.start(entry)..self.start(entry + 1)).len();
         self.starts.remove(entry);
-        self.starts[entry..].iter_mut().for_each(|start| *start -= removed as u32);
+        for start in &mut self.starts[entry..] {
+            *start -= removed as u32;
+        }
         if self.bytes.len() < self.bytes.capacity() / 4 {
             self.shrink();
         }

@@ -370,7 +370,9 @@ impl Group {
             findings,
         };
         // A flush that is prepared later has started above the safe point.
-        FlushLocks::of(self.state()).as_old_locks().for_each(|lock| pass.note_lock(lock));
+        for lock in FlushLocks::of(self.state()).as_old_locks() {
+            pass.note_lock(lock);
+        }
         pass
     }
 }

@@ -86,7 +86,9 @@ impl GcPass {
             let end = (!self.end.is_empty()).then_some(&self.end[..]);
             let (next, work) = if family == CfId::LOCK {
                 let page = data.locks(&self.key, end)?;
-                page.found.into_iter().for_each(|lock| self.note_lock(lock));
+                for lock in page.found {
+                    self.note_lock(lock);
+                }
                 (page.next, page.work)
             } else {
                 let ((reads_all, stop), upto) = match family {

@@ -75,7 +75,9 @@ impl Raft {
             (progress.ins, progress.next_idx) = window;
             let appends =
                 raft.msgs[sent..].iter_mut().filter(|sent| sent.get_msg_type() == MessageType::MsgAppend);
-            appends.for_each(|append| append.entries.clear());
+            for append in appends {
+                append.entries.clear();
+            }
         }
     }
 }

@@ -74,7 +74,9 @@ impl ReplayedLog {
             self.entries.clear();
             self.terms = Terms::new(if before.term == 0 { position(first) } else { before });
         }
-        record.entries.iter().for_each(|entry| self.terms.push(position(entry)));
+        for entry in &record.entries {
+            self.terms.push(position(entry));
+        }
         self.entries.extend(record.entries.into_iter().filter(|entry| entry.index > self.applied));
         if let Some((terms, entries)) = behind {
             self.terms.extend(&terms);

@@ -226,10 +226,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             .map(|(store, disk, address)| KnownStore { store, disk, address: address.to_owned() })
             .collect();
         let mut batch = WriteBatch::new();
-        changed.iter().try_for_each(|known| rows::put_store(&mut batch, known))?;
+        for known in &changed {
+            rows::put_store(&mut batch, known)?;
+        }
         // If the engine cannot accept the write now, the addresses are saved at the next store heartbeat.
         if !changed.is_empty() && self.try_write(&batch)?.is_some() {
-            changed.into_iter().for_each(|known| self.directory.addresses.mark_stored(known));
+            for known in changed {
+                self.directory.addresses.mark_stored(known);
+            }
             self.flush_at_next_tick();
         }
         Ok(())

@@ -87,7 +87,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.clock.on_reading(now.mono_ms, reading);
             }
             if let Some(heartbeat) = batch.beat {
-                heartbeat.stores.iter().for_each(|other| self.add_reported_address(other.id, &other.address));
+                for other in &heartbeat.stores {
+                    self.add_reported_address(other.id, &other.address);
+                }
                 self.on_store_heartbeat(now, &from, &heartbeat)?;
             }
             self.directory.addresses.set(from.id, from.address);
@@ -96,8 +98,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             batch.question.into_iter().for_each(|question| self.on_question(sender, question));
             batch.answer.iter().for_each(|answer| self.on_answer(now, sender, answer));
         }
-        batch.orders.iter().try_for_each(|operator| self.handle_operator(now, operator, out))?;
-        batch.messages.into_iter().try_for_each(|message| self.receive_one(now, sender, message))
+        for operator in &batch.orders {
+            self.handle_operator(now, operator, out)?;
+        }
+        for message in batch.messages {
+            self.receive_one(now, sender, message)?;
+        }
+        Ok(())
     }
 
     fn receive_note(&mut self, now: Now, region: u64, from: Peer, note: Note) {

@@ -190,7 +190,9 @@ impl LogQueue {
     }
 
     pub fn extend(&mut self, records: impl IntoIterator<Item = Record>) {
-        records.into_iter().for_each(|record| self.push(record));
+        for record in records {
+            self.push(record);
+        }
     }
 
     pub fn progress(&self) -> LogProgress {

@@ -65,7 +65,9 @@ fn read<V: Vfs, I: MemIndex>(
                     Error::corrupt(format!("log segment {}", at.segment), at.offset, "a Raft record")
                 })?;
                 if record.generation == generation {
-                    record.entries.into_iter().for_each(|entry| fetch.offer(entry));
+                    for entry in record.entries {
+                        fetch.offer(entry);
+                    }
                 }
             }
             Ok(())

@@ -56,7 +56,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub fn configure_logs(&mut self, cache_bytes: usize, is_retained: bool) {
         self.options.raft.log_bytes_kept = cache_bytes;
         self.log.is_retained = is_retained;
-        self.groups.values_mut().for_each(|group| group.raft_mut().configure_log(cache_bytes, is_retained));
+        for group in self.groups.values_mut() {
+            group.raft_mut().configure_log(cache_bytes, is_retained);
+        }
     }
 
     /// Applies the limits. Recovery needs the log from `needed` on. Returns the position from which to keep it.

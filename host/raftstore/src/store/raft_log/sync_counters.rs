@@ -156,7 +156,10 @@ pub fn trust_disks<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<()> {
     })?;
     let Some(newest) = newest else { return Ok(()) };
     // Twice, because a loss also counts in the last record but one.
-    (0..2).try_for_each(|_| write(db, &StoredMarks { others: Vec::new(), lost: 0, ..newest }))
+    for _ in 0..2 {
+        write(db, &StoredMarks { others: Vec::new(), lost: 0, ..newest })?;
+    }
+    Ok(())
 }
 
 /// Finds the newest counters among the log's records.

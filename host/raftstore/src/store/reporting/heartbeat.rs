@@ -126,7 +126,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         led.sort_unstable();
         let policy = self.split_policy();
-        led.into_iter().try_for_each(|region| self.report(region, &policy, &mut heartbeat))?;
+        for region in led {
+            self.report(region, &policy, &mut heartbeat)?;
+        }
         self.on_store_heartbeat(now, &self.info(), &heartbeat)?;
         out.beat = Some(heartbeat);
         Ok(())

@@ -126,7 +126,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut left = self.run_apply_stage(workers, now, out)?;
         if !left.is_empty() {
             left.sort_unstable();
-            left.into_iter().try_for_each(|region| self.apply(region, now, out))?;
+            for region in left {
+                self.apply(region, now, out)?;
+            }
             self.run_apply_stage(&mut Inline, now, out)?;
         }
         self.advance_stamped(now, 0, out);
@@ -160,7 +162,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // A group that made no progress waits for something else, such as a tick. Running it again would spin.
             let has_progressed = |region: &u64| active.get(region) == Some(&true);
             self.run_queue.schedule_all(output.busy.into_iter().filter(has_progressed));
-            output.lagging.into_iter().try_for_each(|region| self.offer_snapshot(region))?;
+            for region in output.lagging {
+                self.offer_snapshot(region)?;
+            }
             left.extend(output.left);
         }
         self.run_queue.recycle_active(active);

@@ -218,7 +218,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.run_queue.recycle_scheduled(awake);
         for output in outputs {
             merge(&mut out.messages, output.messages);
-            output.snapshots.into_iter().for_each(|message| self.send_snapshot(message, out));
+            for message in output.snapshots {
+                self.send_snapshot(message, out);
+            }
             self.contacts.questions.extend(output.questions);
             self.log.extend(output.records);
             self.log.is_due |= output.needs_batch;

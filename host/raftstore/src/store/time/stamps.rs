@@ -133,7 +133,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if replies.is_empty() {
                 return;
             }
-            replies.into_iter().for_each(|(ticket, reply)| self.on_own_reply(now, ticket, reply, out));
+            for (ticket, reply) in replies {
+                self.on_own_reply(now, ticket, reply, out);
+            }
         }
     }
 

@@ -104,7 +104,9 @@ impl Lane {
         });
         let Some(queue) = self.queues.get_mut(&region) else { return };
         queue.running -= 1;
-        again.into_iter().rev().for_each(|waiter| queue.waiting.push_front(waiter));
+        for waiter in again.into_iter().rev() {
+            queue.waiting.push_front(waiter);
+        }
         self.has_work |= !queue.waiting.is_empty();
         if queue.running == 0 && queue.waiting.is_empty() {
             self.queues.remove(&region);

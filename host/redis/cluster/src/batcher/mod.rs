@@ -250,7 +250,9 @@ impl<N: Net> Batcher<N> {
                     return Poll::Pending;
                 }
                 for (wave, writes) in waves.into_iter().zip([false, true]) {
-                    wave.into_iter().for_each(|program| requests.push(self.request(program, writes)));
+                    for program in wave {
+                        requests.push(self.request(program, writes));
+                    }
                 }
             }
         })
@@ -274,7 +276,11 @@ impl<N: Net> Batcher<N> {
         let mut again = Vec::new();
         match self.run(&waiters, &code, writes).await {
             Ok(Some(reports)) => self.deliver(writes, waiters, reports),
-            Ok(None) => waiters.into_iter().for_each(|waiter| waiter.answer(Err(malformed()))),
+            Ok(None) => {
+                for waiter in waiters {
+                    waiter.answer(Err(malformed()));
+                }
+            }
             Err(error) => again = self.fail(waiters, &error),
         }
         self.state.lock().lanes[usize::from(writes)].end(region, wave, again);
@@ -288,7 +294,9 @@ impl<N: Net> Batcher<N> {
             && waiters.iter().any(|waiter| waiter.deadline_ms <= late_ms);
         let (again, failed): (Vec<_>, Vec<_>) =
             waiters.into_iter().partition(|waiter| has_timed_out && waiter.deadline_ms > late_ms);
-        failed.into_iter().for_each(|waiter| waiter.answer(Err(error.clone().into())));
+        for waiter in failed {
+            waiter.answer(Err(error.clone().into()));
+        }
         again
     }
 
@@ -342,7 +350,9 @@ impl<N: Net> Batcher<N> {
         }
         header.encode_raw(&mut program);
         // The waiters keep their batches, because a request may have to be built again.
-        waiters.iter().for_each(|waiter| program.extend_from_slice(&waiter.encoded));
+        for waiter in waiters {
+            program.extend_from_slice(&waiter.encoded);
+        }
         let deadline_ms = waiters.iter().map(|waiter| waiter.deadline_ms).min().unwrap_or(0);
         let cluster = if planted::is(Bug::LeadersIgnoreSharedVersion) {
             self.cluster.clone()
@@ -371,7 +381,9 @@ impl<N: Net> Batcher<N> {
         if decoded.merge(reply).is_err() || decoded.reports.len() != waiters.len() {
             return Ok(None);
         }
-        decoded.hints.iter().for_each(|hint| self.expiry_index.want(&hint.key, hint.exists));
+        for hint in &decoded.hints {
+            self.expiry_index.want(&hint.key, hint.exists);
+        }
         Ok(Some(decoded.reports))
     }
 }

@@ -91,7 +91,9 @@ impl Task {
             Err(Error::Conflict) if self.router.now_ms() < deadline_ms => Next::Any,
             Err(Error::OutcomeUnknown(_)) if planted::is(Bug::UnknownOutcomesAreRetried) => Next::Any,
             Err(error) => {
-                units.drain(..count).for_each(|unit| server.fail(client, &unit, error.clone().into()));
+                for unit in units.drain(..count) {
+                    server.fail(client, &unit, error.clone().into());
+                }
                 Next::Any
             }
         }
@@ -128,16 +130,22 @@ impl Frontend {
             execution.journal.calls.extend(entry.map(|entry| (entry, calls)));
         }
         execution.journal.errors = report.errors;
-        report.logs.into_iter().for_each(|(level, text)| execution.journal.log(level, text));
+        for (level, text) in report.logs {
+            execution.journal.log(level, text);
+        }
         server.state.counters.at_leaders += done as u64;
         server.state.counters.expired += report.expired;
         server.keys.counts().expired_fields += report.expired_fields;
-        report.expiries.iter().for_each(|(space, time)| server.keys.expect_expiry(*space, *time));
+        for (space, time) in &report.expiries {
+            server.keys.expect_expiry(*space, *time);
+        }
 
         if done > 0 {
             client.borrow_mut().hold_pushes();
         }
-        report.notifications.iter().for_each(|notification| server.state.publish_notification(notification));
+        for notification in &report.notifications {
+            server.state.publish_notification(notification);
+        }
         let wakes = server.state.has_blocked();
         for (unit, reply) in units.drain(..done).zip(report.replies) {
             if unit.writes() && !unit.is_compound() {

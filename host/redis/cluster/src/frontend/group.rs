@@ -87,7 +87,9 @@ fn execute(
         if unfit.is_empty() {
             return Ok(all);
         }
-        unfit.into_iter().for_each(|at| all[at] = None);
+        for at in unfit {
+            all[at] = None;
+        }
     }
 }
 

@@ -193,7 +193,9 @@ impl Frontend {
             if state.config.active_expire {
                 self.router.recover_expiries();
             }
-            (0..SPACES as u8).for_each(|space| keys.expect_expiry(space, 0));
+            for space in 0..SPACES as u8 {
+                keys.expect_expiry(space, 0);
+            }
         }
         let every_ms =
             if state.remote_status.peers.is_some() { BLOCKED_POLL_MS } else { BLOCKED_POLL_WITHOUT_BUS_MS };

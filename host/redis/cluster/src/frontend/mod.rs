@@ -282,9 +282,11 @@ impl Remote for Frontend {
                     self.router.bus().publish(BusEvent::StateChanged);
                 }
             }
-            Event::Written(keys) => keys
-                .iter()
-                .for_each(|(db, key)| self.router.bus().publish(BusEvent::Written(*db, key.clone()))),
+            Event::Written(keys) => {
+                for (db, key) in keys.iter() {
+                    self.router.bus().publish(BusEvent::Written(*db, key.clone()));
+                }
+            }
         }
     }
 

@@ -36,7 +36,9 @@ impl Refresh {
                 let result = work(task.clone()).await;
                 refresh.is_slow.set(result.is_err());
                 // A caller may have given up.
-                callers.into_iter().for_each(|caller| drop(caller.send(result.clone())));
+                for caller in callers {
+                    drop(caller.send(result.clone()));
+                }
                 if refresh.waiting.borrow().is_empty() {
                     return refresh.is_running.set(false);
                 }

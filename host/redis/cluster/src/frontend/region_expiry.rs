@@ -223,7 +223,9 @@ fn expiry_batch<'k>(
 fn publish_expired(server: &mut Server, db: u8, keys: &[Vec<u8>], report: &UnitReport) {
     server.state.counters.expired += report.expired;
     server.keys.counts().expired_fields += report.expired_fields;
-    report.notifications.iter().for_each(|notification| server.state.publish_notification(notification));
+    for notification in &report.notifications {
+        server.state.publish_notification(notification);
+    }
     // A client that is blocked in XREADGROUP must learn that its stream is gone.
     if report.expired > 0 && server.state.has_blocked() {
         server.state.wake(keys.iter().map(|key| (db, key.clone())).collect());

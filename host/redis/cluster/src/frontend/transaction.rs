@@ -151,7 +151,9 @@ impl Task {
                 }
                 Err(error) => {
                     let fail = if is_late { CONTENDED } else { error.into() };
-                    units.iter().for_each(|unit| self.server().fail(client, unit, fail.clone()));
+                    for unit in units.iter() {
+                        self.server().fail(client, unit, fail.clone());
+                    }
                     return Some(Vec::new());
                 }
             };
@@ -492,7 +494,9 @@ fn delete_expired_watches(keys: &mut Keyspace, unit: &Pending) -> Answer<()> {
     if !is_watch(unit) {
         return Ok(());
     }
-    unit.keys.iter().try_for_each(|(db, key)| keys.expire_key(*db, key))?;
+    for (db, key) in unit.keys.iter() {
+        keys.expire_key(*db, key)?;
+    }
     if keys.txn().changes().is_empty() { Ok(()) } else { Err(WATCH_AGAIN) }
 }
 

@@ -58,14 +58,20 @@ pub(super) fn unit_len(Unit { args, multi, ready }: &Unit) -> usize {
 /// Writes a unit as an element of `RedisBatch.commands`.
 pub(super) fn write_unit(out: &mut Vec<u8>, unit: &Unit) {
     begin(out, FIRST, unit_len(unit));
-    unit.args.iter().for_each(|arg| write_bytes(out, FIRST, arg));
+    for arg in unit.args.iter() {
+        write_bytes(out, FIRST, arg);
+    }
     if let Some(multi) = &unit.multi {
         begin(out, SECOND, multi_len(multi));
         for args in &multi.commands {
             begin(out, FIRST, args_len(args));
-            args.iter().for_each(|arg| write_bytes(out, FIRST, arg));
+            for arg in args.iter() {
+                write_bytes(out, FIRST, arg);
+            }
         }
-        multi.watches.iter().for_each(|watched| write_bytes(out, SECOND, &watch_of(watched).encode_to_vec()));
+        for watched in &multi.watches {
+            write_bytes(out, SECOND, &watch_of(watched).encode_to_vec());
+        }
     }
     unit.ready.iter().for_each(|key| write_bytes(out, THIRD, key));
 }

@@ -93,7 +93,9 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
     let len = header.encoded_len() + units().map(|unit| fields::size(fields::unit_len(unit))).sum::<usize>();
     let mut out = Vec::with_capacity(fields::size(len));
     fields::begin(&mut out, fields::FIRST, len);
-    units().for_each(|unit| fields::write_unit(&mut out, unit));
+    for unit in units() {
+        fields::write_unit(&mut out, unit);
+    }
     header.encode_raw(&mut out);
     out
 }
@@ -181,7 +183,9 @@ pub(crate) fn append_report(out: &mut Vec<u8>, mut report: UnitReport, caller: &
     let rest = RedisReport { lock, ..without_replies(report, caller) };
     let len = replies.iter().map(|reply| fields::size(reply.len())).sum::<usize>() + rest.encoded_len();
     fields::begin(out, fields::FIRST, len);
-    replies.iter().for_each(|reply| fields::write_bytes(out, fields::FIRST, reply));
+    for reply in &replies {
+        fields::write_bytes(out, fields::FIRST, reply);
+    }
     rest.encode_raw(out);
 }
 

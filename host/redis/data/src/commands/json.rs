@@ -456,7 +456,9 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
     }
     // If any path uses JSONPath syntax, none is treated as legacy.
     let are_old = paths.iter().all(|path| path.is_old);
-    paths.iter_mut().for_each(|path| path.is_old = are_old);
+    for path in &mut paths {
+        path.is_old = are_old;
+    }
     let mut printer = Printer::new(style);
     let mut work = Work::new(call.keys.budget(), document.1);
     let mut seen = BTreeSet::new();

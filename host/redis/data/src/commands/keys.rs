@@ -106,7 +106,9 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 fn del(call: &mut Call<'_>) -> Answer<Reply> {
-    call.args[1..].iter().try_for_each(|key| check_name(key))?;
+    for key in &call.args[1..] {
+        check_name(key)?;
+    }
     let mut removed = 0;
     for key in &call.args[1..] {
         let slot = call.keys.metadata_slot(call.db, key)?;

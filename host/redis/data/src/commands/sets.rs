@@ -209,7 +209,9 @@ pub const COMMANDS: &[Command] = &[
 
 fn sadd(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
-    call.args[2..].iter().try_for_each(|member| check_name(member))?;
+    for member in &call.args[2..] {
+        check_name(member)?;
+    }
     let mut of = call.keys.collection_or_new(call.db, key, Kind::Set)?;
     let mut added = 0;
     for member in &call.args[2..] {
@@ -237,7 +239,9 @@ fn save_smaller(call: &mut Call<'_>, of: &Collection<'_>, event: &'static str) -
 }
 
 fn srem(call: &mut Call<'_>) -> Answer<Reply> {
-    call.args[2..].iter().try_for_each(|member| check_name(member))?;
+    for member in &call.args[2..] {
+        check_name(member)?;
+    }
     let Some(mut of) = call.keys.collection(call.db, call.args[1], Kind::Set)? else {
         return Ok(Reply::Int(0));
     };

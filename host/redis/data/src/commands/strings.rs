@@ -437,7 +437,9 @@ fn pairs<'c>(call: &Call<'c>) -> Answer<&'c [[&'c [u8]; 2]]> {
     if !rest.is_empty() {
         return Err(Fail::arity(call.command.name));
     }
-    pairs.iter().try_for_each(|[key, _]| check_name(key))?;
+    for [key, _] in pairs {
+        check_name(key)?;
+    }
     Ok(pairs)
 }
 

@@ -176,10 +176,9 @@ impl<'c> Query<'c> {
         if counts {
             // Implement `AGGREGATE COUNT` as a sum: read each input as a plain set, whose members score 1. This works
             // because sets and sorted sets store members alike.
-            self.sources
-                .iter_mut()
-                .filter_map(|source| source.set.as_mut())
-                .for_each(|set| set.kind = Kind::Set);
+            for set in self.sources.iter_mut().filter_map(|source| source.set.as_mut()) {
+                set.kind = Kind::Set;
+            }
         }
         Ok(())
     }

@@ -51,7 +51,10 @@ pub(super) fn read(
 ) -> Answer<()> {
     let base = if has_base(of) { u64::from_le_bytes(reader.array().ok_or(DAMAGED)?) } else { 0 };
     let count = if is_packed(of) { 1 } else { reader.length().ok_or(DAMAGED)? };
-    (0..count).try_for_each(|_| piece(reader, of, base, take))
+    for _ in 0..count {
+        piece(reader, of, base, take)?;
+    }
+    Ok(())
 }
 
 /// Reads one field, or the string of all packed fields.

@@ -111,7 +111,9 @@ impl Node {
             for number in [count as i64, 0, self.fields.len() as i64] {
                 packed.number(number);
             }
-            self.fields.iter().for_each(|field| packed.bytes(field));
+            for field in &self.fields {
+                packed.bytes(field);
+            }
             packed.number(0);
         }
         let is_same = names.eq(self.fields.iter());
@@ -119,11 +121,15 @@ impl Node {
         packed.number(id.ms.wrapping_sub(self.master.ms) as i64);
         packed.number(id.seq.wrapping_sub(self.master.seq) as i64);
         if is_same {
-            entry.iter().skip(1).step_by(2).for_each(|value| packed.bytes(value));
+            for value in entry.iter().skip(1).step_by(2) {
+                packed.bytes(value);
+            }
             packed.number(self.fields.len() as i64 + 3);
         } else {
             packed.number(entry.len() as i64 / 2);
-            entry.iter().for_each(|item| packed.bytes(item));
+            for item in entry {
+                packed.bytes(item);
+            }
             packed.number(entry.len() as i64 + 4);
         }
     }

@@ -226,7 +226,11 @@ impl Reply {
                     value.write(protocol, out);
                 }
             }
-            Self::Many(items) => items.iter().for_each(|item| item.write(protocol, out)),
+            Self::Many(items) => {
+                for item in items {
+                    item.write(protocol, out);
+                }
+            }
             Self::Attributed(attributes, reply) => {
                 if is_v3 {
                     integer(out, b'|', attributes.len() as i64);
@@ -297,7 +301,9 @@ pub fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
 
 fn array(out: &mut Vec<u8>, mark: u8, items: &[Reply], protocol: Protocol) {
     integer(out, mark, items.len() as i64);
-    items.iter().for_each(|item| item.write(protocol, out));
+    for item in items {
+        item.write(protocol, out);
+    }
 }
 
 /// Integers above this may be printed with an exponent.

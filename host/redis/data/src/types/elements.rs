@@ -127,7 +127,9 @@ pub(crate) fn pick_any_with(
         ranks.iter().copied().zip(pick_with(keys, of, &ranks, with_values)?).collect();
     keys.budget().release(before);
     let picked = || drawn.iter().filter_map(|rank| found.get(rank));
-    picked().try_for_each(|(name, value)| keys.budget().reply_item(name.len() + value.len()))?;
+    for (name, value) in picked() {
+        keys.budget().reply_item(name.len() + value.len())?;
+    }
     Ok(picked().cloned().collect())
 }
 

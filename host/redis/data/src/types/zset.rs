@@ -333,7 +333,9 @@ pub fn remove_which(keys: &mut Keyspace, of: &mut Collection<'_>, which: Which<'
     let whole = of.head.count;
     let mut removed = listed.len() as u64;
     if listed.len() <= LISTED_MAX {
-        listed.iter().for_each(|(member, score)| remove(keys, of, member, *score));
+        for (member, score) in &listed {
+            remove(keys, of, member, *score);
+        }
     } else {
         let span = span_of(keys, of, which)?;
         removed = span.count(keys, of)?;

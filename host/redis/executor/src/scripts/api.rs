@@ -97,7 +97,9 @@ pub fn for_functions(bytes_max: usize) -> (Lua, Globals) {
     for table in [own, meta, loading] {
         let _ = lua.heap.keep(Value::Table(table));
     }
-    [own, meta].into_iter().for_each(|table| lua.heap.set_readonly(table, true));
+    for table in [own, meta] {
+        lua.heap.set_readonly(table, true);
+    }
     (lua, globals)
 }
 

@@ -245,7 +245,9 @@ impl Libraries {
 
     fn release(&mut self, functions: BTreeMap<String, Function>) {
         if let Some(Interpreter { lua: Some(lua), .. }) = &mut self.lua {
-            functions.into_values().for_each(|function| lua.heap.release(function.callback));
+            for function in functions.into_values() {
+                lua.heap.release(function.callback);
+            }
         }
     }
 

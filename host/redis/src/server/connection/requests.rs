@@ -109,7 +109,9 @@ impl Connection<'_> {
                 scheduler.load(self.client, fetch);
                 self.client.borrow_mut().set_expected_reply(self.queue.list[self.next].entry);
                 // After the load, they can share a commit again.
-                self.queue.list.iter_mut().for_each(|request| request.is_unbatched = false);
+                for request in &mut self.queue.list {
+                    request.is_unbatched = false;
+                }
             }
             (_, Stop::Postponed) => {
                 let mut client = self.client.borrow_mut();
@@ -361,7 +363,9 @@ impl Connection<'_> {
                     end += 1;
                 }
                 let is_warm = server.rehearse(self.client, &parts);
-                self.queue.list[self.next + 1..end].iter_mut().for_each(|later| later.is_warm = is_warm);
+                for later in &mut self.queue.list[self.next + 1..end] {
+                    later.is_warm = is_warm;
+                }
                 deferred.withdraw(self.client);
                 return Break(Stop::Load);
             }
@@ -387,7 +391,9 @@ impl Connection<'_> {
     /// Rolls back the pipeline. Its requests run again, one by one.
     fn undo(&mut self, server: &mut Server) {
         let first = self.next - self.pipeline.len();
-        self.queue.list[first..self.next].iter_mut().for_each(|request| request.is_unbatched = true);
+        for request in &mut self.queue.list[first..self.next] {
+            request.is_unbatched = true;
+        }
         self.next = first;
         server.undo(&mut self.pipeline, self.client);
     }

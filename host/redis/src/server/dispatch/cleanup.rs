@@ -200,7 +200,9 @@ impl Task {
 fn collect(keys: &mut Keyspace, met: &[SpaceKey], is_active: bool) -> Answer<bool> {
     // Leftovers in an unavailable region must not hold up expiry.
     let is_swept = keys.sweep().is_ok();
-    met.iter().try_for_each(|(space, key)| keys.expire_in(*space, key))?;
+    for (space, key) in met {
+        keys.expire_in(*space, key)?;
+    }
     let is_full = is_active && keys.expire_due(KEYS_MAX)? == KEYS_MAX;
     Ok(is_full || (is_swept && keys.has_leftovers()))
 }

@@ -83,7 +83,9 @@ impl Loader {
             start(Box::new(move || {
                 Fetch::load_while(&mut fetches, kept_bytes, &|at| !senders[at].is_closed());
                 drop(worker);
-                senders.into_iter().zip(fetches).for_each(|(sender, fetch)| drop(sender.send(fetch)));
+                for (sender, fetch) in senders.into_iter().zip(fetches) {
+                    drop(sender.send(fetch));
+                }
             }));
         }
         loaded.await.ok()

@@ -87,11 +87,11 @@ impl Deferred {
         let mut parts = Parts::new(table);
         match &self.multi {
             None => parts.add(args, true),
-            Some(multi) => multi
-                .commands
-                .iter()
-                .take(parts::COMMANDS_MAX)
-                .for_each(|args| parts.add(&borrowed(args), false)),
+            Some(multi) => {
+                for args in multi.commands.iter().take(parts::COMMANDS_MAX) {
+                    parts.add(&borrowed(args), false);
+                }
+            }
         }
         parts
     }
@@ -102,7 +102,9 @@ impl Deferred {
         let mut client = client.borrow_mut();
         let bytes = commands.iter().flatten().map(|arg| arg.len() + ARG_OVERHEAD).sum();
         client.queue = Some(Queue { commands, is_broken, bytes });
-        watches.into_iter().for_each(|watched| client.watched.push(watched));
+        for watched in watches {
+            client.watched.push(watched);
+        }
     }
 }
 

@@ -283,14 +283,18 @@ impl State {
                 if trace.origin == Origin::Script { "lua".to_owned() } else { client.borrow().peer.clone() };
             self.show(&peer, trace.db, table.entry(trace.spec).command, &borrowed(&trace.args));
         }
-        journal.calls.iter().for_each(|(spec, calls)| {
-            self.counters.count_calls(table.entry(spec), calls, self.config.latency_tracking)
-        });
-        journal.errors.iter().for_each(|(code, count)| self.counters.count_errors(code, *count));
+        for (spec, calls) in journal.calls.iter() {
+            self.counters.count_calls(table.entry(spec), calls, self.config.latency_tracking);
+        }
+        for (code, count) in journal.errors.iter() {
+            self.counters.count_errors(code, *count);
+        }
         for (spec, args, spent) in &journal.slow {
             self.note_slow(client, table.entry(spec).command, &borrowed(args), *spent);
         }
-        journal.logs.iter().for_each(|(level, text)| crate::scripts::api::write_log(*level, text));
+        for (level, text) in journal.logs.iter() {
+            crate::scripts::api::write_log(*level, text);
+        }
         journal.clear();
     }
 

@@ -197,7 +197,9 @@ impl Scheduler {
     pub(crate) fn abort_scripts(&self, client: Option<u64>) {
         let controls = self.controls.borrow();
         let controls = controls.range(client.map_or(0..=u64::MAX, |id| id..=id));
-        controls.for_each(|(_, control)| control.is_aborted.store(true, Ordering::Relaxed));
+        for (_, control) in controls {
+            control.is_aborted.store(true, Ordering::Relaxed);
+        }
     }
 }
 

@@ -41,6 +41,8 @@ impl Doorbell {
 /// Wakes the tasks of this thread that others have rung for.
 pub(super) async fn answer(mut from: UnboundedReceiver<Wakers>) {
     while let Some(tasks) = from.recv().await {
-        tasks.into_iter().for_each(Waker::wake);
+        for task in tasks {
+            task.wake();
+        }
     }
 }

@@ -139,7 +139,9 @@ impl Server {
         {
             let out = &mut client.borrow_mut().out;
             out.extend_from_slice(b"+OK\r\n");
-            (0..count).for_each(|_| out.extend_from_slice(b"+QUEUED\r\n"));
+            for _ in 0..count {
+                out.extend_from_slice(b"+QUEUED\r\n");
+            }
             out.push(b'*');
             push_integer(out, count as i64);
             out.extend_from_slice(b"\r\n");

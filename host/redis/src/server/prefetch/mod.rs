@@ -24,12 +24,16 @@ pub(super) fn prefetch(requests: &Requests, input: &[u8], first: usize, store: &
     }
     let (keys, members, end) = gather(requests, input, first);
     if keys.len() > 1 {
-        keys.chunks(KEYS_MAX).for_each(|keys| store.prefetch(db, keys));
+        for keys in keys.chunks(KEYS_MAX) {
+            store.prefetch(db, keys);
+        }
     }
     if let Some(key) = keys.last()
         && members.len() >= MEMBERS_MIN
     {
-        members.chunks(KEYS_MAX).for_each(|members| store.prefetch_members(db, key, members));
+        for members in members.chunks(KEYS_MAX) {
+            store.prefetch_members(db, key, members);
+        }
     }
     end
 }

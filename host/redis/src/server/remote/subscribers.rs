@@ -113,7 +113,9 @@ impl State {
         for (topic, names) in
             Topic::ALL.into_iter().zip([&client.channels, &client.patterns, &client.shard_channels])
         {
-            names.iter().for_each(|name| self.note_subscription(topic, name));
+            for name in names.iter() {
+                self.note_subscription(topic, name);
+            }
         }
     }
 }

@@ -172,7 +172,9 @@ impl State {
             !is_spared && client.close != Some(Close::Now)
         });
         if all.iter().map(|client| client.bytes()).sum::<usize>() > max {
-            all.iter_mut().for_each(|client| client.free_buffers(0));
+            for client in &mut all {
+                client.free_buffers(0);
+            }
         }
         let mut total: usize = all.iter().map(|client| client.evictable_bytes()).sum();
         let bytes_min = if has_pool { 2 * self.allowance() } else { 0 };

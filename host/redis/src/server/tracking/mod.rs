@@ -253,7 +253,9 @@ impl State {
             let tracks =
                 |id: &&u64| self.clients.get(id).is_some_and(|client| client.borrow().tracks.is_some());
             let ids: Vec<u64> = self.clients.keys().filter(tracks).copied().collect();
-            ids.into_iter().for_each(|id| self.invalidate(id, &Reply::Nil));
+            for id in ids {
+                self.invalidate(id, &Reply::Nil);
+            }
         }
         let is_own = |at: usize| overdue.binary_search(&at).is_err();
         let mut read = read.into_iter().peekable();
@@ -345,7 +347,9 @@ impl State {
         while let Some((_, key)) = self.tracking.expiries.first().filter(|(time, _)| *time <= now_ms).cloned()
         {
             let readers = self.tracking.keys.get(&key).map(|readers| &readers.ids);
-            readers.into_iter().flatten().for_each(|id| self.invalidate_for(*id, &key));
+            for id in readers.into_iter().flatten() {
+                self.invalidate_for(*id, &key);
+            }
             self.tracking.take(&key);
         }
     }

@@ -89,7 +89,9 @@ impl Config {
 
     /// Logs all configured settings that have no effect.
     pub(crate) fn log_ignored_settings(&self) {
-        self.noted.keys().for_each(|name| self.warn_if_ignored(name));
+        for name in self.noted.keys() {
+            self.warn_if_ignored(name);
+        }
         let is_ignored = |name: &&str| {
             !APPLIED.contains(name) && super::find(name).is_some_and(|setting| setting.is_noted())
         };

@@ -121,7 +121,9 @@ fn check_with(history: &[Txn], serial: Option<&Constraints>) -> Result<(), Anoma
     for list in lists.values_mut() {
         list.find_order()?;
         list.check_reads()?;
-        list.order.iter().for_each(|writer| committed[*writer] = true);
+        for writer in &list.order {
+            committed[*writer] = true;
+        }
     }
     let mut graph = Graph::new(history, serial.is_some());
     for list in lists.values() {
@@ -305,7 +307,9 @@ impl<'a> List<'a> {
                 Some(next) => graph.add(from, Edge::ReadWrite, Graph::commit(*next)),
                 // The helper node would lead back to the reader itself.
                 None if unread.contains(&reader) => {
-                    unread.iter().for_each(|next| graph.add(from, Edge::ReadWrite, Graph::commit(*next)));
+                    for next in &unread {
+                        graph.add(from, Edge::ReadWrite, Graph::commit(*next));
+                    }
                 }
                 None => graph.add(from, Edge::ReadWrite, beyond),
             }

@@ -57,7 +57,9 @@ pub fn is_linearizable(history: &[Op]) -> bool {
         if is_end {
             states = settle(states, &ahead);
         } else {
-            states.iter_mut().for_each(|state| state.begin(history[at]));
+            for state in &mut states {
+                state.begin(history[at]);
+            }
         }
     }
     !states.is_empty()

@@ -158,6 +158,8 @@ pub(in crate::frontend) fn apply_role(server: &mut Server, rows: &BTreeMap<Vec<u
         state.unblock_for_master();
     } else {
         state.replication.begin_history();
-        (0..SPACES as u8).for_each(|space| server.keys.expect_expiry(space, 0));
+        for space in 0..SPACES as u8 {
+            server.keys.expect_expiry(space, 0);
+        }
     }
 }

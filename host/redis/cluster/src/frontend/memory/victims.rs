@@ -121,7 +121,9 @@ impl Frontend {
         let Some(evictor) = self.cluster_memory().and_then(|memory| memory.evictor.clone()) else { return };
         let poll = &mut *evictor.poll.borrow_mut();
         if poll.id == id {
-            poll.coldness.iter_mut().zip(coldness).for_each(|(least, new)| *least = (*least).min(*new));
+            for (least, new) in poll.coldness.iter_mut().zip(coldness) {
+                *least = (*least).min(*new);
+            }
             poll.answers += 1;
             poll.answered.notify_one();
         }

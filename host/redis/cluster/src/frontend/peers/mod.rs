@@ -237,7 +237,9 @@ impl Frontend {
         let must_resend = std::mem::take(&mut peers.must_resend);
         peers.repaired = LastRepair { at_ms: now_ms, last_request: peers.last_request };
         drop(peers);
-        incomplete.into_iter().for_each(|to| self.send_to_peers(0, Body::Resend { to }));
+        for to in incomplete {
+            self.send_to_peers(0, Body::Resend { to });
+        }
         if must_resend {
             self.send_all_counts(state);
         } else if is_unanswered {

@@ -200,7 +200,9 @@ impl SharedState {
             Ok(users) => users,
             Err(what) => return Ok(Err(what)),
         };
-        users.iter().try_for_each(|user| self.check_user(user))?;
+        for user in users.iter() {
+            self.check_user(user)?;
+        }
         let mut gone: BTreeSet<String> = call.state.acl.all().map(|user| user.name.clone()).collect();
         let now = call.keys.txn().since();
         let Some(stored) = &self.staged else { return Ok(Ok(())) };

@@ -128,7 +128,9 @@ impl Ownership {
     /// From the timestamp `now` on, a gateway that starts has only what its files define.
     pub(super) fn hand_to_files(&mut self, now: u64) {
         self.visible_until = now;
-        self.replaced.iter_mut().for_each(|(_, until)| *until = now.min(*until));
+        for (_, until) in &mut self.replaced {
+            *until = now.min(*until);
+        }
     }
 
     /// Records that a command has changed the user from `old` to `new`. `in_file` is its definition in the gateway's files.

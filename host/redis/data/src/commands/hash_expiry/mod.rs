@@ -398,7 +398,9 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
     }
     call.keys.save_hash(&mut of)?;
     replicate(call, b"HSET", &[pairs]);
-    kept.into_iter().for_each(|(field, time)| replicate_expiry(call, &[field], time));
+    for (field, time) in kept {
+        replicate_expiry(call, &[field], time);
+    }
     call.event(Class::HASH, "hset", key);
     if time != 0 {
         replicate_expiry(call, &fields, time);

@@ -55,7 +55,9 @@ fn positive(word: &[u8]) -> Option<usize> {
 /// Splits `count` fields off the arguments. Each is followed by `width - 1` other words.
 fn split_fields(words: Words<'_>, count: usize, width: usize) -> Answer<(Words<'_>, Words<'_>)> {
     let (fields, rest) = words.split_at_checked(count.saturating_mul(width)).ok_or(TOO_FEW)?;
-    fields.iter().step_by(width).try_for_each(|field| check_name(field))?;
+    for field in fields.iter().step_by(width) {
+        check_name(field)?;
+    }
     Ok((fields, rest))
 }
 

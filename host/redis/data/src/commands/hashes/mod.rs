@@ -235,7 +235,9 @@ fn pairs<'c>(call: &Call<'c>) -> Answer<&'c [&'c [u8]]> {
     if !pairs.len().is_multiple_of(2) {
         return Err(Fail::arity(call.command.name));
     }
-    pairs.iter().step_by(2).try_for_each(|field| check_name(field))?;
+    for field in pairs.iter().step_by(2) {
+        check_name(field)?;
+    }
     Ok(pairs)
 }
 
@@ -322,7 +324,9 @@ fn hlen(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn hdel(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
-    call.args[2..].iter().try_for_each(|field| check_name(field))?;
+    for field in &call.args[2..] {
+        check_name(field)?;
+    }
     let Some(mut of) = call.keys.collection(call.db, key, Kind::Hash)? else { return Ok(Reply::Int(0)) };
     call.keys.prefetch_field_expiries(&of, call.args[2..].iter().copied());
     let mut removed = 0;

@@ -136,7 +136,9 @@ impl Fields<'_> {
 /// Writes numbers in the RDB length encoding, which module ids, opcodes and integer fields all use.
 fn write_lengths(lengths: &[u64], out: Sink<'_>) -> Answer<()> {
     let mut bytes = Vec::with_capacity(9 * lengths.len());
-    lengths.iter().for_each(|length| push_length(&mut bytes, *length));
+    for length in lengths {
+        push_length(&mut bytes, *length);
+    }
     out(&bytes)
 }
 

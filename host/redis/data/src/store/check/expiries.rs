@@ -26,7 +26,9 @@ fn rows_of(key: &Key<'_>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
 }
 
 pub(super) fn expect(key: &Key<'_>, buckets: &mut Buckets) {
-    rows_of(key).for_each(|(row, value)| buckets.add(&row, value));
+    for (row, value) in rows_of(key) {
+        buckets.add(&row, value);
+    }
 }
 
 /// The space, time and key of a row.

@@ -94,7 +94,9 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
                 let location = self.backend.location_of(Table::Keys(*space));
                 let key = finding.key.as_deref();
                 batch.delete(location.cf, location.key(key.unwrap_or_default(), &mut scratch))?;
-                rows.iter().try_for_each(|rows| delete_rows(&mut batch, *space, rows))?;
+                for rows in rows.iter() {
+                    delete_rows(&mut batch, *space, rows)?;
+                }
             }
             Remedy::DeleteRows { space, rows } => delete_rows(&mut batch, *space, rows)?,
             Remedy::DeleteRow(table, key) => batch.delete(cf(*table), key)?,

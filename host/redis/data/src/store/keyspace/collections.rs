@@ -179,7 +179,9 @@ impl Keyspace {
             if !fits {
                 self.txn.delete_range(*table, &lower, Some(&upper));
             } else {
-                keys.iter().for_each(|key| self.txn.delete(*table, key));
+                for key in &keys {
+                    self.txn.delete(*table, key);
+                }
             }
         }
         Ok(())

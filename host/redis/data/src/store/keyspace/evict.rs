@@ -150,7 +150,9 @@ impl Keyspace {
                 tried.push(candidate);
                 // The transaction is lost, so they are all still to go.
                 if freed.inspect_err(|_| {
-                    tried.drain(..).rev().for_each(|lost| self.hand.found.push_front(lost))
+                    for lost in tried.drain(..).rev() {
+                        self.hand.found.push_front(lost);
+                    }
                 })? > 0
                 {
                     gone += 1;

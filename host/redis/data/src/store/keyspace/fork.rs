@@ -79,12 +79,16 @@ impl Keyspace {
         if origin.committed.is_empty() {
             return;
         }
-        origin.committed.iter().for_each(|deltas| self.counts.add(deltas));
+        for deltas in &origin.committed {
+            self.counts.add(deltas);
+        }
         if fork.spaces != origin.spaces {
             self.set_spaces(fork.spaces);
         }
         // A script also writes keys that it has not declared.
-        fork.written_keys().for_each(|(space, key)| self.in_place.copy_from(&fork.in_place, space, key));
+        for (space, key) in fork.written_keys() {
+            self.in_place.copy_from(&fork.in_place, space, key);
+        }
         if let (Some(own), Some(new)) = (&mut self.own, fork.own.take()) {
             own.extend(new.into_iter().take(OWN_MAX.saturating_sub(own.len())));
         }

@@ -87,7 +87,9 @@ impl Keyspace {
     /// `None` if the transaction has written, or has found something expired, which the server has to delete.
     pub fn take_footprint(&mut self) -> Option<Footprint> {
         let mut footprint = self.footprint.take()?;
-        self.read_keys().for_each(|(space, key)| footprint.note(Access::Read, space, key));
+        for (space, key) in self.read_keys() {
+            footprint.note(Access::Read, space, key);
+        }
         let is_pure = self.txn.changes().is_empty() && footprint.lasts_at(self.now);
         let footprint = self.footprint.insert(footprint);
         is_pure.then(|| Footprint::clone(footprint))
@@ -118,8 +120,12 @@ impl Keyspace {
 
     /// Makes the reads those of the open transaction.
     pub fn adopt(&mut self, footprint: &Footprint, is_use: bool) {
-        footprint.keys(Access::Read).for_each(|(space, key)| self.txn.note_read(Table::Keys(space), key));
+        for (space, key) in footprint.keys(Access::Read) {
+            self.txn.note_read(Table::Keys(space), key);
+        }
         let used_at = is_use.then_some(self.now);
-        footprint.keys(Access::Use).for_each(|(space, key)| self.used_elsewhere(space, key, used_at, false));
+        for (space, key) in footprint.keys(Access::Use) {
+            self.used_elsewhere(space, key, used_at, false);
+        }
     }
 }

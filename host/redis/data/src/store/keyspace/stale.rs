@@ -224,7 +224,10 @@ impl Keyspace {
     #[doc(hidden)]
     pub fn sweep_all_stale_rows(&mut self, now: u64) -> Answer<()> {
         self.removals.swept_at = 0;
-        (0..=self.removals.of.len() / SWEPT_MAX).try_for_each(|_| self.sweep_stale_rows(now))
+        for _ in 0..=self.removals.of.len() / SWEPT_MAX {
+            self.sweep_stale_rows(now)?;
+        }
+        Ok(())
     }
 
     /// The part of a sweep that needs the disk, for any thread to run. Its commits require unchanged heads and change

@@ -174,9 +174,10 @@ impl<'k> Parts<'k> {
     /// Changes the value from `old` to `new`, which is as long. Writes only the chunks that differ.
     pub(crate) fn update(&mut self, keys: &mut Keyspace, old: &[u8], new: &[u8]) -> Answer<()> {
         let chunks = old.chunks(CHUNK_BYTES).zip(new.chunks(CHUNK_BYTES)).enumerate();
-        chunks
-            .filter(|(_, (old, new))| old != new)
-            .try_for_each(|(n, (_, new))| self.write(keys, n * CHUNK_BYTES, new))
+        for (n, (_, new)) in chunks.filter(|(_, (old, new))| old != new) {
+            self.write(keys, n * CHUNK_BYTES, new)?;
+        }
+        Ok(())
     }
 
     /// Stores a whole value instead, with the expiry that the string had.

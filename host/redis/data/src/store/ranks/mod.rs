@@ -121,7 +121,9 @@ impl Ranks {
 
     /// Clears the notes for a new transaction.
     pub(super) fn begin(&mut self) {
-        self.notes.values_mut().for_each(HashMap::clear);
+        for notes in self.notes.values_mut() {
+            notes.clear();
+        }
     }
 
     /// Before a commit, requires that the head of each affected index is unchanged. Returns the keys of those
@@ -150,7 +152,9 @@ impl Ranks {
                 });
             }
         }
-        required.into_iter().for_each(|condition| txn.require(condition));
+        for condition in required {
+            txn.require(condition);
+        }
         touched
     }
 
@@ -166,7 +170,9 @@ impl Ranks {
 
     /// Drops the affected indexes after a failed commit.
     pub(super) fn not_committed(&mut self, touched: &[Name]) {
-        touched.iter().for_each(|name| self.remove(name));
+        for name in touched {
+            self.remove(name);
+        }
     }
 
     /// Updates the affected indexes after a commit whose last write was `seq`.

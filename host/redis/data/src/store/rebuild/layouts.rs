@@ -111,9 +111,9 @@ impl Keyspace {
         if !changes.is_empty() {
             changes.note_command(!self.txn().changes().uses_reserve());
             let since = self.txn().write_ahead(&changes)?;
-            records
-                .into_iter()
-                .for_each(|key| self.txn().require(Unchanged { table: Table::System, key, since }));
+            for key in records {
+                self.txn().require(Unchanged { table: Table::System, key, since });
+            }
         }
         Ok(())
     }

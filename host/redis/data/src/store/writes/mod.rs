@@ -115,7 +115,9 @@ impl Writes {
     /// Discards the writes in `lower..upper` without visiting the others.
     pub(super) fn remove_range(&mut self, lower: &[u8], upper: Option<&[u8]>) {
         let keys: Vec<_> = self.range(lower, upper).map(|(key, _)| key.clone()).collect();
-        keys.iter().for_each(|key| self.remove(key));
+        for key in &keys {
+            self.remove(key);
+        }
     }
 
     /// Discards all writes but keeps the vector's allocation.

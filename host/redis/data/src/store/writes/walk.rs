@@ -36,7 +36,9 @@ impl SharedTree {
     /// Detaches all open walks and returns the tree for modification.
     pub(super) fn edit(&mut self) -> &mut Tree {
         let walks = self.walks.get_mut().unwrap_or_else(PoisonError::into_inner);
-        walks.drain(..).filter_map(|rest| rest.upgrade()).for_each(|rest| lock(&rest).copy(usize::MAX));
+        for rest in walks.drain(..).filter_map(|rest| rest.upgrade()) {
+            lock(&rest).copy(usize::MAX);
+        }
         Arc::make_mut(&mut self.tree)
     }
 

@@ -10,7 +10,9 @@ const ALPHA: f64 = 0.721_347_520_444_481_7;
 /// Estimates the cardinality from the registers.
 pub fn estimate(registers: &Registers) -> u64 {
     let mut having = [0u32; 64];
-    registers.iter().for_each(|value| having[usize::from(*value) % 64] += 1);
+    for value in registers.iter() {
+        having[usize::from(*value) % 64] += 1;
+    }
     let all = REGISTERS as f64;
     let mut z = all * tau((all - f64::from(having[HIGHEST])) / all);
     for count in having[1..HIGHEST].iter().rev() {

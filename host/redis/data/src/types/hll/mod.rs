@@ -124,7 +124,9 @@ impl Hll {
         dense.resize(DENSE_BYTES, 0);
         for run in sparse::checked(self.registers())? {
             if run.value != 0 {
-                run.registers().for_each(|at| dense_set(&mut dense[HEADER_BYTES..], at, run.value));
+                for at in run.registers() {
+                    dense_set(&mut dense[HEADER_BYTES..], at, run.value);
+                }
             }
         }
         self.0 = dense;

@@ -88,7 +88,11 @@ impl<'v> Selection<'v> {
                     self.apply(segment, child, work)?;
                 }
             }
-            (Segment::All, _) => children(value).try_for_each(|child| self.select(node, child, work))?,
+            (Segment::All, _) => {
+                for child in children(value) {
+                    self.select(node, child, work)?;
+                }
+            }
             (Segment::Filter(filter), _) => {
                 for child in children(value) {
                     if filter.holds(self.root, child.1, work)? {

@@ -290,7 +290,9 @@ fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
         of.head.count -= n;
     }
     if of.is_packed() {
-        goes.iter().for_each(|at| keys.delete_element(of, &at.to_be_bytes()));
+        for at in &goes {
+            keys.delete_element(of, &at.to_be_bytes());
+        }
     } else {
         let rows = goes.iter().map(|at| key(of, *at)).collect();
         // ORDER: before `update_gap_flag` forgets that these rows had gaps.

@@ -160,7 +160,9 @@ pub(super) fn delete_rows(keys: &mut Keyspace, lower: &[u8], upper: &[u8]) -> An
     if rows.len() > SINGLE_DELETES_MAX {
         keys.txn().delete_range(Table::Elements, lower, Some(upper));
     } else {
-        rows.iter().for_each(|row| keys.txn().delete(Table::Elements, row));
+        for row in &rows {
+            keys.txn().delete(Table::Elements, row);
+        }
     }
     Ok(())
 }

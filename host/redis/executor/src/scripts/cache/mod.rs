@@ -147,7 +147,9 @@ impl Contents {
             self.lua.take_if(|_| live > heap_bytes_max / 4 * 3);
         }
         let lua = self.lua.get_or_insert_with(|| {
-            self.scripts.values_mut().for_each(|script| script.function = None);
+            for script in self.scripts.values_mut() {
+                script.function = None;
+            }
             Box::new(api::for_scripts(SCRIPT_BYTES_MAX))
         });
         let function = lua.load(source, "user_script").map_err(|error| {
