@@ -95,11 +95,11 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
             for table in single {
                 table.prefetch_filter(hash);
             }
-            if n > 0 && !level.tables.is_empty() {
-                reaching(&level.tables, key)
-                    .first()
-                    .into_iter()
-                    .for_each(|table| table.prefetch_filter(hash));
+            if n > 0
+                && !level.tables.is_empty()
+                && let Some(table) = reaching(&level.tables, key).first()
+            {
+                table.prefetch_filter(hash);
             }
         }
     }

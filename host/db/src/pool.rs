@@ -123,7 +123,9 @@ impl Shared {
         })?;
         state.next_id += 1;
         state.threads.insert(id, handle);
-        role.into_iter().for_each(|role| state.queue(role).threads += 1);
+        if let Some(role) = role {
+            state.queue(role).threads += 1;
+        }
         Ok(())
     }
 

@@ -68,7 +68,9 @@ impl ArtCursor {
                     Node::Leaf(leaf) => {
                         match leaf.deleted_at() {
                             Some(at) if at <= seq && direction.is_before(leaf.key(), limit) => {
-                                guard.iter().for_each(|guard| guard.saw(at));
+                                if let Some(guard) = &guard {
+                                    guard.saw(at);
+                                }
                             }
                             _ => return self.set_position(Some((below.raw(), leaf.entries().first()))),
                         }

@@ -113,11 +113,15 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         for i in 0..self.merge.width() {
             match self.merge.source(i) {
                 (n, SourceCursor::Mem(_)) => {
-                    self.view.memtables().nth(n).into_iter().for_each(|m| m.add_skipped(COUNTED_ONE_IN));
+                    if let Some(m) = self.view.memtables().nth(n) {
+                        m.add_skipped(COUNTED_ONE_IN);
+                    }
                 }
                 (_, SourceCursor::Table(cursor)) => cursor.table().add_skipped(COUNTED_ONE_IN),
                 (_, SourceCursor::Level(cursor)) => {
-                    cursor.table().into_iter().for_each(|table| table.add_skipped(COUNTED_ONE_IN));
+                    if let Some(table) = cursor.table() {
+                        table.add_skipped(COUNTED_ONE_IN);
+                    }
                 }
             }
         }

@@ -490,7 +490,9 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         }
         if !has_more || now.abs_diff(self.recorded_ms) >= RECORD_INTERVAL_MS {
             records::save(&self.target.db, STORED_FILES_FILE, &upload.known_files());
-            self.known.iter_mut().for_each(|known| *known = upload.known_files());
+            if let Some(known) = &mut self.known {
+                *known = upload.known_files();
+            }
             self.recorded_ms = now;
         }
         let Some(history) = self

@@ -82,7 +82,9 @@ impl CoreTransaction for ClusterTransaction<'_> {
         for ScannedRange { cf, start, end } in ranges {
             txn.check_range(family_span(cf, &[], &start, end.as_deref())?);
         }
-        expires_at.into_iter().for_each(|at| txn.commit_before(at));
+        if let Some(at) = expires_at {
+            txn.commit_before(at);
+        }
         match client.wait(txn.commit()) {
             Ok(commit) => Ok(Seq(commit)),
             // Also a deadlock's victim has written nothing, and must begin again.

@@ -67,7 +67,9 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         for ScannedRange { cf, start, end } in ranges {
             self.conditions.require_range_unchanged(cf, &start, end.as_deref(), since);
         }
-        expires_at.into_iter().for_each(|at| self.conditions.require_before(at));
+        if let Some(at) = expires_at {
+            self.conditions.require_before(at);
+        }
     }
 }
 

@@ -241,7 +241,9 @@ impl TransactionIter {
         if is_empty {
             self.stored = None;
         }
-        self.stored.iter_mut().try_for_each(|stored| stored.skip_to(&rest))?;
+        if let Some(stored) = &mut self.stored {
+            stored.skip_to(&rest)?;
+        }
         Ok(true)
     }
 }

@@ -81,7 +81,9 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// Like [`Transaction::get`], but the transaction must commit before the value expires.
     pub(crate) fn get_until_expiry(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
         let (value, expires_at) = self.read(cf, key)?;
-        expires_at.into_iter().for_each(|at| self.conditions.require_before(at));
+        if let Some(at) = expires_at {
+            self.conditions.require_before(at);
+        }
         Ok(value)
     }
 

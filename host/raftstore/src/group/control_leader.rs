@@ -56,7 +56,9 @@ impl Group {
 
     /// Shortens the history for a few seconds, if this replica runs the scheduler.
     pub(crate) fn shorten_history_for_erasure(&mut self, now: Now) {
-        self.duties.control.iter_mut().for_each(|control| control.note_erasure(now.mono_ms));
+        if let Some(control) = &mut self.duties.control {
+            control.note_erasure(now.mono_ms);
+        }
     }
 
     /// Takes the scheduler's pending operators, each with the id of the store to send it to.

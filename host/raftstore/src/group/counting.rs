@@ -214,7 +214,9 @@ impl Group {
 
     /// Frees what the counters remember of commits long before the timestamp `now`.
     pub(crate) fn trim_counters(&mut self, now: u64) {
-        self.leader.overlay.tally.iter_mut().for_each(|tally| tally.forget_old(now));
+        if let Some(tally) = &mut self.leader.overlay.tally {
+            tally.forget_old(now);
+        }
     }
 
     fn finish_recount(&mut self) -> Result<()> {

@@ -109,7 +109,9 @@ impl State {
     pub(super) fn reset_backlog(&mut self, records: bool) {
         self.replication.backlog = records.then(|| Backlog::new(self.replication.offset));
         self.replication.is_anchored = records;
-        self.resync.retention.spill.iter_mut().for_each(Spill::clear);
+        if let Some(spill) = &mut self.resync.retention.spill {
+            spill.clear();
+        }
         self.resync.retention.absent.clear();
         self.resync.retention.erased_before = 0;
     }
@@ -163,7 +165,9 @@ impl State {
     pub(super) fn trim_backlog(&mut self) {
         self.hold_replicas_to_limits();
         let needed = self.first_needed_offset();
-        self.resync.retention.spill.iter_mut().for_each(|spill| spill.drop_before(needed));
+        if let Some(spill) = &mut self.resync.retention.spill {
+            spill.drop_before(needed);
+        }
         let Some(backlog) = &mut self.replication.backlog else { return };
         backlog.drop_before(needed);
         if backlog.len() > memory_bytes_max() {

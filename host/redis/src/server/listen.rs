@@ -505,7 +505,9 @@ impl Server {
 
     /// Stops the threads that use the database.
     fn stop_threads(&mut self) {
-        self.state.scheduler.iter().for_each(|scheduler| scheduler.abort_scripts(None));
+        if let Some(scheduler) = &self.state.scheduler {
+            scheduler.abort_scripts(None);
+        }
         self.state.saver.stop();
         self.state.eraser.stop();
         for replica in self.state.replication.replicas.values() {

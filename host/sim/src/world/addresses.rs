@@ -16,7 +16,9 @@ impl World {
     /// # Panics
     /// Panics if the store fails to open.
     pub fn start_with_hints(&mut self, id: u64, hints: Vec<StoreInfo>) {
-        self.nodes.get(&id).into_iter().for_each(Node::keep_power);
+        if let Some(node) = self.nodes.get(&id) {
+            node.keep_power();
+        }
         self.open_with(id, hints).unwrap_or_else(|error| panic!("store {id} failed to start: {error}"));
     }
 

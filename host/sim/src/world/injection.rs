@@ -48,7 +48,9 @@ impl World {
     /// # Errors
     /// Returns the error with which the database or the store fails to open.
     pub fn try_start(&mut self, id: u64) -> Result<()> {
-        self.nodes.get(&id).into_iter().for_each(Node::keep_power);
+        if let Some(node) = self.nodes.get(&id) {
+            node.keep_power();
+        }
         self.open(id)
     }
 

@@ -107,7 +107,9 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
             audit::denied(actor, command, &lack);
             to.send(Reply::Answer(refused(Why::Denied(lack))));
         } else {
-            command.into_iter().for_each(|command| recorded.note(actor, command));
+            if let Some(command) = command {
+                recorded.note(actor, command);
+            }
             to.audited = command.and_then(|command| Audited::of(actor, caller, command));
             let slot = if is_large { Some(batch.before(calls.slots.take(1)).await) } else { None };
             batch.admitted.push(Input::Call { request, to, quotas: (of_store, slot), deadline });

@@ -95,8 +95,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.directory.addresses.set(from.id, from.address);
             self.contacts.heard_ticks.insert(sender, self.ticks);
             self.on_sign_of_life(sender, life);
-            batch.question.into_iter().for_each(|question| self.on_question(sender, question));
-            batch.answer.iter().for_each(|answer| self.on_answer(now, sender, answer));
+            if let Some(question) = batch.question {
+                self.on_question(sender, question);
+            }
+            if let Some(answer) = &batch.answer {
+                self.on_answer(now, sender, answer);
+            }
         }
         for operator in &batch.orders {
             self.handle_operator(now, operator, out)?;
@@ -226,7 +230,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             let mut batch = WriteBatch::new();
             // ORDER: write the sender's address in the same batch as this store's cluster id, so that every cluster
             // member always knows another member's address.
-            sender.iter().try_for_each(|sender| rows::put_store(&mut batch, sender))?;
+            if let Some(sender) = &sender {
+                rows::put_store(&mut batch, sender)?;
+            }
             self.belong_to(from.cluster, rows::FORM, batch)?;
             if let Some(sender) = sender {
                 self.directory.add_member(sender);

@@ -120,7 +120,9 @@ impl<N: Net> Drop for Flush<N> {
         state.will_flush = false;
         let waker = state.take_waker();
         drop(state);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 
@@ -198,7 +200,9 @@ impl<N: Net> Batcher<N> {
         let is_first = wake == Wake::AfterTurn && !std::mem::replace(&mut state.will_flush, true);
         let waker = if wake == Wake::Now { state.take_waker() } else { None };
         drop(state);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
         if starts {
             self.cluster.net().spawn(Box::pin(self.clone().drive()));
         }

@@ -182,7 +182,9 @@ impl Task {
             let begun = if is_mixed { self.router.within(STALL_MS, begin).await } else { Some(begin.await) };
             // Alone, only the members that an error concerns meet it again.
             let Some(Ok(transaction)) = begun else { break };
-            lease.iter().for_each(|lease| transaction.use_lease(lease));
+            if let Some(lease) = lease.as_ref() {
+                transaction.use_lease(lease);
+            }
             let runs_script =
                 group.iter().flat_map(|(member, _)| &member.units).any(|unit| unit.flags.has(Flags::SCRIPT));
             let worker = self.scheduler.worker(runs_script).await?;

@@ -160,7 +160,9 @@ impl Task {
             if client.borrow().lacks_memory() {
                 break;
             }
-            lease.iter().for_each(|lease| transaction.use_lease(lease));
+            if let Some(lease) = &lease {
+                transaction.use_lease(lease);
+            }
             let user = if units[0].needs_server { client.borrow().user.clone() } else { None };
             let mut ended = self.attempt(client, &transaction, units, &keys).await?;
             if ended.committed.is_err() || ended.ran.responses.is_err() {
@@ -188,12 +190,9 @@ impl Task {
             let unprotected = self.deliver_owed(client, &*transaction, &ended, &keys).await;
             let again = self.finish_transaction(&mut self.server(), client, &*transaction, ended, started);
             for (db, key) in unprotected {
-                client
-                    .borrow_mut()
-                    .watched
-                    .get_mut(db, &key)
-                    .into_iter()
-                    .for_each(|watch| watch.is_dirty = true);
+                if let Some(watch) = client.borrow_mut().watched.get_mut(db, &key) {
+                    watch.is_dirty = true;
+                }
             }
             match again {
                 Some(again) => units = again,

@@ -233,7 +233,9 @@ impl Backend for Region {
     fn begin(&self) -> u64 {
         let mut state = self.state.lock();
         state.has_missed = false;
-        state.rows.iter_mut().for_each(CoprocessorRows::begin_unit);
+        if let Some(rows) = &mut state.rows {
+            rows.begin_unit();
+        }
         self.seq()
     }
 

@@ -73,7 +73,9 @@ pub(super) fn write_unit(out: &mut Vec<u8>, unit: &Unit) {
             write_bytes(out, SECOND, &watch_of(watched).encode_to_vec());
         }
     }
-    unit.ready.iter().for_each(|key| write_bytes(out, THIRD, key));
+    if let Some(key) = &unit.ready {
+        write_bytes(out, THIRD, key);
+    }
 }
 
 #[cfg(test)]

@@ -189,7 +189,9 @@ impl Writer {
     }
 
     fn retry_deletion(&mut self) -> io::Result<()> {
-        self.undeleted.iter().try_for_each(Temporary::remove)?;
+        if let Some(file) = &self.undeleted {
+            file.remove()?;
+        }
         self.undeleted = None;
         Ok(())
     }

@@ -354,7 +354,9 @@ impl Task {
 impl State {
     /// Wakes the tasks that wait for a paused script or `CLIENT PAUSE` to end.
     pub(crate) fn resume_tasks(&self) {
-        self.scheduler.iter().for_each(|scheduler| scheduler.resumed.notify_waiters());
+        if let Some(scheduler) = &self.scheduler {
+            scheduler.resumed.notify_waiters();
+        }
     }
 
     /// Returns whether a worker has committed, or is committing, and its effects are not published yet.

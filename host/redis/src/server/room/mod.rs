@@ -166,7 +166,9 @@ impl Server {
                 Err(Fail::Store(nokv_core::Error::WouldBlock)) => {
                     // The size includes the open transaction.
                     self.without_blocking(Self::begin);
-                    self.state.scheduler.iter().for_each(|scheduler| scheduler.is_evicting.set(true));
+                    if let Some(scheduler) = &self.state.scheduler {
+                        scheduler.is_evicting.set(true);
+                    }
                     self.clean_up(Vec::new());
                     return Evicted::Loading;
                 }

@@ -341,7 +341,9 @@ impl CoprocessorRows {
             Some(known) => (known, KNOWN_ROW_BYTES),
             None => {
                 let value = self.overlay.value(key, &*self.applied)?;
-                value.iter().for_each(|value| self.see(value));
+                if let Some(value) = &value {
+                    self.see(value);
+                }
                 let kept =
                     value.as_ref().map(|read| Value { value: self.arena.duplicate(&read.value), ..*read });
                 self.reads.insert(owned, kept);

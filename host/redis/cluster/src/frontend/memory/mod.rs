@@ -184,7 +184,9 @@ impl Frontend {
         if std::mem::replace(&mut memory.settings, settings) != settings {
             memory.is_outdated = true;
             memory.progress_ms = now_ms;
-            memory.evictor.iter().for_each(|evictor| evictor.wake.notify_one());
+            if let Some(evictor) = &memory.evictor {
+                evictor.wake.notify_one();
+            }
         }
         if settings.limit == 0 {
             memory.size = Size::default();

@@ -49,7 +49,9 @@ fn for_each_collection(source: &dyn Source, visit: &mut dyn FnMut(Id, u64)) -> R
             _ => current.replace((id, 1)).into_iter().for_each(|(id, rows)| visit(id, rows)),
         }
     }
-    current.into_iter().for_each(|(id, rows)| visit(id, rows));
+    if let Some((id, rows)) = current {
+        visit(id, rows);
+    }
     Ok(())
 }
 

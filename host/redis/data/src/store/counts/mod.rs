@@ -189,7 +189,9 @@ impl Counts {
     pub(super) fn add(&mut self, deltas: &Deltas) {
         for delta in &deltas.spaces {
             delta.apply_to(&mut self.totals[usize::from(delta.space)]);
-            self.counting.iter_mut().for_each(|counting| counting.1.note(delta));
+            if let Some(counting) = &mut self.counting {
+                counting.1.note(delta);
+            }
         }
         self.expired_fields += deltas.expired_fields;
         self.is_inexact |= deltas.is_inexact;

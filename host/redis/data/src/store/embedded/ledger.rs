@@ -134,7 +134,9 @@ impl Spaces {
         let written = write(batch)?;
         for (delta, row) in deltas.spaces.iter().zip(&self.staged) {
             self.rows[usize::from(delta.space)] = *row;
-            self.recount.iter_mut().for_each(|start| start.baseline.note(delta));
+            if let Some(start) = &mut self.recount {
+                start.baseline.note(delta);
+            }
         }
         Ok(written)
     }

@@ -170,7 +170,9 @@ impl Contents {
 
     /// Collects garbage, and returns the size of the heap.
     fn collect(&mut self) -> usize {
-        self.lua.iter_mut().for_each(|lua| lua.collect_now());
+        if let Some(lua) = &mut self.lua {
+            lua.collect_now();
+        }
         self.heap_bytes()
     }
 }
