@@ -168,7 +168,8 @@ impl VfsFile for File {
         let file_len = volume.entries[self.slot].len;
         let offset = offset.min(file_len as u64) as usize;
         let len = buf.len().min(file_len - offset);
-        volume.read(self.slot, offset, &mut buf[..len]).map(|()| len)
+        volume.read(self.slot, offset, &mut buf[..len])?;
+        Ok(len)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {

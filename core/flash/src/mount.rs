@@ -51,7 +51,8 @@ impl Volume {
     #[inline(never)]
     pub fn mount(chip: Box<Chip>) -> Result<Self, MountError> {
         let mut volume = Self::new(chip);
-        volume.load().map(|()| volume)
+        volume.load()?;
+        Ok(volume)
     }
 
     /// Reads the chip into a new volume.

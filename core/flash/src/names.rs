@@ -52,7 +52,10 @@ impl Volume {
     pub fn find(&self, path: &str) -> IoResult<Found> {
         match self.entries.iter().position(|entry| entry.has_name() && *entry.path == *path) {
             Some(slot) if self.entries[slot].kind == Kind::File => Ok(Found::File(slot)),
-            None if !path.is_empty() => self.find_directory(split(path).0).map(|()| Found::Nothing),
+            None if !path.is_empty() => {
+                self.find_directory(split(path).0)?;
+                Ok(Found::Nothing)
+            }
             _ => Ok(Found::Directory),
         }
     }

@@ -61,7 +61,8 @@ pub fn read(fs: &impl Vfs, dir: &str, name: &str) -> Result<Vec<u8>> {
         file => file.at(IoOp::Open.name(), &path)?,
     };
     let mut bytes = alloc::vec![0; file.size().at("get size of", &path)?.min(FILE_BYTES_MAX) as usize];
-    file.read_exact_at(&mut bytes, 0).at("read", &path).map(|()| bytes)
+    file.read_exact_at(&mut bytes, 0).at("read", &path)?;
+    Ok(bytes)
 }
 
 /// Removes a file durably, if it exists.

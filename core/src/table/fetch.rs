@@ -153,7 +153,8 @@ impl<V: Vfs> Table<V> {
         let at = (offset - run.offset) as usize;
         let block =
             Block::copy(run.stored.get(at..at + len).unwrap_or_default(), Vec::new(), self.origin(offset))?;
-        self.check_continuation(partition, i, offset, block.layout()).map(|()| block)
+        self.check_continuation(partition, i, offset, block.layout())?;
+        Ok(block)
     }
 
     /// The index was checked against the length of the file, and so is `len`.

@@ -293,7 +293,10 @@ impl<V: Vfs> Table<V> {
     pub(super) fn filter_from(&self, tier: ReadTier) -> Result<&TableFilter> {
         match self.filter.get() {
             Some(filter) => Ok(filter),
-            None => tier.check_may_wait().and_then(|()| self.filter.get_or_try(|| self.load_filter())),
+            None => {
+                tier.check_may_wait()?;
+                self.filter.get_or_try(|| self.load_filter())
+            }
         }
     }
 

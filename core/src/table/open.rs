@@ -299,7 +299,10 @@ impl<V: Vfs> Table<V> {
     pub(super) fn loaded_from(&self, tier: ReadTier) -> Result<&Loaded> {
         match self.loaded.get() {
             Some(loaded) => Ok(loaded),
-            None => tier.check_may_wait().and_then(|()| self.loaded()),
+            None => {
+                tier.check_may_wait()?;
+                self.loaded()
+            }
         }
     }
 

@@ -158,7 +158,8 @@ impl IndexWalk {
                 return Ok(Some(self.blocks.start - len..self.blocks.start));
             }
         }
-        r.finish("end of the index").map(|()| None)
+        r.finish("end of the index")?;
+        Ok(None)
     }
 }
 

@@ -114,7 +114,8 @@ impl Prune {
     pub(crate) fn step(&mut self, archive: &Archive<impl Vfs>, users: &mut PieceUsers) -> Result<bool> {
         if !self.doomed.is_empty() {
             let paths = self.doomed.split_off(self.doomed.len().saturating_sub(REMOVALS));
-            return at_once(&paths, |path| remove(&archive.fs, path)).map(|()| true);
+            at_once(&paths, |path| remove(&archive.fs, path))?;
+            return Ok(true);
         }
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Choose => {

@@ -196,7 +196,8 @@ impl<D: Vfs> Archive<D> {
             return Ok(None);
         }
         // Also check before locking, to leave no lock file among other people's files.
-        check_target(fs, dir).and_then(|()| create_dir(fs, dir))?;
+        check_target(fs, dir)?;
+        create_dir(fs, dir)?;
         let _lock = lock(fs, dir)?;
         let staging = join(dir, STAGING_DIR);
         check_target(fs, dir)?;

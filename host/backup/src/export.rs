@@ -35,7 +35,8 @@ use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, s
 /// [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be written.
 pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<u64> {
     let at = client.wait(client.cluster().timestamps(1))?;
-    export_at(client, at, span, dir, progress).map(|()| at)
+    export_at(client, at, span, dir, progress)?;
+    Ok(at)
 }
 
 /// Like [`export`], for the snapshot at timestamp `at`.

@@ -165,7 +165,8 @@ pub fn commit_primary_before<R: Rows>(
             at
         }
     };
-    commit(rows, start, primary, keys, at).map(|()| Some(at))
+    commit(rows, start, primary, keys, at)?;
+    Ok(Some(at))
 }
 
 /// Rolls back the transaction on `keys`, and leaves rollback records so that a delayed prewrite fails.

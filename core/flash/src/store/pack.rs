@@ -60,7 +60,8 @@ struct Framer {
 impl Framer {
     fn new(key_bytes: usize) -> Outcome<Self> {
         let mut key = Vec::new();
-        reserve(&mut key, key_bytes, usize::MAX).map(|()| Self { key, body_bytes: 0 })
+        reserve(&mut key, key_bytes, usize::MAX)?;
+        Ok(Self { key, body_bytes: 0 })
     }
 
     /// How much of its key the next entry shares, and its length.

@@ -102,7 +102,8 @@ impl<D: Device> Tree<D> {
         if self.flash.device.available() == 0 {
             Ok(false)
         } else {
-            self.replace_log(&[], prefer).map(|()| true)
+            self.replace_log(&[], prefer)?;
+            Ok(true)
         }
     }
 

@@ -435,7 +435,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 #[inline]
 fn charged_pointer(pointer: &[u8], budget: Option<&ReadBudget>) -> Result<ValuePtr> {
     let ptr = ValuePtr::decode(pointer).map_err(|m| Error::malformed("value pointer", 0, m))?;
-    spend_value(budget, ptr.value_len as usize).map(|()| ptr)
+    spend_value(budget, ptr.value_len as usize)?;
+    Ok(ptr)
 }
 
 /// Walks the entries of a merge in comparator order: keys ascending, then version and seq descending.

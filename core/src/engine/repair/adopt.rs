@@ -42,7 +42,8 @@ impl<V: Vfs> Survey<'_, V> {
             // Its seqs are those of another database.
             set_global_seq(&mut meta, Seq::ZERO);
         }
-        self.table(&meta).verify().map(|()| meta)
+        self.table(&meta).verify()?;
+        Ok(meta)
     }
 
     /// Leaves out the tables of an ingest if the log has given their seq to another write.

@@ -293,7 +293,8 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             }
             has_moved = true;
         }
-        self.next_merged(has_moved).map(|()| None)
+        self.next_merged(has_moved)?;
+        Ok(None)
     }
 
     /// The general case of [`Scan::next`]. `has_moved` says that the source of the last key has left it.

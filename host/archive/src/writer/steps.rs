@@ -75,7 +75,8 @@ impl ClockSteps {
             archive.changes_in(archive.shards()?)?.iter().rev().filter(|(name, _)| name.history == id)
         {
             let dir = archive.shard_dir(name.shard());
-            remove(&archive.fs, &join(&dir, &name.file())).and_then(|()| sync_dir(&archive.fs, &dir))?;
+            remove(&archive.fs, &join(&dir, &name.file()))?;
+            sync_dir(&archive.fs, &dir)?;
         }
         for base in archive.base_names()?.iter().filter(|base| base.history == id) {
             remove(&archive.fs, &join(&archive.dir, &base.file()))?;

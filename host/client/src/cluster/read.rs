@@ -76,10 +76,12 @@ impl<N: Net> Cluster<N> {
             }
             Ok(_) => Err(protocol(&route.address, "the values do not match the request")),
             Err(AttemptError::Retry(retry)) => {
-                Box::pin(self.prepare_retry(retry, backoff)).await.map(|()| None)
+                Box::pin(self.prepare_retry(retry, backoff)).await?;
+                Ok(None)
             }
             Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
-                Box::pin(self.resolve_for_read(vec![lock], reader, backoff)).await.map(|()| None)
+                Box::pin(self.resolve_for_read(vec![lock], reader, backoff)).await?;
+                Ok(None)
             }
             Err(AttemptError::Refused(refused)) => Err(refused.into_error()),
             Err(AttemptError::Fatal(error)) => Err(error),

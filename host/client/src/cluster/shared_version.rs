@@ -70,6 +70,7 @@ impl<N: Net> Cluster<N> {
     /// Allocates `count` timestamps to read or commit at, and checks the version that comes with them.
     pub(super) async fn checked_timestamps(&self, count: u32, backoff: &Backoff) -> Result<u64> {
         let first = self.get_timestamps(count, 0, backoff).await?;
-        self.check_shared_version().map(|()| first)
+        self.check_shared_version()?;
+        Ok(first)
     }
 }

@@ -272,7 +272,8 @@ impl<N: Net> Cluster<N> {
                 let retry = retry.challenged_at(pending.primary());
                 pending.lost |= retry.lost;
                 // Retry with the same start timestamp, because the previous attempt may still be in flight.
-                Box::pin(self.prepare_retry(retry, backoff)).await.map(|()| Step::Retry)
+                Box::pin(self.prepare_retry(retry, backoff)).await?;
+                Ok(Step::Retry)
             }
             Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => {
                 if let Some(alive) = Box::pin(self.resolve_finished(vec![lock], backoff)).await?.pop() {

@@ -64,7 +64,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             None => return Err(Error::UnknownFamily(family)),
         };
         if let Some(descriptor) = self.get_cf(cf, DESCRIPTOR_KEY)? {
-            return check_descriptor(name, &descriptor, key_type).map(|()| cf);
+            check_descriptor(name, &descriptor, key_type)?;
+            return Ok(cf);
         }
         let mut keys = self.iter(IterOptions { cf, key_only: true, ..IterOptions::default() })?;
         if keys.next().transpose()?.is_some() {

@@ -103,7 +103,8 @@ impl VfsFile for EncryptedFile {
             return Ok(0);
         }
         let read = reader.seek(SeekFrom::Start(offset)).and_then(|_| reader.read_exact(&mut buf[..count]));
-        state.close_on_error(read).map(|()| count)
+        state.close_on_error(read)?;
+        Ok(count)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {

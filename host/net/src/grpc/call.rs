@@ -226,7 +226,9 @@ impl Call {
     /// # Errors
     /// `PERMISSION_DENIED` if the caller is a client.
     pub fn require_store(&self) -> Result<(), Status> {
-        self.caller.require_store().map(|()| self.account.promote(Class::Store))
+        self.caller.require_store()?;
+        self.account.promote(Class::Store);
+        Ok(())
     }
 
     /// Returns the next request message; `None` after the last one. The service must charge the message's memory from

@@ -128,7 +128,8 @@ pub fn identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<Certified
 #[doc(hidden)]
 pub fn server_identity(cert: PemFile<'_>, key: PemFile<'_>) -> io::Result<Arc<CertifiedKey>> {
     let identity = identity(cert, key)?;
-    cert.check(&identity, Usage::Server).map(|()| identity)
+    cert.check(&identity, Usage::Server)?;
+    Ok(identity)
 }
 
 /// Rewords the error of a server's handshake, if the client's certificate caused it.

@@ -126,7 +126,8 @@ impl ClientCertVerifier for Verifier {
         if let Err(error) = self.clients.verify_client_cert(own, intermediates, now) {
             self.reconsider(own, Usage::Client, now, error)?;
         }
-        check_revocation(own, intermediates).map(|()| ClientCertVerified::assertion())
+        check_revocation(own, intermediates)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -181,7 +182,8 @@ impl ServerCertVerifier for Verifier {
         )
         .or_else(|error| self.reconsider(own, Usage::Server, now, error))?;
         check_revocation(own, intermediates)?;
-        verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
+        verify_server_name(&parsed, name)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

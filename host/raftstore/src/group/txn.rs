@@ -104,7 +104,8 @@ impl Group {
             Command::Commit(commit) => commit_keys(rows, timestamps, commit, deadline_ms, ctx.level),
             Command::Rollback(rollback) => {
                 let keys: Vec<&[u8]> = rollback.keys.iter().map(|key| &key[..]).collect();
-                rules::rollback(rows, rollback.start, &keys).map(|()| Answer::Done(v1::Done {}))
+                rules::rollback(rows, rollback.start, &keys)?;
+                Ok(Answer::Done(v1::Done {}))
             }
             Command::CheckTxn(check) => {
                 let defers_pushes =

@@ -295,7 +295,8 @@ impl Budget {
     /// Charges a finished part of the reply, and returns it.
     #[inline]
     pub fn reply(&mut self, reply: Reply) -> Answer<Reply> {
-        self.measure(&reply).map(|()| reply)
+        self.measure(&reply)?;
+        Ok(reply)
     }
 
     fn measure(&mut self, reply: &Reply) -> Answer<()> {

@@ -267,7 +267,8 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
             "ERR {what}WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
         ))
     };
-    call.change(Change::LoadUsers(&file, wrong)).map(|()| Reply::Ok)
+    call.change(Change::LoadUsers(&file, wrong))?;
+    Ok(Reply::Ok)
 }
 
 fn save(call: &mut Call<'_>) -> Answer<Reply> {

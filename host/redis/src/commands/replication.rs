@@ -158,7 +158,8 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     let port = call.args[2];
     let is_no_one = is(host, "no") && is(port, "one");
     if call.state.is_gateway() && (is_no_one || (is(host, "abort") && is(port, "sync"))) {
-        return call.change(Change::Promote { is_forced: !is_no_one }).map(|()| Reply::Ok);
+        call.change(Change::Promote { is_forced: !is_no_one })?;
+        return Ok(Reply::Ok);
     }
     if is_no_one {
         if call.state.is_replica() {

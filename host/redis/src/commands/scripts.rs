@@ -128,7 +128,8 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
         return call.state.scripts.load(text).map(Reply::bulk);
     }
     let name = call.state.scripts.cache.stage_load(text)?;
-    call.change(Change::PutScript(text)).map(|()| Reply::bulk(name))
+    call.change(Change::PutScript(text))?;
+    Ok(Reply::bulk(name))
 }
 
 fn flush(call: &mut Call<'_>) -> Answer<Reply> {

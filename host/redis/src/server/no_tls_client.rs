@@ -21,6 +21,7 @@ impl TlsClient {
     }
 
     pub(crate) fn connect_blocking<S>(&self, _: &str, socket: S) -> io::Result<S> {
-        self.load().map(|()| socket)
+        self.load()?;
+        Ok(socket)
     }
 }

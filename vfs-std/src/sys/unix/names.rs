@@ -94,7 +94,10 @@ pub(crate) fn create_dir_all(name: &Name) -> IoResult<()> {
             result => result,
         };
         match (make(), path.parent()) {
-            (Err(Errno::NOENT), Some(parent)) => create(dir, parent, mode).and_then(|()| make()),
+            (Err(Errno::NOENT), Some(parent)) => {
+                create(dir, parent, mode)?;
+                make()
+            }
             (result, _) => result,
         }
     }

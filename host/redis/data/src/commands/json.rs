@@ -368,7 +368,8 @@ fn merge(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(ONLY_ROOT);
         }
         // As in RedisJSON, a new document keeps the members of the patch that are null.
-        return save(call, slot, &patch.value, "json.merge").map(|()| Reply::Ok);
+        save(call, slot, &patch.value, "json.merge")?;
+        return Ok(Reply::Ok);
     };
     let mut work = work_on(call, &slot);
     let places = path.locate_within(&root, &mut work)?;

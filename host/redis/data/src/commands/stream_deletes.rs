@@ -88,7 +88,8 @@ fn xdelex(call: &mut Call<'_>) -> Answer<Reply> {
             true => NOT_FOUND,
         });
     }
-    finish(call, &of, removal).map(|()| Reply::Array(replies))
+    finish(call, &of, removal)?;
+    Ok(Reply::Array(replies))
 }
 
 fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
@@ -113,7 +114,8 @@ fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
             STILL_REFERENCED
         });
     }
-    finish(call, &of, removal).map(|()| Reply::Array(replies))
+    finish(call, &of, removal)?;
+    Ok(Reply::Array(replies))
 }
 
 fn finish(call: &mut Call<'_>, of: &Collection<'_>, mut removal: Removal) -> Answer<()> {

@@ -342,7 +342,8 @@ pub fn remove_which(keys: &mut Keyspace, of: &mut Collection<'_>, which: Which<'
         if removed == whole {
             of.head.count = 0;
         } else if removed > REMOVED_MAX || removed > whole / 2 {
-            return keep_others(keys, of, &span).map(|()| removed);
+            keep_others(keys, of, &span)?;
+            return Ok(removed);
         } else {
             let mut walk = Members::of(keys, of, which, false, (0, u64::MAX))?;
             while walk.advance()? {

@@ -26,7 +26,10 @@ impl<R: Read> FileReader<R> {
             let at = self.offset;
             let of = self.byte()?;
             match of {
-                OP_END => return self.end().map(|()| None),
+                OP_END => {
+                    self.end()?;
+                    return Ok(None);
+                }
                 OP_DATABASE => {
                     let db = self.length()?;
                     self.db =

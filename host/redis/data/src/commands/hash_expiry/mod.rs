@@ -386,7 +386,8 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
             hash::remove(call.keys, &mut of, field)?;
         }
         call.event(Class::HASH, "hset", key);
-        return finish_delete(call, &mut of, &fields).map(|()| Reply::Int(1));
+        finish_delete(call, &mut of, &fields)?;
+        return Ok(Reply::Int(1));
     }
     check_storable(call, &of, time)?;
     let mut kept = Vec::new();

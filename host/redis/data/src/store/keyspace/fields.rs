@@ -201,7 +201,8 @@ impl Keyspace {
             return Ok((!is_gone).then_some(found));
         }
         if is_gone {
-            return self.remove_expired_hash(&of, &found).map(|()| None);
+            self.remove_expired_hash(&of, &found)?;
+            return Ok(None);
         }
         if self.own.is_some() {
             return Ok(Some(found));

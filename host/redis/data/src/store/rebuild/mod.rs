@@ -175,7 +175,8 @@ impl Keyspace {
 
     fn new_number(&mut self) -> Result<u64> {
         let number = self.take_number();
-        self.check_numbers().map(|()| number)
+        self.check_numbers()?;
+        Ok(number)
     }
 
     /// Copies a collection, including uncommitted changes, to a new number and points its key at the copy. Returns

@@ -88,7 +88,8 @@ impl Comparison {
             }
             (Self::Equal, Value::Array(_), Value::Array(_))
             | (Self::Equal, Value::Object(_), Value::Object(_)) => {
-                return work.spend_on(left).map(|()| left == right);
+                work.spend_on(left)?;
+                return Ok(left == right);
             }
             (_, Value::String(a), Value::String(b)) => work.spend_on_bytes(a.len().min(b.len()))?,
             _ => work.spend(1)?,

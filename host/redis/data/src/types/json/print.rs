@@ -37,7 +37,8 @@ impl<'c> Printer<'c> {
     }
 
     pub(crate) fn finish(mut self, budget: &mut Budget) -> Answer<Vec<u8>> {
-        self.charge(budget).map(|()| self.out)
+        self.charge(budget)?;
+        Ok(self.out)
     }
 
     /// Charges the text written since the last call.

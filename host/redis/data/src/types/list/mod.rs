@@ -397,8 +397,14 @@ pub fn insert(
     drop(cursor);
     let (low, high) = match (low, high) {
         (Some(low), Some(high)) => (low, high),
-        (None, _) => return push(keys, of, Side::Left, element).map(|()| true),
-        (_, None) => return push(keys, of, Side::Right, element).map(|()| true),
+        (None, _) => {
+            push(keys, of, Side::Left, element)?;
+            return Ok(true);
+        }
+        (_, None) => {
+            push(keys, of, Side::Right, element)?;
+            return Ok(true);
+        }
     };
     keys.reclaim(of);
     let at = if high - low > 1 { low + (high - low) / 2 } else { spread::make_room(keys, of, low)? };
