@@ -227,7 +227,9 @@ impl<V: Vfs> Backups<V> {
     /// Removes the files of the unfinished backup `number`, except its first `tables` tables and their record.
     pub(super) fn remove_unfinished(&self, number: u64, tables: usize) -> Result<()> {
         let mut kept: HashSet<String> = (0..tables).map(|table| table_name(number, table)).collect();
-        kept.extend((tables > 0).then(|| file_name(number, PARTIAL)));
+        if tables > 0 {
+            kept.insert(file_name(number, PARTIAL));
+        }
         let mut names = self.names()?;
         names.retain(|name| name.starts_with(&file_name(number, "")) && !kept.contains(name));
         names.sort_by_key(|name| !name.ends_with(PARTIAL));

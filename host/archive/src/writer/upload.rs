@@ -153,7 +153,9 @@ impl<V: Vfs> Upload<V> {
             }
             self.unsent.push((name.clone(), piece));
         }
-        self.sound.extend((!is_stored || self.checks_all).then(|| name.clone()));
+        if !is_stored || self.checks_all {
+            self.sound.insert(name.clone());
+        }
         self.base.files[self.file].pieces.push(name);
         Ok(())
     }

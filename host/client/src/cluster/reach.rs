@@ -79,7 +79,9 @@ impl<N: Net> Cluster<N> {
             let is_missed = store.is_silent && peers.iter().any(|peer| peer.leaders.contains(&id));
             store.missed_since_ms = is_missed.then_some(store.missed_since_ms.unwrap_or(now_ms));
             reach.missed.extend(store.missed_since_ms.filter(|ms| ms + MISSED_MS <= now_ms).map(|_| id));
-            reach.leaders.extend((store.leads && !store.is_silent).then_some(id));
+            if store.leads && !store.is_silent {
+                reach.leaders.push(id);
+            }
             if store.due_ms <= now_ms {
                 store.due_ms = u64::MAX;
                 due.push((id, address));

@@ -198,7 +198,9 @@ impl<N: Net> Cluster<N> {
                 self.prepare_retry(retry, backoff).await?;
             }
         }
-        prewritten.extend((bytes > SECONDARIES_BYTES_MAX).then(Bytes::new));
+        if bytes > SECONDARIES_BYTES_MAX {
+            prewritten.push(Bytes::new());
+        }
         Ok(prewritten)
     }
 

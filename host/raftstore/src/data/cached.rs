@@ -224,7 +224,9 @@ impl Applied for CachedRows {
     fn locked(&self, (start, end): (&[u8], &[u8]), most: usize) -> Result<Vec<Vec<u8>>> {
         let mut keys = Vec::new();
         self.scan(CfId::LOCK, (start, Some(end)), false, &mut |key, _| {
-            keys.extend((keys.len() < most).then(|| key.to_vec()));
+            if keys.len() < most {
+                keys.push(key.to_vec());
+            }
             Ok(keys.len() < most)
         })?;
         Ok(keys)

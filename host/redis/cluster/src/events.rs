@@ -342,11 +342,14 @@ impl<N: Net> Shared<N> {
                 };
             }
             self.layout.set_colocates(is_known && is_allowed);
-            *self.releases.lock() = match () {
-                () if has_older => Releases::OlderGateway,
-                () if !inbox.has_gathered(now_ms) => Releases::Unknown,
-                () if !Feature::SharedState.is_in(level) => Releases::OlderNodes,
-                () => Releases::Current,
+            *self.releases.lock() = if has_older {
+                Releases::OlderGateway
+            } else if !inbox.has_gathered(now_ms) {
+                Releases::Unknown
+            } else if !Feature::SharedState.is_in(level) {
+                Releases::OlderNodes
+            } else {
+                Releases::Current
             };
             if let Some(response) = response {
                 let _ = self.answers.send(BusUpdate { reach, ..response }).await;

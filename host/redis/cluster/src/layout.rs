@@ -265,7 +265,9 @@ impl Layout {
                 {
                     mutations.extend([new, nokv_client::put(attached::hint(&at.separate), "")]);
                 }
-                added.extend(old.is_none().then_some(at));
+                if old.is_none() {
+                    added.push(at);
+                }
                 continue;
             }
             if old.is_some() {

@@ -59,15 +59,18 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
     } else {
         Vec::new()
     };
-    let secret = |at: usize| match () {
-        () if is(0, "auth") => at >= 1,
-        () if is(0, "acl") && is(1, "setuser") => at >= 2,
-        () if is(0, "config") && is(1, "set") => {
+    let secret = |at: usize| {
+        if is(0, "auth") {
+            at >= 1
+        } else if is(0, "acl") && is(1, "setuser") {
+            at >= 2
+        } else if is(0, "config") && is(1, "set") {
             // The arguments are name-value pairs. Redact by name, even if the setting is unknown here or exists only in
             // Redis.
             at >= 3 && at % 2 == 1 && args.get(at - 1).is_some_and(|name| is_secret(name))
+        } else {
+            logins.get(at) == Some(&true)
         }
-        () => logins.get(at) == Some(&true),
     };
     let each = args.iter().enumerate();
     each.map(|(at, arg)| if secret(at) { Cow::Borrowed(HIDDEN) } else { Cow::Borrowed(*arg) }).collect()

@@ -144,7 +144,9 @@ impl SharedState {
             }
             let is_replaced = owner.replaces(&definition, self.own.started) == Some(true)
                 || self.own.is_reloaded(stored, name);
-            replaced.extend((!is_replaced).then_some((definition, ALWAYS)));
+            if !is_replaced {
+                replaced.push((definition, ALWAYS));
+            }
         } else if old.is_none() && new.is_some() {
             owner.visible_until = ALWAYS;
         }

@@ -99,7 +99,9 @@ impl Text {
         self.depth += 1;
         self.bytes.push(open);
         for at in 0..count {
-            self.bytes.extend((at > 0).then_some(b','));
+            if at > 0 {
+                self.bytes.push(b',');
+            }
             element(self)?;
         }
         self.bytes.push(close);

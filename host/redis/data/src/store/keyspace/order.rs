@@ -72,7 +72,9 @@ impl Keyspace {
         let mut tags = stored.as_ref().map_or_else(Vec::new, |stored| order::decode(&stored.value));
         for (tag, is_added) in edits {
             tags.retain(|other| *other != tag);
-            tags.extend(is_added.then_some(tag));
+            if is_added {
+                tags.push(tag);
+            }
         }
         // A release that does not know the row has removed elements.
         if tags.len() as u64 > of.head.count {

@@ -83,7 +83,9 @@ impl Removal {
     /// Deletes an entry. Returns whether it existed.
     pub(crate) fn delete(&mut self, keys: &mut Keyspace, of: &mut Collection<'_>, id: Id) -> Answer<bool> {
         let existed = super::delete(keys, of, &[id])? > 0;
-        self.deleted.extend(existed.then_some(id));
+        if existed {
+            self.deleted.push(id);
+        }
         Ok(existed)
     }
 

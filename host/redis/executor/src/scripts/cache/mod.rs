@@ -372,7 +372,9 @@ impl ScriptCache {
         let name = self.contents.name_of(body);
         if self.contents.touch(&name).is_none() {
             let text = self.add_loaded(name, body)?;
-            self.staged.loaded.extend(self.staged.flushed.is_none().then_some(text));
+            if self.staged.flushed.is_none() {
+                self.staged.loaded.push(text);
+            }
         }
         Ok(name)
     }
