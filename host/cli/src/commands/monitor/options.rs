@@ -66,12 +66,7 @@ pub(crate) fn load(path: &Path) -> Result<Loaded> {
     };
     let work_dir =
         keys.contains("work_dir").then(|| options.work_dir.clone()).or_else(|| node.workdir.clone());
-    Ok(Loaded {
-        options,
-        work_dir,
-        keys,
-        node,
-    })
+    Ok(Loaded { options, work_dir, keys, node })
 }
 
 /// Reads a small text file in any supported encoding.
