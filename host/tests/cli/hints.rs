@@ -279,16 +279,19 @@ fn a_server_checks_config_and_nokv_options_together() {
 
 #[cfg(feature = "cluster")]
 #[test]
-fn a_node_warns_of_a_missing_earlier_file_and_goes_on() {
+fn a_node_skips_a_missing_earlier_file_only_if_it_is_the_default() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     // The start ends at the directory, which is a file.
     fs::write(dir.path().join("b.toml"), "work_dir = \"b.toml\"\n").expect("a file");
-    for line in ["serve --addr 127.0.0.1:0", "cluster"] {
-        let line = format!("{line} --config a.toml --config b.toml");
-        let said = text(&nokv(dir.path(), &Vec::from_iter(line.split(' '))).stderr);
-        let rest = said.strip_prefix("nokv: warning: a.toml is ignored, because it does not exist\n");
-        assert!(rest.is_some_and(|rest| !rest.contains("a.toml")), "{line}: {said}");
-    }
+    let errors_with = |first| {
+        let line = ["serve", "--addr", "127.0.0.1:0", "--config", first, "--config", "b.toml"];
+        text(&nokv(dir.path(), &line).stderr)
+    };
+    let said = errors_with("node.toml");
+    let rest = said.strip_prefix("nokv: warning: node.toml is ignored, because it does not exist\n");
+    assert!(rest.is_some_and(|rest| !rest.contains("node.toml")), "{said}");
+    let said = errors_with("secrts.toml");
+    assert!(said.contains("secrts.toml") && !said.contains("is ignored"), "{said}");
 }
 
 #[cfg(feature = "cluster")]

@@ -28,8 +28,9 @@ pub(crate) fn earlier(args: &[OsString]) -> Vec<PathBuf> {
 
 /// Returns whether a node skips this file, if it is not the last. The service `nokv-node` always names `node.toml`,
 /// which an operator may have deleted after naming another file in `node.env`.
-pub(super) fn is_missing(file: &Path) -> bool {
-    matches!(file.try_exists(), Ok(false))
+/// Any other missing file is an error: its name may be mistyped, and it may have had the password.
+pub(super) fn is_deleted_default(file: &Path) -> bool {
+    file.ends_with("node.toml") && matches!(file.try_exists(), Ok(false))
 }
 
 impl Cli {
@@ -44,9 +45,7 @@ impl Cli {
             let (level, reason) = match self.command {
                 // Topologies cannot be merged.
                 Command::Pd(_) | Command::Config(_) => ("note", "a later --config replaces it"),
-                Command::Serve(_) | Command::Cluster(_) if is_missing(&file) => {
-                    ("warning", "it does not exist")
-                }
+                Command::Serve(_) if is_deleted_default(&file) => ("warning", "it does not exist"),
                 _ => {
                     self.earlier_configs.push(file);
                     continue;
@@ -81,15 +80,13 @@ pub(crate) fn merge(earlier: Loaded, mut later: Loaded, path: &Path) -> Result<L
 pub(crate) fn of_server<'a>(cli: &'a Cli, named: Option<&'a Path>, settings: &[String]) -> Vec<&'a Path> {
     let mut files = cli.config_files();
     files.retain(|file| crate::commands::redis::is_toml(file));
-    if let Some(named) = named
-        && !files.contains(&named)
-    {
-        // The command line overrides a `redis.conf`, where `CONFIG REWRITE` may have stored an earlier start's file.
-        if settings.iter().any(|line| line.starts_with("nokv-options ")) {
-            files.push(named);
-        } else {
-            files.insert(0, named);
-        }
+    let Some(named) = named else { return files };
+    // The command line overrides a `redis.conf`, where `CONFIG REWRITE` may have stored an earlier start's file.
+    if settings.iter().any(|line| line.starts_with("nokv-options ")) {
+        files.retain(|file| *file != named);
+        files.push(named);
+    } else if !files.contains(&named) {
+        files.insert(0, named);
     }
     files
 }

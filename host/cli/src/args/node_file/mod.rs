@@ -240,6 +240,8 @@ fn merge(mut earlier: Loaded, mut later: Loaded, path: &Path) -> Result<Loaded> 
         let is_replaced = match flag.arg.get_long() {
             // The option `work_dir` is the same key.
             Some("workdir") => later.work_dir.is_some(),
+            #[cfg(feature = "redis")]
+            Some(name) if later.node.redis_lines.iter().any(|line| line.replaces_flag(name)) => true,
             _ => later.node.flags.iter().any(|other| other.arg.get_id() == flag.arg.get_id()),
         };
         if !is_replaced {
@@ -275,7 +277,7 @@ pub(crate) fn apply(root: &Command, typed: &[OsString], args: &mut Vec<OsString>
     let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(None) };
     let mut merged = None;
     for earlier in config_files::earlier(args) {
-        if !config_files::is_missing(&earlier) {
+        if !config_files::is_deleted_default(&earlier) {
             merged = Some(load(merged, &earlier)?);
         }
     }

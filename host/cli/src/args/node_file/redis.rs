@@ -36,12 +36,31 @@ impl Line {
         self.words.split_whitespace().next().unwrap_or_default()
     }
 
+    /// A flag overrides `[redis]`, so that of an earlier file could undo what a later file has closed.
+    pub(super) fn replaces_flag(&self, flag: &str) -> bool {
+        match self.name.as_str() {
+            "bind" | "port" => flag == "redis-addr",
+            "requirepass" => flag == "redis-password-file",
+            "protected-mode" => {
+                flag == "insecure" && self.words.trim_matches('"').eq_ignore_ascii_case("yes")
+            }
+            _ => false,
+        }
+    }
+
+    fn opens_default_user(&self) -> bool {
+        let is_default_user = self.name == "user" && self.first_word() == "default";
+        is_default_user && self.words.split_whitespace().any(|rule| rule.eq_ignore_ascii_case("nopass"))
+    }
+
     /// A directive replaces only one about the same subject, so adding a user does not drop `user default off`.
     fn replaces(&self, earlier: &Self) -> bool {
         if self.name != earlier.name {
-            return false;
+            return self.name == "requirepass" && earlier.opens_default_user();
         }
         match self.name.as_str() {
+            // Each line sets only the classes that it names.
+            "client-output-buffer-limit" => false,
             "include" => self.words == earlier.words,
             "rename-command" => self.first_word().eq_ignore_ascii_case(earlier.first_word()),
             "user" => self.first_word() == earlier.first_word(),

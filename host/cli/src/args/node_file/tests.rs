@@ -100,6 +100,17 @@ fn all_files_apply_and_later_keys_win() {
 }
 
 #[test]
+fn a_later_file_closes_what_an_earlier_one_opened() {
+    let open = "insecure = true\nredis_addr = '0.0.0.0:1'\nredis_password_file = 'old'\n[redis]\nuser = 'default on nopass'";
+    let closed = "[redis]\nbind = '127.0.0.1'\nrequirepass = 'new'\nprotected-mode = true";
+    let (_, _, file) = parse_files(&[("a.toml", open), ("b.toml", closed)], "").unwrap();
+    assert!(file.node.flags.is_empty(), "{:?}", file.node.flags);
+    let redis = file.node.redis.unwrap();
+    assert_eq!(redis.password.as_deref(), Some("new"));
+    assert!(redis.users.is_empty());
+}
+
+#[test]
 fn a_mistake_names_its_own_file() {
     for text in ["\nhistory = 15", "\nblock_cache_bytes = 'lots'", "[redis]\nmaxclients = 'many'"] {
         let good = ("good.toml", FILE);
