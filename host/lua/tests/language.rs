@@ -216,7 +216,7 @@ fn errors_report_position_and_cause() {
 }
 
 #[test]
-fn metatables() {
+fn metamethods_override_indexing_operators_and_calls() {
     check(&[
         (
             "local t = setmetatable({}, {__index = function(_, k) return k .. '!' end}) return t.a, rawget(t, 'a')",

@@ -81,7 +81,7 @@ fn a_changed_truncated_extended_or_unencrypted_file_is_corrupt() {
 }
 
 #[test]
-fn each_key_of_a_file_with_two_decrypts_alone() {
+fn a_file_encrypted_for_two_keys_decrypts_with_either() {
     let keys = [new_key(), new_key()];
     let (dir, fs) = with_keys(&keys.concat());
     let path = write(&fs.unwrap(), &dir, b"text");

@@ -76,8 +76,10 @@ fn soak() {
 
 #[test]
 #[ignore = "needs root"]
-fn restart_on_a_full_disk() {
-    let Some(sandbox) = Sandbox::enter("real::restart_on_a_full_disk") else { return };
+fn a_store_restarted_on_a_full_disk_waits_for_space() {
+    let Some(sandbox) = Sandbox::enter("real::a_store_restarted_on_a_full_disk_waits_for_space") else {
+        return;
+    };
     let mut run = Run::start(sandbox, &[]);
     run.round();
     let hosts = &mut run.hosts;

@@ -19,7 +19,7 @@ fn run(certs: &CertDir, line: &str) -> Result<String, String> {
 }
 
 #[test]
-fn a_token_from_the_command_line_works_there() {
+fn a_token_created_by_the_cli_grants_only_its_prefix() {
     let certs = CertDir::new();
     certs.write("shop.token", &run(&certs, "token --tokens tokens shop write:s*").expect("a token"));
     run(&certs, "token --tokens node.key shop read").expect_err("this is no list");

@@ -143,7 +143,7 @@ fn a_closed_table_file_is_not_reopened() {
 }
 
 #[test]
-fn an_evicted_filter_is_left_to_the_blocking_read() {
+fn a_nonblocking_read_returns_would_block_for_an_evicted_filter() {
     let fs = FaultFs::new(MemFs::new());
     // Only one of the two filters fits.
     let db = flushed(fs.clone(), Options { bloom_cache_bytes: 2000, ..options() });

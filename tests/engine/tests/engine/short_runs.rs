@@ -255,7 +255,7 @@ fn runs_that_never_close_keep_the_database_small() {
 }
 
 #[test]
-fn dropped_column_families_keep_the_database_small() {
+fn short_runs_reclaim_the_space_of_dropped_column_families() {
     check_mix(|world, db, run| {
         if run > 0 {
             db.drop_cf("cache").unwrap();

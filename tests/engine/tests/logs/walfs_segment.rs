@@ -146,7 +146,7 @@ fn sealed_in_memory_stops_writes_without_changing_the_file() {
 }
 
 #[test]
-fn positions_are_in_memory_until_cleared_and_found_again() {
+fn a_sealed_segment_recovers_its_cleared_index() {
     let segment = filled(&MemFs::new(), 4);
     let entries = segment.index_entries().unwrap();
     assert_eq!(

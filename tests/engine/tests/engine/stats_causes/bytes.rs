@@ -91,7 +91,7 @@ fn density_is_the_share_of_separated_values_and_alerts_above_the_threshold() {
 }
 
 #[test]
-fn writing_again_and_again_amplifies_writes() {
+fn write_amplification_counts_the_wal_and_the_flush() {
     let db = Slow::open(Options { compression: nokv_db::Compression::None, ..quiet() });
     assert_eq!(db.stats().engine.space.write_amplification, 0.0);
     db.fill(0..100, &[1; 1000]);

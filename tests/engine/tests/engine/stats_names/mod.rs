@@ -259,7 +259,7 @@ fn every_number_is_defined_in_the_docs() {
 }
 
 #[test]
-fn the_docs_define_nothing_that_is_not_there() {
+fn every_documented_statistic_is_reported() {
     let names = reported_names();
     let unknown: Vec<_> = definitions().into_keys().filter(|name| !names.contains(name)).collect();
     assert!(unknown.is_empty(), "not in the statistics: {unknown:#?}");

@@ -112,7 +112,7 @@ fn patterns_from_the_document_hold_no_memory() {
 }
 
 #[test]
-fn steps_grow_with_the_width_of_an_object() {
+fn json_path_cost_is_linear_in_the_number_of_fields() {
     let wide = |n| Value::Object((0..n).map(|n| (format!("f{n}"), json!({ "a": n, "b": "text" }))).collect());
     let (small, large) = (wide(300), wide(3_000));
     for path in ["$.*", "$..a", "$..*", "$[?(@.a >= $.f0.a)]", "$[?(@.b =~ 'x')].a"] {
