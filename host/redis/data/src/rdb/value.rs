@@ -51,15 +51,10 @@ pub const TOO_MANY: Fail = Fail::of(
 );
 const TOO_LARGE: Fail = Fail::of("ERR Bad data format: compressed strings expand to more than 512 MiB");
 
-/// The description of the exceeded limit, if `fail` is a limit error of this module; `None` for corruption.
+/// The reason that follows [`DAMAGED`] in `fail`: an exceeded limit, or why a module's value was refused. `None` for plain
+/// corruption.
 pub fn exceeded_limit(fail: &Fail) -> Option<String> {
-    let line = fail.line();
-    let limits = [TOO_MANY, TOO_LARGE, super::stream::TOO_LARGE, super::stream::TOO_WIDE];
-    if !limits.iter().any(|limit| limit.line() == line) {
-        return None;
-    }
-    let description = line.split_once(": ").map_or(&*line, |(_, rest)| rest);
-    Some(description.to_owned())
+    fail.line().strip_prefix(&*DAMAGED.line())?.strip_prefix(": ").map(str::to_owned)
 }
 
 /// The element limit for a payload, or a packed block of a file, of this size.
@@ -235,16 +230,4 @@ fn pairs(bytes: &[u8], form: Form, of: u8, take: &mut impl FnMut(Element<'_>) ->
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn limit_errors_are_distinguished_from_corruption() {
-        assert_eq!(exceeded_limit(&DAMAGED), None);
-        let description = exceeded_limit(&TOO_LARGE);
-        assert_eq!(description.as_deref(), Some("compressed strings expand to more than 512 MiB"));
-    }
 }

@@ -46,13 +46,13 @@ pub const SAME_FIELDS: i64 = 2;
 /// Decoded bytes allowed per payload byte, above the base limit. Entries expand because a node stores field names
 /// once.
 const BYTES_PER_BYTE: usize = 64;
-pub(super) const TOO_LARGE: Fail =
+const TOO_LARGE: Fail =
     Fail::of("ERR Bad data format: a stream expands to more than 512 MiB plus 64 times its size");
 
 /// Maximum fields per entry, and maximum bytes of a node's shared field names.
 const FIELDS_MAX: i64 = 1 << 20;
 const NAMES_BYTES_MAX: usize = 64 << 20;
-pub(super) const TOO_WIDE: Fail =
+const TOO_WIDE: Fail =
     Fail::of("ERR Bad data format: a stream entry has more than 1048576 fields, or 64 MiB of field names");
 
 /// Returns whether this row key suffix belongs to idempotent producer state, which `Part::decode` does not handle.
