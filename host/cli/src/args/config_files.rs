@@ -81,7 +81,7 @@ pub(crate) fn of_server<'a>(cli: &'a Cli, named: Option<&'a Path>, settings: &[S
     let mut files = cli.config_files();
     files.retain(|file| crate::commands::redis::is_toml(file));
     let Some(named) = named else { return files };
-    // The command line overrides a `redis.conf`, where `CONFIG REWRITE` may have stored an earlier start's file.
+    // The command line overrides a `redis.conf`.
     if settings.iter().any(|line| line.starts_with("nokv-options ")) {
         files.retain(|file| *file != named);
         files.push(named);

@@ -91,3 +91,11 @@ fn a_chosen_default_is_stored_where_no_line_would_mean_something_else() {
         assert_eq!(rewritten(b"", &config, &[]), line.as_bytes());
     }
 }
+
+#[test]
+fn an_options_file_is_stored_only_if_the_setting_named_it() {
+    let mut config = Config { options_file: Some("a.toml".into()), ..Config::default() };
+    assert_eq!(rewritten(b"", &config, &[]), b"");
+    read("nokv-options b.toml", &mut config).expect("a flag");
+    assert_eq!(rewritten(b"", &config, &[]), b"nokv-options b.toml\n");
+}

@@ -27,6 +27,10 @@ fn needs_line(setting: &settings::Setting, config: &Config, default: &Config, so
         // Without `--dir`, the program has filled in the directory that it happens to use.
         return source == Source::Flag;
     }
+    if setting.name == "nokv-options" && source == Source::Default {
+        // The value shows a file of `--config`, which is passed at each start.
+        return false;
+    }
     let line = chosen_line(setting, config, sources);
     if let Some(inherited) = sources.line(setting.name, Source::OtherFile) {
         // Also a default must override it: otherwise a promoted replica would follow its old master again.
