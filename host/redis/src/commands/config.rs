@@ -287,12 +287,8 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
         std::io::ErrorKind::NotFound => Ok(Vec::new()),
         _ => Err(fail(error)),
     })?;
-    if config.has_included_users {
-        return Err(Fail::of(
-            "ERR Rewriting config file: users are defined in an included file, which is not rewritten: use aclfile",
-        ));
-    }
-    let lines: Vec<_> = users.iter().map(|user| user.words()).collect();
+    let lines = conf_file::user_lines(&config, &call.state.acl, &users)
+        .map_err(|what| Fail::text(format!("ERR Rewriting config file: {what}")))?;
     conf_file::replace(file, &conf_file::rewritten(&text, &config, &lines)).map_err(fail)?;
     call.change(Change::SaveUsers(&users))?;
     Ok(Reply::Ok)

@@ -23,11 +23,13 @@ use nokv_db::text;
 mod include;
 mod rewrite;
 mod sources;
+mod users;
 
 pub(crate) use rewrite::record;
 pub use rewrite::{quoted, replace, rewritten};
 pub(crate) use sources::Source;
 use sources::Sources;
+pub(crate) use users::user_lines;
 
 /// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110 KiB.
 const BYTES_MAX: usize = 16 << 20;
@@ -181,13 +183,24 @@ impl<'c> Reader<'c> {
         Err(ConfError { others: wrong.collect(), ..first })
     }
 
+    fn user(&mut self, words: Vec<Vec<u8>>) -> Result<(), String> {
+        self.acl.add(&words)?;
+        let is_included = self.files.len() > 1;
+        if let Some(name) = words.first()
+            && let Some(file) = self.files.last()
+        {
+            let source = if is_included { Source::OtherFile } else { self.source };
+            self.sources.record_user(&String::from_utf8_lossy(name), source, file);
+        }
+        self.config.users.push(words);
+        self.config.has_included_users |= is_included;
+        Ok(())
+    }
+
     fn line(&mut self, line: &[u8]) -> Result<(), String> {
         let Some((name, values)) = words(line)? else { return Ok(()) };
         if name == "user" {
-            self.acl.add(&values)?;
-            self.config.users.push(values);
-            self.config.has_included_users |= self.files.len() > 1;
-            return Ok(());
+            return self.user(values);
         }
         let text = |word| String::from_utf8(word).map_err(|_| format!("{name}: this is no UTF-8"));
         let values = values.into_iter().map(text).collect::<Result<Vec<_>, _>>()?;

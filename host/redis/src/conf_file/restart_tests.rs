@@ -4,6 +4,7 @@ use nokv_testkit::Rng;
 
 use super::*;
 use crate::config::SyncPolicy;
+use crate::testing::Bench;
 
 /// Settings, each with its default and two other values.
 const CHOICES: [(&str, [&str; 3]); 9] = [
@@ -39,6 +40,17 @@ fn derive_all(config: &mut Config) {
     config.derive("appendfsync", |config| config.sync = SyncPolicy::Always);
 }
 
+fn users_of(config: &Config) -> Vec<Vec<Vec<u8>>> {
+    let acl = Acl::new(config).expect("users");
+    acl.all().map(|user| user.words()).collect()
+}
+
+fn rewritten_with_users(text: &[u8], config: &Config) -> Vec<u8> {
+    let acl = Acl::new(config).expect("users");
+    let users: Vec<_> = acl.all().cloned().collect();
+    rewritten(text, config, &user_lines(config, &acl, &users).expect("unchanged users"))
+}
+
 #[test]
 fn a_rewrite_and_a_restart_keep_all_chosen_settings_and_no_derived_one() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -52,9 +64,9 @@ fn a_rewrite_and_a_restart_keep_all_chosen_settings_and_no_derived_one() {
     };
     for seed in 0..64 {
         let rng = &mut Rng::new(seed);
-        write("first.conf", draw_text(rng).as_bytes());
-        write("included.conf", draw_text(rng).as_bytes());
-        let text = format!("{}include included.conf\n{}", draw_text(rng), draw_text(rng));
+        write("first.conf", format!("{}user first on >a +get\n", draw_text(rng)).as_bytes());
+        write("included.conf", format!("{}user included off\n", draw_text(rng)).as_bytes());
+        let text = format!("{}include included.conf\n{}user last on\n", draw_text(rng), draw_text(rng));
         write("last.conf", text.as_bytes());
         let mut chosen = start();
         read(draw_text(rng), &mut chosen).expect("flags");
@@ -70,15 +82,16 @@ fn a_rewrite_and_a_restart_keep_all_chosen_settings_and_no_derived_one() {
                 config.record_source(setting, Source::ConfigSet);
             }
         }
-        let text = rewritten(text.as_bytes(), &running, &[]);
+        let text = rewritten_with_users(text.as_bytes(), &running);
         write("last.conf", &text);
         let mut restarted = start();
         for setting in settings::all() {
             assert_eq!(setting.get(&restarted), setting.get(&chosen), "seed {seed}: {}", setting.name);
         }
         assert_eq!(Sources::of(&restarted).current("maxmemory-clients"), Source::Default, "seed {seed}");
+        assert_eq!(users_of(&restarted), users_of(&chosen), "seed {seed}");
         derive_all(&mut restarted);
-        assert_eq!(rewritten(&text, &restarted, &[]), text, "seed {seed}");
+        assert_eq!(rewritten_with_users(&text, &restarted), text, "seed {seed}");
     }
 }
 
@@ -98,4 +111,21 @@ fn an_options_file_is_stored_only_if_the_setting_named_it() {
     assert_eq!(rewritten(b"", &config, &[]), b"");
     read("nokv-options b.toml", &mut config).expect("a flag");
     assert_eq!(rewritten(b"", &config, &[]), b"nokv-options b.toml\n");
+}
+
+#[test]
+fn a_rewrite_names_a_changed_user_of_another_file() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("last.conf");
+    fs::write(dir.path().join("users.conf"), "user app on >a +get\n").expect("a file");
+    for change in ["ACL SETUSER app off", "ACL DELUSER app"] {
+        fs::write(&file, "include users.conf\n").expect("a file");
+        let mut bench = Bench::new();
+        load(&file, &mut bench.server.state.config).expect("settings");
+        bench.server.state.acl = Acl::new(&bench.server.state.config).expect("users");
+        assert_eq!(bench.run("CONFIG REWRITE"), "+OK");
+        bench.run(change);
+        let refused = bench.run("CONFIG REWRITE");
+        assert!(refused.contains("user 'app'") && refused.contains("users.conf"), "{change}: {refused}");
+    }
 }

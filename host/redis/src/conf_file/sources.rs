@@ -3,13 +3,15 @@
 //! [`Config`] is released with all its fields, so the records are one entry of [`Config::noted`]. Only this file knows it:
 //!
 //! ```text
-//! entry = { source " " line-of-redis.conf "\n" }      for each setting, the oldest first
+//! entry  = { source " " record "\n" }      for each setting or user, the oldest first
+//! record = line-of-redis.conf | "user:" name " " file
 //! ```
 //! A field that is assigned directly, as by `--port` or `REPLICAOF`, gets no record. Its value shows the change.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
-use super::rewrite::setting_line;
+use super::rewrite::{quoted, setting_line};
 use crate::config::Config;
 use crate::settings::{self, Setting};
 
@@ -84,6 +86,19 @@ impl Sources {
     /// Records the value that `setting` has in `config`.
     pub(super) fn record(&mut self, setting: &Setting, source: Source, config: &Config) {
         self.push(setting.name, source, setting_line(setting, config));
+    }
+
+    /// Records that `file` defines the user `name`, which has no whitespace.
+    pub(super) fn record_user(&mut self, name: &str, source: Source, file: &Path) {
+        let key = format!("user:{name}");
+        let file = quoted(file.as_os_str().as_encoded_bytes());
+        self.push(&key, source, format!("{key} {file}"));
+    }
+
+    /// The included or earlier file that defines the user `name`.
+    pub(super) fn other_file_of_user(&self, name: &str) -> Option<&str> {
+        let record = self.line(&format!("user:{name}"), Source::OtherFile)?;
+        record.split_once(' ').map(|(_, file)| file)
     }
 
     /// Another file follows, so those read so far are not rewritten.

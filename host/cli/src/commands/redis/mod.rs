@@ -166,8 +166,6 @@ pub(crate) fn load(files: &[&Path], lines: &[String]) -> Result<Option<Config>> 
         Failure::new(&*error.what, place(&error), format!("{next}{others}"))
     };
     for path in confs {
-        // `CONFIG REWRITE` changes only the last file, so the others count as included.
-        config.has_included_users = !config.users.is_empty();
         conf_file::load_first(path, &mut config).map_err(|error| wrong(&path.display(), error))?;
     }
     // Apply `dir` first, because relative paths are resolved against it, including those in the config file.

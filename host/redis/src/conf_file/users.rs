@@ -1,0 +1,33 @@
+//! The users that `CONFIG REWRITE` stores.
+
+use std::rc::Rc;
+
+use super::sources::Sources;
+use crate::acl::{Acl, User};
+use crate::config::Config;
+
+/// Returns the arguments of a `user` line for each of `users` that needs one. `running` has all users of the server.
+///
+/// # Errors
+/// A user of another file was changed or deleted. No line can store that, because a user is defined only once.
+pub(crate) fn user_lines(
+    config: &Config,
+    running: &Acl,
+    users: &[Rc<User>],
+) -> Result<Vec<Vec<Vec<u8>>>, String> {
+    let sources = Sources::of(config);
+    let defined = Acl::of_lines(config)?;
+    for user in defined.all() {
+        let name = &user.name;
+        let Some(file) = sources.other_file_of_user(name) else { continue };
+        if running.get(name).is_none_or(|current| current.words() != user.words()) {
+            return Err(format!(
+                "user '{name}' differs from its line in {file}, which is not rewritten: \
+                 undo the change, or make it in that file and restart"
+            ));
+        }
+    }
+    let mut stored = users.to_vec();
+    stored.retain(|user| sources.other_file_of_user(&user.name).is_none());
+    Ok(stored.iter().map(|user| user.words()).collect())
+}
