@@ -129,7 +129,8 @@ impl Acl {
         }
     }
 
-    fn is_declared(&self, name: &str) -> bool {
+    /// Returns whether a `user` line defines `name`.
+    pub(crate) fn is_declared(&self, name: &str) -> bool {
         self.declared.iter().any(|declared| declared == name)
     }
 

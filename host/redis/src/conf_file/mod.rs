@@ -114,7 +114,7 @@ pub fn read(text: impl AsRef<[u8]>, config: &mut Config) -> Result<(), ConfError
     Ok(())
 }
 
-/// Returns whether a `user default` line, which each `CONFIG REWRITE` stores, disagrees with `requirepass`.
+/// Returns whether a `user default` line disagrees with `requirepass`.
 pub(crate) fn is_password_overridden(config: &Config, acl: &Acl) -> bool {
     let Some(password) = &config.password else { return false };
     acl.at_start().is_some() || acl.log_in(b"default", password.as_bytes()).is_none()

@@ -7,7 +7,7 @@ use crate::config::SyncPolicy;
 use crate::testing::Bench;
 
 /// Settings, each with its default and two other values.
-const CHOICES: [(&str, [&str; 3]); 9] = [
+const CHOICES: [(&str, [&str; 3]); 10] = [
     ("appendfsync", ["everysec", "no", "always"]),
     ("client-output-buffer-limit", ["normal 0 0 0", "normal 1mb 0 0", "pubsub 2mb 0 0"]),
     ("hz", ["10", "20", "30"]),
@@ -15,6 +15,7 @@ const CHOICES: [(&str, [&str; 3]); 9] = [
     ("maxmemory", ["0", "1gb", "2gb"]),
     ("maxmemory-policy", ["noeviction", "allkeys-lru", "allkeys-lrm"]),
     ("replicaof", ["no one", "a 1", "b 2"]),
+    ("requirepass", ["", "one", "two"]),
     ("save", ["3600 1 300 100 60 10000", "60 1", "9 9"]),
     ("timeout", ["0", "1", "2"]),
 ];
@@ -30,7 +31,12 @@ fn draw(rng: &mut Rng) -> Vec<(&'static str, &'static str)> {
 }
 
 fn draw_text(rng: &mut Rng) -> String {
-    draw(rng).into_iter().flat_map(|(name, value)| [name, " ", value, "\n"]).collect()
+    let mut text = String::new();
+    for (name, value) in draw(rng) {
+        let value = if value.is_empty() { "\"\"" } else { value };
+        text.extend([name, " ", value, "\n"]);
+    }
+    text
 }
 
 /// What a server derives from a small memory budget, a low limit of open files, and `sync_writes`.
@@ -127,5 +133,25 @@ fn a_rewrite_names_a_changed_user_of_another_file() {
         bench.run(change);
         let refused = bench.run("CONFIG REWRITE");
         assert!(refused.contains("user 'app'") && refused.contains("users.conf"), "{change}: {refused}");
+    }
+}
+
+#[test]
+fn the_default_user_is_stored_only_if_requirepass_does_not_give_it() {
+    for (flags, password, has_line) in [
+        ("", None, false),
+        ("", Some("a"), false),
+        ("requirepass a", Some("a"), false),
+        ("requirepass a", Some("b"), true),
+        ("requirepass ''", Some("b"), true),
+        ("user default on nopass ~* &* +@all", None, true),
+    ] {
+        let mut config = Config::default();
+        read(flags, &mut config).expect("flags");
+        config.password = password.map(str::to_owned);
+        let mut restarted = Config::default();
+        read(rewritten_with_users(b"", &config), &mut restarted).expect("settings");
+        assert_eq!(restarted.users.len(), usize::from(has_line), "{flags}, {password:?}");
+        assert_eq!(users_of(&restarted), users_of(&config), "{flags}, {password:?}");
     }
 }

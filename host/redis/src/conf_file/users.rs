@@ -2,9 +2,11 @@
 
 use std::rc::Rc;
 
-use super::sources::Sources;
-use crate::acl::{Acl, User};
+use super::rewrite::setting_line;
+use super::sources::{Source, Sources};
+use crate::acl::{Acl, DEFAULT, User};
 use crate::config::Config;
+use crate::settings;
 
 /// Returns the arguments of a `user` line for each of `users` that needs one. `running` has all users of the server.
 ///
@@ -29,5 +31,17 @@ pub(crate) fn user_lines(
     }
     let mut stored = users.to_vec();
     stored.retain(|user| sources.other_file_of_user(&user.name).is_none());
+    if !defined.is_declared(DEFAULT) && !is_password_flag_outdated(config, &sources) {
+        // `requirepass` gives this user again, and a line would override every later change of that setting.
+        let mut implied = User::everything(DEFAULT);
+        implied.set_only_password(config.password.as_deref());
+        stored.retain(|user| user.words() != implied.words());
+    }
     Ok(stored.iter().map(|user| user.words()).collect())
+}
+
+/// Returns whether a restart with the same `--requirepass` would bring back an old password, or none.
+fn is_password_flag_outdated(config: &Config, sources: &Sources) -> bool {
+    let Some(setting) = settings::find("requirepass") else { return false };
+    sources.line(setting.name, Source::Flag).is_some_and(|flag| flag != setting_line(setting, config))
 }

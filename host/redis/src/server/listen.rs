@@ -288,8 +288,10 @@ impl Bound {
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         if crate::conf_file::is_password_overridden(&state.config, &state.acl) {
+            let is_open = state.acl.at_start().is_some();
+            let result = if is_open { " and the server needs no password" } else { "" };
             tracing::warn!(
-                "requirepass has no effect, because a `user default` line overrides it: change or delete that line"
+                "requirepass has no effect{result}, because a `user default` line overrides it: change or delete that line"
             );
         }
         state.ledger.request_bytes_min = self.request_bytes;
