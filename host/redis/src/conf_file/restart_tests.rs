@@ -155,3 +155,22 @@ fn the_default_user_is_stored_only_if_requirepass_does_not_give_it() {
         assert_eq!(users_of(&restarted), users_of(&config), "{flags}, {password:?}");
     }
 }
+
+#[test]
+fn a_default_or_derived_value_is_not_chosen() {
+    let mut config = Config::default();
+    assert!(!config.is_chosen("appendfsync"));
+    read("appendfsync everysec", &mut config).expect("a flag");
+    assert!(config.is_chosen("appendfsync"));
+    derive_all(&mut config);
+    assert!(!config.is_chosen("appendfsync"));
+}
+
+#[test]
+fn a_default_that_replaces_a_derived_value_is_stored() {
+    let mut config = Config::default();
+    derive_all(&mut config);
+    config.sync = SyncPolicy::EverySecond;
+    config.record_source(settings::find("appendfsync").expect("a setting"), Source::ConfigSet);
+    assert_eq!(rewritten(b"", &config, &[]), b"appendfsync everysec\n");
+}

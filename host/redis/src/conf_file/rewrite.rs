@@ -37,7 +37,8 @@ fn needs_line(setting: &settings::Setting, config: &Config, default: &Config, so
         return line != inherited;
     }
     let is_chosen = !matches!(source, Source::Default | Source::Derived);
-    let is_automatic_if_absent = [CLIENTS_LIMIT, CLUSTER_ENABLED].contains(&setting.name);
+    let was_derived = sources.line(setting.name, Source::Derived).is_some();
+    let is_automatic_if_absent = was_derived || [CLIENTS_LIMIT, CLUSTER_ENABLED].contains(&setting.name);
     (is_chosen && is_automatic_if_absent) || line != setting_line(setting, default)
 }
 

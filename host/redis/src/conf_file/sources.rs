@@ -128,6 +128,11 @@ impl Config {
         sources.store(self);
     }
 
+    /// Returns whether a line of settings or `CONFIG SET` gave the setting `name` its value.
+    pub(crate) fn is_chosen(&self, name: &str) -> bool {
+        !matches!(Sources::of(self).current(name), Source::Default | Source::Derived)
+    }
+
     /// Lets `assign` give the setting `name` a value that the user has not chosen. `CONFIG REWRITE` keeps the previous one.
     pub(crate) fn derive(&mut self, name: &str, assign: impl FnOnce(&mut Self)) {
         if Sources::of(self).current(name) != Source::Derived

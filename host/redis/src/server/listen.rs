@@ -283,6 +283,11 @@ impl Bound {
             keys.check_chunking()?;
         }
         if backend.wants_synced_writes() {
+            if self.config.sync != SyncPolicy::Always && self.config.is_chosen("appendfsync") {
+                tracing::warn!(
+                    "appendfsync is always, because the option sync_writes overrides it: remove that option, or pass --sync"
+                );
+            }
             self.config.derive("appendfsync", |config| config.sync = SyncPolicy::Always);
         }
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
