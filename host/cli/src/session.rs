@@ -71,12 +71,12 @@ impl<'a, B: Backend> Session<'a, B> {
     pub(crate) fn load_config(&mut self, cli: &Cli) -> Result<Option<PathBuf>> {
         #[cfg(feature = "redis")]
         if let Command::Redis(args) = &cli.command
-            && let Some(config) = redis::load(&cli.config_files(), &args.setting)?
+            && let Some(settings) = redis::load(&cli.config_files(), &args.setting)?
         {
-            let files = config_files::of_server(cli, config.options_file.as_deref(), &args.setting);
-            let work_dir = self.load_options(&files, &cli.command)?;
-            let dir = redis::database_of(&config).or(work_dir);
-            self.redis_config = Some(config);
+            let files = config_files::of_server(cli, settings.config.options_file.as_deref(), &args.setting);
+            self.load_options(&files, &cli.command)?;
+            let dir = settings.database(self.file.as_ref());
+            self.redis_config = Some(settings.config);
             return Ok(dir);
         }
         let files = cli.config_files();

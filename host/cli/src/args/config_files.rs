@@ -70,6 +70,7 @@ pub(crate) fn merge(earlier: Loaded, mut later: Loaded, path: &Path) -> Result<L
         Failure::new(error.to_string(), path.display().to_string(), next)
     })?;
     later.work_dir = later.work_dir.or(earlier.work_dir);
+    later.work_dir_files.extend(earlier.work_dir_files);
     later.keys.extend(earlier.keys);
     Ok(later)
 }

@@ -26,6 +26,8 @@ pub(crate) struct Loaded {
     pub(crate) options: Options,
     /// `work_dir`, only if the file sets it explicitly.
     pub(crate) work_dir: Option<PathBuf>,
+    /// The files that set `work_dir`. There can be several after a merge.
+    pub(crate) work_dir_files: Vec<PathBuf>,
     /// The names of the options that the file sets.
     pub(crate) keys: BTreeSet<String>,
     /// The keys for `nokv serve`.
@@ -66,7 +68,8 @@ pub(crate) fn load(path: &Path) -> Result<Loaded> {
     };
     let work_dir =
         keys.contains("work_dir").then(|| options.work_dir.clone()).or_else(|| node.workdir.clone());
-    Ok(Loaded { options, work_dir, keys, node })
+    let work_dir_files = if work_dir.is_some() { vec![path.to_owned()] } else { Vec::new() };
+    Ok(Loaded { options, work_dir, work_dir_files, keys, node })
 }
 
 /// Reads a small text file in any supported encoding.

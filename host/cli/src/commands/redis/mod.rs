@@ -20,6 +20,7 @@ use nokv_redis::{Bound, Config, SyncPolicy, TlsClients, conf_file};
 
 use super::cluster::MemoryArgs;
 use super::cluster::topology::{Scope, Topology};
+use super::monitor::options::Loaded;
 use crate::process::memory::{self, Budget, Parts};
 use crate::process::service::{ServiceArgs, serve_source};
 use crate::process::signals;
@@ -141,11 +142,28 @@ pub(crate) fn is_toml(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
 }
 
+/// The settings from the files and the arguments.
+pub(crate) struct LoadedSettings {
+    pub(crate) config: Config,
+    /// The files of `--config` after the one that set `dir`. Empty if no file did, or if `--dir` overrides it.
+    files_after_dir: Vec<PathBuf>,
+}
+
+impl LoadedSettings {
+    /// Returns the database directory: that of `dir`, unless a later file among `options` has `work_dir`.
+    pub(crate) fn database(&self, options: Option<&Loaded>) -> Option<PathBuf> {
+        let by_dir = database_of(&self.config);
+        let Some(options) = options else { return by_dir };
+        let is_overridden = options.work_dir_files.iter().any(|file| self.files_after_dir.contains(file));
+        if is_overridden || by_dir.is_none() { options.work_dir.clone() } else { by_dir }
+    }
+}
+
 /// Parses each `redis.conf` among `files`, then applies `lines` on top. Returns `None` if there is neither.
 ///
 /// # Errors
 /// Returns the first invalid setting with its file and line, followed by any others.
-pub(crate) fn load(files: &[&Path], lines: &[String]) -> Result<Option<Config>> {
+pub(crate) fn load(files: &[&Path], lines: &[String]) -> Result<Option<LoadedSettings>> {
     let (tomls, confs): (Vec<&Path>, Vec<&Path>) = files.iter().partition(|path| is_toml(path));
     if confs.is_empty() && lines.is_empty() {
         return Ok(None);
@@ -165,11 +183,21 @@ pub(crate) fn load(files: &[&Path], lines: &[String]) -> Result<Option<Config>> 
         let next = "docs/redis-compatibility.md lists the settings; database options belong in a .toml file, named by nokv-options or another --config";
         Failure::new(&*error.what, place(&error), format!("{next}{others}"))
     };
-    for path in confs {
+    let mut files_after_dir: Vec<PathBuf> = Vec::new();
+    for (index, path) in files.iter().enumerate().filter(|(_, path)| !is_toml(path)) {
+        let earlier_dir = std::mem::take(&mut config.dir);
         conf_file::load_first(path, &mut config).map_err(|error| wrong(&path.display(), error))?;
+        if config.dir.as_os_str().is_empty() {
+            config.dir = earlier_dir;
+        } else {
+            files_after_dir = files.iter().skip(index + 1).map(PathBuf::from).collect();
+        }
     }
     // Apply `dir` first, because relative paths are resolved against it, including those in the config file.
     let (dirs, others): (Vec<_>, Vec<_>) = lines.iter().partition(|line| line.starts_with("dir "));
+    if !dirs.is_empty() {
+        files_after_dir.clear();
+    }
     let none = String::new();
     for line in dirs.into_iter().chain(others).chain([&none]) {
         let read = conf_file::read(line, &mut config);
@@ -182,7 +210,7 @@ pub(crate) fn load(files: &[&Path], lines: &[String]) -> Result<Option<Config>> 
             wrong(&format!("--{shown}"), conf_file::ConfError { line, ..error })
         })?;
     }
-    Ok(Some(config))
+    Ok(Some(LoadedSettings { config, files_after_dir }))
 }
 
 /// Returns the database directory that the setting `dir` implies. `dir` may also hold other files of this server or of
@@ -510,10 +538,35 @@ mod tests {
             });
         for _ in 0..files.len() {
             files.rotate_left(1);
-            let config = load(&files.each_ref().map(PathBuf::as_path), &[]).ok().flatten().expect("settings");
+            let config =
+                load(&files.each_ref().map(PathBuf::as_path), &[]).ok().flatten().expect("settings").config;
             assert_eq!(config.password.as_deref(), Some("x"));
             assert_eq!(config.timeout, 7);
             assert_eq!(config.options_file, Some(dir.path().join("c.toml")));
+        }
+    }
+
+    #[test]
+    fn the_last_of_dir_and_work_dir_names_the_database() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, text: &str| {
+            let file = dir.path().join(name);
+            std::fs::write(&file, text).expect("a file");
+            file
+        };
+        let conf = write("a.conf", "dir by-conf");
+        let toml = write("b.toml", "work_dir = 'by-toml'");
+        let empty = write("c.conf", "");
+        let options = crate::commands::monitor::options::load(&toml).ok();
+        for (files, flag, expected) in [
+            ([&conf, &toml, &empty], "", "by-toml"),
+            ([&toml, &conf, &empty], "", "by-conf"),
+            ([&empty, &conf, &toml], "dir by-flag", "by-flag"),
+        ] {
+            let settings =
+                load(&files.map(PathBuf::as_path), &[flag.to_owned()]).ok().flatten().expect("settings");
+            let database = settings.database(options.as_ref()).expect("a directory");
+            assert!(database.ends_with(expected), "{expected}: {}", database.display());
         }
     }
 
@@ -529,7 +582,7 @@ mod tests {
             (&["logfile m.log", "dir /new"], ["/new", "/new/m.log"]),
         ] {
             let lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
-            let config = load(&[&file], &lines).ok().flatten().expect("settings");
+            let config = load(&[&file], &lines).ok().flatten().expect("settings").config;
             assert_eq!(
                 [Some(config.dir), config.log_file],
                 expected.map(|path| std::path::absolute(path).ok())
