@@ -58,18 +58,10 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     ("backups", "backup", &["no finished backup", "list d"]),
     ("wal verify", "", &["no log segments", "cannot list"]),
     ("redis --addr 127.0.0.1:0 --workdir", WRITABLE, &[]),
-    (
-        "redis --addr 127.0.0.1:0 --dir",
-        "missing empty database checkpoint server foreign backup cluster-backup",
-        &[],
-    ),
+    ("redis --addr 127.0.0.1:0 --dir", "missing empty database checkpoint server foreign", &[]),
     ("serve --addr 127.0.0.1:0 --workdir", "missing empty node", &[]),
     ("pd --addr 127.0.0.1:0 --workdir", "missing empty", &[]),
-    (
-        CLUSTER,
-        "missing empty foreign cluster backup cluster-backup",
-        &["a single database or node", "File exists"],
-    ),
+    (CLUSTER, "missing empty foreign cluster", &["a single database or node", "File exists"]),
 ];
 
 /// Runs a command, and returns its message if it fails. A server is stopped as soon as it has started.
@@ -155,4 +147,16 @@ fn every_command_accepts_a_directory_or_says_what_it_holds() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Version 0.6.0 created servers and clusters inside backups.
+#[test]
+fn existing_data_beside_a_backup_is_served() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let root = root.path();
+    create_kinds(root);
+    for (command, kind) in [("redis --addr 127.0.0.1:0 --dir", "server"), (CLUSTER, "cluster")] {
+        fs::write(root.join(kind).join("backup-000001.manifest"), "").expect("a file");
+        run(root, &format!("{command} {kind}")).expect(command);
+    }
 }

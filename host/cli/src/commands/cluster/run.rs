@@ -18,7 +18,7 @@ use crate::process::memory::Budget;
 use crate::process::signals::{self, Signals};
 use crate::session::Session;
 use crate::store::db::contents::contents;
-use crate::store::db::{Files, locate};
+use crate::store::db::{Files, locate, refuse_backup};
 use crate::store::{Backend, Exit, Failure, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::run";
@@ -109,9 +109,14 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>> {
     Ok(nodes)
 }
 
-/// A new cluster inside a database would be empty, as if the data were lost. A cluster that is already there may start.
-fn refuse_database(dir: &Path) -> Result<()> {
-    if !contents(&locate(dir)).has_database_files() || dir.join("node-1").is_dir() {
+/// A new cluster inside a database or a backup would be empty, as if the data were lost. A cluster that is already
+/// there may start.
+fn refuse_other_data(dir: &Path) -> Result<()> {
+    if dir.join("node-1").is_dir() {
+        return Ok(());
+    }
+    refuse_backup(dir)?;
+    if !contents(&locate(dir)).has_database_files() {
         return Ok(());
     }
     let next = "choose another directory; nokv cluster promote turns a database into a node, and nokv serve starts a node";
@@ -167,7 +172,7 @@ impl<B: Backend> Session<'_, B> {
         if let Some(command) = &args.command {
             return self.operate(&nodes_in(dir)?, command);
         }
-        refuse_database(dir)?;
+        refuse_other_data(dir)?;
         args.service.start_log()?;
         let mut signals = signals::catch()?;
         let page = page::listener(&args.service)?;

@@ -360,6 +360,11 @@ impl<B: Backend> Session<'_, B> {
         let mut config = self.redis_config.take().unwrap_or_else(memory::redis_defaults);
         args.apply(&mut config)?;
         let is_by_settings = database_of(&config).is_some_and(|by_settings| by_settings == dir);
+        let has_data_source =
+            config.replicated.master.is_some() || config.dir.join(&config.dump_file).is_file();
+        if is_by_settings && !has_data_source {
+            crate::store::db::refuse_backup(&config.dir)?;
+        }
         // A gateway's `dir` holds only its dumps. As in Redis, it is the current directory by default.
         let home = match self.is_gateway {
             true => Path::new(".").join(&config.dir),

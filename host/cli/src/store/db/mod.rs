@@ -87,6 +87,19 @@ pub(crate) fn require_database(dir: &Path) -> Result<()> {
     if has_database(dir)? { Ok(()) } else { Err(no_database(dir)) }
 }
 
+/// Fails if `dir` holds a backup and no database. A server would start empty there, and seem to serve the backup.
+#[cfg(any(feature = "redis", feature = "cluster"))]
+pub(crate) fn refuse_backup(dir: &Path) -> Result<()> {
+    use contents::Contents;
+
+    if matches!(contents::contents(dir), Contents::Backup | Contents::ClusterBackup)
+        && let Some(refusal) = not_a_database(text_of(dir)?)
+    {
+        return Err(refusal);
+    }
+    Ok(())
+}
+
 pub(crate) fn open_read_only(dir: &str) -> std::result::Result<Db, Error> {
     let mut options = Options::new(dir);
     options.read_only = true;
