@@ -141,6 +141,11 @@ fn every_command_accepts_a_directory_or_says_what_it_holds() {
                 Err(_) if is_accepted => false,
                 Err(said) => said.contains(words) || own_words.iter().any(|own| said.contains(*own)),
             };
+            let is_unrelated = matches!(kind, "foreign" | "server");
+            let is_node = command.starts_with("serve ") || command.starts_with("pd ");
+            if is_node && is_unrelated && dir.path().join("d/LOCK").exists() {
+                wrong.push(format!("{command} {kind}: left a lock file"));
+            }
             if !is_right {
                 wrong.push(format!("{command} {kind}: {result:?}"));
             }

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nokv_client::{Client, ClusterError, ClusterOptions};
-use nokv_db::{Error, Options};
+use nokv_core::manifest::probe;
+use nokv_db::{Error, Options, StdFs};
 use nokv_net::internal::{is_ca_shared, shared_ca_condition};
 use nokv_node::{Node, NodeError, NodeOptions};
 use nokv_proto::v1::StoreInfo;
@@ -39,9 +40,6 @@ const PD_TIMEOUT: Duration = Duration::from_secs(5);
 fn node_failure(dir: &Path, error: &NodeError) -> Failure {
     let place = dir.display().to_string();
     match error {
-        NodeError::Database(error @ Error::Corrupt { .. }) => {
-            not_a_database(&place).unwrap_or_else(|| failure(&place, error))
-        }
         NodeError::Database(error) => failure(&place, error),
         NodeError::Unprotected(_) => {
             let next =
@@ -64,6 +62,15 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
         NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr"),
         _ => Failure::new(error.to_string(), place, ""),
     }
+}
+
+/// Fails if `dir` holds something other than a database. The engine would create its lock file before it refuses.
+fn refuse_other_contents(dir: &Path) -> Result<()> {
+    let name = dir.to_string_lossy();
+    if !matches!(probe(&StdFs::new(), &name), Err(Error::Corrupt { .. })) {
+        return Ok(());
+    }
+    not_a_database(&name).map_or(Ok(()), Err)
 }
 
 /// Returns a flag that is set when standard input is closed.
@@ -222,6 +229,7 @@ impl<B: Backend> Session<'_, B> {
         let mut threads = NodeThreads::default();
         threads.network_threads = args.network_threads.unwrap_or(threads.network_threads);
         threads.raft_workers = args.raft_workers.unwrap_or(threads.raft_workers);
+        refuse_other_contents(&dir)?;
         let started = start(launch.options.clone(), memory, threads, args.end_with_stdin, &mut must_stop);
         let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
         let id = node.id();
