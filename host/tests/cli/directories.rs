@@ -165,3 +165,14 @@ fn existing_data_beside_a_backup_is_served() {
         run(root, &format!("{command} {kind}")).expect(command);
     }
 }
+
+#[test]
+fn serve_names_the_subdirectory_of_a_promoted_server() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let root = root.path();
+    fs::create_dir(root.join("d")).expect("a directory");
+    run(root, "set k v --workdir d/nokv").expect("a database");
+    run(root, "cluster promote --workdir d").expect("a node");
+    let said = run(root, "serve --addr 127.0.0.1:0 --workdir d").expect_err("a refusal");
+    assert!(said.contains("use --workdir d/nokv"), "{said}");
+}

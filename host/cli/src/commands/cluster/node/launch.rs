@@ -101,6 +101,11 @@ pub(crate) fn stored_address(dir: &Path) -> Result<Option<String>> {
     Ok(StoredState::read(dir)?.own.and_then(|(_, address)| given(address)))
 }
 
+/// Returns whether `dir` can be read and belongs to a cluster.
+pub(super) fn is_node(dir: &Path) -> bool {
+    StoredState::read(dir).is_ok_and(|stored| stored.own.is_some())
+}
+
 /// Resolves `HOST:PORT`, or `:PORT` for all interfaces. Prefers IPv4.
 fn address(text: &str) -> Result<SocketAddr> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };

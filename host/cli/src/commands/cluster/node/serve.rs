@@ -25,7 +25,7 @@ use crate::commands::cluster::run::{POLL_INTERVAL, split_list};
 use crate::commands::cluster::{GatewayArgs, NodeArgs, PdArgs, ServeArgs};
 use crate::process::memory::{Budget, Parts};
 use crate::session::Session;
-use crate::store::db::{failure, not_a_database};
+use crate::store::db::{failure, locate, not_a_database};
 use crate::store::{Backend, Failure, Result};
 
 const LOG_TARGET: &str = "nokv::cli::cluster::serve";
@@ -69,6 +69,11 @@ fn refuse_other_contents(dir: &Path) -> Result<()> {
     let name = dir.to_string_lossy();
     if !matches!(probe(&StdFs::new(), &name), Err(Error::Corrupt { .. })) {
         return Ok(());
+    }
+    let below = locate(dir);
+    if below != dir && launch::is_node(&below) {
+        let next = format!("use --workdir {}", below.display());
+        return Err(Failure::new("the node is in a subdirectory", name, next));
     }
     not_a_database(&name).map_or(Ok(()), Err)
 }
