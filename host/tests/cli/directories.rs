@@ -176,3 +176,22 @@ fn serve_names_the_subdirectory_of_a_promoted_server() {
     let said = run(root, "serve --addr 127.0.0.1:0 --workdir d").expect_err("a refusal");
     assert!(said.contains("use --workdir d/nokv"), "{said}");
 }
+
+#[test]
+fn a_command_for_one_database_says_what_to_do_for_a_cluster() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let root = root.path();
+    create_kinds(root);
+    for (command, kind, hint) in [
+        ("stats", "cluster", "nokv cluster status"),
+        ("compact", "cluster", "the directory of one node"),
+        ("backup out", "cluster", "nokv cluster backup"),
+        ("backup out", "node", "nokv cluster backup"),
+        ("cluster promote", "cluster", "needs no promotion"),
+    ] {
+        for line in [format!("{command} --workdir {kind}"), format!("{command} --cluster 127.0.0.1:0")] {
+            let said = run(root, &line).expect_err("a refusal");
+            assert!(said.contains(hint), "{line}: {said}");
+        }
+    }
+}

@@ -42,6 +42,11 @@ impl<B: Backend> Session<'_, B> {
             _ => db::locate(&dir),
         });
         let workdir = workdir.as_deref();
+        if let Some(dir) = workdir
+            && let Some(hint) = cluster::hints::of(&cli.command)
+        {
+            cluster::hints::refuse_local_cluster(dir, hint)?;
+        }
         match &cli.command {
             Command::Options(args) => self.options(workdir, args),
             Command::Completions(args) => {

@@ -17,6 +17,7 @@ use crate::store::Result;
 pub(crate) mod certs;
 #[cfg(feature = "cluster")]
 mod client;
+pub(crate) mod hints;
 mod legacy_args;
 #[cfg(feature = "cluster")]
 mod monitor;

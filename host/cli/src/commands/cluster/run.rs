@@ -12,7 +12,7 @@ use nokv_proto::v1::StoreInfo;
 
 use super::client::store::Clusters;
 use super::monitor::page;
-use super::{ClusterArgs, takes_cluster};
+use super::{ClusterArgs, hints, takes_cluster};
 use crate::args::{Cli, Command};
 use crate::process::memory::Budget;
 use crate::process::signals::{self, Signals};
@@ -41,7 +41,7 @@ pub(crate) fn run(
         return Err(Failure::new("this command asks one process, not a cluster", "--cluster", next));
     }
     if !takes_cluster(&cli.command) {
-        let next = "pass a directory with --workdir instead";
+        let next = hints::of(&cli.command).unwrap_or("pass a directory with --workdir instead");
         return Err(Failure::new("this command works on files, not on a cluster", "--cluster", next));
     }
     if cli.workdir.is_some() {

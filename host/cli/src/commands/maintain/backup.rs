@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 use super::args::{Backup, Backups, Restore};
 use crate::args::Cli;
 use crate::args::moment::{Moment, date, exact_date, millis_of, now_unix_ms, retention_note};
+use crate::commands::cluster::hints;
 use crate::output;
 use crate::output::meter::Meter;
 use crate::output::progress::Unit;
@@ -157,7 +158,15 @@ impl<B: Backend> Session<'_, B> {
     pub(crate) fn back_up(&mut self, dir: &Path, args: &Backup) -> Result<()> {
         require_outside(&args.to, dir)?;
         let place = BackupTarget::open(&args.to, args.key.encryption_key.as_deref())?;
-        let store = self.open_records(dir, Access::Write)?;
+        let store = self.open(dir, Access::Write)?;
+        if store.is_cluster_node() {
+            store.close()?;
+            return Err(Failure { next: hints::BACKUP.to_owned(), ..crate::store::db::node_failure(dir) });
+        }
+        if let Err(failure) = store.check_loaded() {
+            store.close()?;
+            return Err(failure);
+        }
         let db = store.database().ok_or_else(crate::session::unnamed)?;
         let policy = Policy { base_interval_ms: u64::MAX, retention_ms: args.retention.map(millis_of) };
         policy.retention_ms.iter().try_for_each(|ms| self.note(&retention_note(*ms)))?;

@@ -15,6 +15,7 @@ use crate::args::bytes_of;
 use crate::args::moment::Moment;
 use crate::commands::cluster::client::past::Past;
 use crate::commands::cluster::client::store::next_step;
+use crate::commands::cluster::hints;
 use crate::commands::cluster::subcommands::DeadlineArgs;
 use crate::commands::cluster::subcommands::data::{DataCommand, RangeArgs};
 use crate::output;
@@ -115,10 +116,11 @@ impl<B: Backend> Session<'_, B> {
                 self.export_range(&declare(Purpose::Export)?, dir, *region, *at, range)
             }
             DataCommand::ConvertTtl => self.convert_ttl(&open()?),
-            DataCommand::Promote => {
-                let next = "pass the database directory with --workdir instead";
-                Err(Failure::new("this command works on files, not on a cluster", "--cluster", next))
-            }
+            DataCommand::Promote => Err(Failure::new(
+                "this command works on files, not on a cluster",
+                "--cluster",
+                hints::PROMOTE,
+            )),
         }
     }
 
@@ -172,6 +174,7 @@ impl<B: Backend> Session<'_, B> {
     fn promote(&mut self, dir: &Path) -> Result<()> {
         // An interrupted promotion may have moved the database already.
         if !dir.join(EMBEDDED_DIR).is_dir() {
+            hints::refuse_local_cluster(dir, hints::PROMOTE)?;
             crate::store::db::require_database(dir)?;
         }
         let options = Options { work_dir: dir.to_owned(), ..self.config.clone().unwrap_or_default() };
