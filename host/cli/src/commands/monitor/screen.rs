@@ -9,6 +9,7 @@
 
 use serde_json::{Map, Value as Json};
 
+use super::key_cell::{key_cell, padded, width_of};
 use crate::output::units::{Unit, WIDTH_MAX, clip, has_time_unit, plain, show};
 
 /// The terminal width that all output fits.
@@ -198,11 +199,7 @@ impl Screen {
                 let text = cell(column);
                 let width = column.width;
                 line.push_str("  ");
-                line.push_str(&if column.is_text {
-                    format!("{text:width$}")
-                } else {
-                    format!("{text:>width$}")
-                });
+                line.push_str(&if column.is_text { padded(&text, width) } else { format!("{text:>width$}") });
             }
             line.trim_end().to_owned()
         };
@@ -252,50 +249,23 @@ fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
             if is_key(row)
                 && let Some(key) = row.get("key_hex").and_then(bytes_of_hex)
             {
-                return key_cell(&key);
+                return key_cell(&key, TEXT_WIDTH);
             }
             let plain = Unit::of(name) == Unit::Count && value.is_u64() && is_number_of_a_thing(name);
             match show(value, Unit::of(name), now) {
                 Some(_) if plain => value.to_string(),
                 Some(number) => number,
                 None if value.is_null() => String::new(),
-                None if name == "key" => key_cell(&text_of(value)),
+                None if name == "key" => key_cell(&text_of(value), TEXT_WIDTH),
                 None => clip(&text_of(value), TEXT_WIDTH),
             }
         };
         let cells: Vec<String> = rows.iter().zip(values()).map(cell).collect();
         let header = clip(header(name).as_bytes(), 20);
-        let width = cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0).max(header.len());
+        let width = cells.iter().map(|cell| width_of(cell)).max().unwrap_or(0).max(header.len());
         columns.push(Column { header, cells, is_text, width });
     }
     columns
-}
-
-/// As [`clip`], but a key in UTF-8 keeps its letters and digits.
-fn key_cell(key: &[u8]) -> String {
-    /// No earlier character takes two columns of a terminal.
-    const FIRST_WIDE: char = '\u{1100}';
-    let text = match std::str::from_utf8(key) {
-        Ok(text) if !text.is_ascii() => text,
-        _ => return clip(key, TEXT_WIDTH),
-    };
-    let mut cell = String::new();
-    let mut width = 0;
-    for character in text.chars() {
-        let mut shown = character.to_string();
-        if character.is_alphanumeric() {
-            width += if character < FIRST_WIDE { 1 } else { 2 };
-        } else {
-            shown = clip(shown.as_bytes(), TEXT_WIDTH);
-            width += shown.len();
-        }
-        if width > TEXT_WIDTH - 2 {
-            cell.push_str("..");
-            break;
-        }
-        cell.push_str(&shown);
-    }
-    cell
 }
 
 /// Returns each row's value for the field `name`.
@@ -463,8 +433,8 @@ engine.latency
     fn keys_keep_their_letters_but_no_control_characters() {
         let value = json!({"keys": [{"key": "größe", "count": 5}]});
         assert_eq!(lines(&value, 0), ["keys", "  key    count", "  größe      5"]);
-        assert_eq!(key_cell("ö\u{1b}\u{202e}".as_bytes()), r"ö\x1b\xe2\x80\xae");
-        assert_eq!(key_cell("ö".repeat(99).as_bytes()).chars().count(), TEXT_WIDTH);
+        assert_eq!(key_cell("ö\u{1b}\u{202e}".as_bytes(), TEXT_WIDTH), r"ö\x1b\xe2\x80\xae");
+        assert_eq!(key_cell("ö".repeat(99).as_bytes(), TEXT_WIDTH).chars().count(), TEXT_WIDTH);
     }
 
     #[test]

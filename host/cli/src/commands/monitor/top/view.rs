@@ -1,9 +1,10 @@
-//! The screen of `nokv top`: lines of plain ASCII that fit 80 columns and 24 rows; more rows show more hot keys.
+//! The screen of `nokv top`: lines that fit 80 columns and 24 rows; more rows show more hot keys.
 
 use nokv_db::StatsSnapshot;
 use nokv_db::stats::{HotKeyStat, LsmLevelStats};
 
 use super::model::Model;
+use crate::commands::monitor::key_cell::{key_cell, padded, truncate};
 use crate::commands::monitor::screen::WIDTH;
 use crate::output::units::{Unit, WIDTH_MAX, amount, clip, count};
 
@@ -41,8 +42,7 @@ pub(super) fn lines(model: &Model, columns: usize, rows: usize, now: u64) -> Vec
     let mut lines = screen(model, rows, now, KEYS);
     lines.truncate(rows);
     for (text, _) in &mut lines {
-        // ASCII: a byte is a character.
-        text.truncate(columns);
+        truncate(text, columns);
     }
     lines
 }
@@ -161,14 +161,14 @@ fn levels(lines: &mut Vec<Line>, stats: &StatsSnapshot) {
 
 fn hot_keys(lines: &mut Vec<Line>, stats: &StatsSnapshot, rows: usize) {
     let pair = |left: String, right: String| {
-        format!("{left:width$}  {right}", width = KEY + WIDTH_MAX + 1).trim_end().to_owned()
+        format!("{}  {right}", padded(&left, KEY + WIDTH_MAX + 1)).trim_end().to_owned()
     };
     let title = |name: &str| format!("{name:KEY$} {:>WIDTH_MAX$}", "touches");
     lines.push((pair(title("HOT READS"), title("HOT WRITES")), Style::Title));
     let key = |keys: &[HotKeyStat], at: usize| {
         keys.get(at).map_or_else(String::new, |hot| {
             let touches = amount(f64::from(hot.count), Unit::Count, 0);
-            format!("{:KEY$} {touches:>WIDTH_MAX$}", clip(&hot.key, KEY))
+            format!("{} {touches:>WIDTH_MAX$}", padded(&key_cell(&hot.key, KEY), KEY))
         })
     };
     let reads = &stats.hot.read_keys;
@@ -327,12 +327,22 @@ user/1                             900  w                                    5
             model.source = "x".repeat(500);
             let all = screen(&model, 60, u64::MAX, KEYS);
             for (line, _) in &all {
+                // This letter takes two columns.
+                let line = line.replace('\u{4e2d}', "xx");
                 assert!(line.len() <= WIDTH, "{}: {line}", line.len());
                 assert!(line.bytes().all(|b| (b' '..=b'~').contains(&b)), "{line:?}");
             }
             // At 24 rows everything but hot keys fits.
             let shown = shown(&model);
             assert!(shown.iter().any(|line| line.starts_with("HOT READS")), "{shown:#?}");
+        }
+    }
+
+    #[test]
+    fn hot_keys_keep_their_letters_on_any_terminal() {
+        let model = model(&[json!({"hot": {"read_keys": [{"key": "café中", "count": 5}]}})]);
+        for (columns, expected) in [(3, "caf"), (4, "café"), (5, "café"), (6, "café中")] {
+            assert!(lines(&model, columns, 24, 0).iter().any(|(text, _)| text == expected), "{columns}");
         }
     }
 

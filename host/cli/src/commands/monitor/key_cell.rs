@@ -1,0 +1,92 @@
+//! Shows a key in a table of `nokv hot`, `stats` or `top`. Widths are in terminal columns.
+
+use unicode_width::UnicodeWidthChar;
+
+use crate::output::units::clip;
+
+/// Further combining marks on one letter are escaped. They take no column, so nothing else would limit them.
+const MARKS_MAX: usize = 4;
+
+/// As [`clip`], but a key in UTF-8 keeps its letters and digits, with their combining marks.
+pub(super) fn key_cell(key: &[u8], width: usize) -> String {
+    let text = match std::str::from_utf8(key) {
+        Ok(text) if !text.is_ascii() => text,
+        _ => return clip(key, width),
+    };
+    let mut cell = String::new();
+    let mut marks_left = 0;
+    for character in text.chars() {
+        if character.is_alphanumeric() && character.width() != Some(0) {
+            marks_left = MARKS_MAX;
+            cell.push(character);
+        } else if marks_left > 0 && is_visible_mark(character) {
+            marks_left -= 1;
+            cell.push(character);
+        } else {
+            marks_left = 0;
+            cell.push_str(&clip(character.to_string().as_bytes(), usize::MAX));
+        }
+        if width_of(&cell) > width {
+            truncate(&mut cell, width.saturating_sub(2));
+            cell.push_str("..");
+            break;
+        }
+    }
+    cell
+}
+
+fn is_visible_mark(character: char) -> bool {
+    // The grapheme joiner, the Hangul fillers and the variation selectors.
+    let is_invisible = matches!(
+        character,
+        '\u{34f}' | '\u{1160}' | '\u{3164}' | '\u{ffa0}' | '\u{180b}'..='\u{180f}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}'
+    );
+    // After a letter, `escape_debug` keeps marks. It escapes control and format characters, such as bidi overrides.
+    let is_printable = format!("a{character}").escape_debug().count() == 2;
+    character.width() == Some(0) && is_printable && !is_invisible
+}
+
+pub(super) fn width_of(text: &str) -> usize {
+    text.chars().filter_map(UnicodeWidthChar::width).sum()
+}
+
+/// Appends spaces up to `width`.
+pub(super) fn padded(text: &str, width: usize) -> String {
+    let spaces = " ".repeat(width.saturating_sub(width_of(text)));
+    format!("{text}{spaces}")
+}
+
+/// Removes the characters beyond `width`.
+pub(super) fn truncate(text: &mut String, width: usize) {
+    while width_of(text) > width {
+        text.pop();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_keep_their_combining_marks() {
+        for word in ["cafe\u{301}", "नमस्ते", "น้ำ", "ที่"] {
+            assert_eq!(key_cell(word.as_bytes(), 20), word);
+        }
+    }
+
+    #[test]
+    fn control_bidi_and_invisible_characters_are_escaped() {
+        for character in
+            ['\u{1b}', '\u{9b}', '\u{61c}', '\u{200b}', '\u{200f}', '\u{202e}', '\u{2066}', '\u{fe0f}']
+        {
+            assert!(key_cell(format!("a{character}").as_bytes(), 20).is_ascii(), "{character:?}");
+        }
+    }
+
+    #[test]
+    fn long_keys_are_cut_to_the_width() {
+        assert_eq!(key_cell("中".repeat(9).as_bytes(), 7), "中中..");
+        let marks = "\u{301}".repeat(999);
+        assert!(key_cell(format!("a{marks}").as_bytes(), 20).len() < 40);
+    }
+}
