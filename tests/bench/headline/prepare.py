@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from resp import Failure
-from rows import ROCKSDB, Measurement, Peer
+from rows import LMDB, ROCKSDB, Measurement, Peer
 
 BENCH = Path(__file__).resolve().parents[1]
 ROOT = BENCH.parents[1]
@@ -41,8 +41,9 @@ def install(peer: Peer) -> None:
 def environment(peer: Peer) -> dict[str, str]:
     """The environment in which a benchmark finds the installed peer."""
     env = dict(os.environ)
-    if peer == ROCKSDB:
-        env["LD_LIBRARY_PATH"] = str(prefix_of(peer) / "lib")
+    # The library's benchmarks are built together, so each links all their peers.
+    if peer in (ROCKSDB, LMDB):
+        env["LD_LIBRARY_PATH"] = str(prefix_of(ROCKSDB) / "lib")
     elif peer.packages:
         env["PATH"] = os.pathsep.join([str(prefix_of(peer) / "bin"), *os.get_exec_path()])
     return env
