@@ -279,7 +279,9 @@ fn ping_if_due(state: &mut State) {
     let period = Duration::from_secs(state.config.replicated.ping_seconds);
     // A master that stops ahead of its replica could not follow it without a full sync.
     let is_stopping = state.shutdown_pause().is_some();
-    if !is_stopping && state.replication.pinged.is_none_or(|last| last.elapsed() >= period) {
+    // After a restart or a promotion, the first period begins with the first replica.
+    let last = *state.replication.pinged.get_or_insert_with(Instant::now);
+    if !is_stopping && last.elapsed() >= period {
         state.replication.pinged = Some(Instant::now());
         let mut ping = Vec::new();
         push_command(&mut ping, &[b"PING"]);
@@ -292,5 +294,24 @@ fn end_backlog_if_unused(state: &mut State) {
     let is_old = state.replication.alone_since.is_some_and(|since| since.elapsed().as_secs() > seconds);
     if seconds != 0 && is_old {
         state.reset_backlog(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn a_resumed_master_pings_only_after_the_period() {
+        let mut state = State::new(Config::default()).expect("a state");
+        state.begin_history_at(new_id(), 100, None);
+        state.config.replicated.ping_seconds = 3600;
+        ping_if_due(&mut state);
+        assert_eq!(state.replication.offset, 100);
+
+        state.config.replicated.ping_seconds = 0;
+        ping_if_due(&mut state);
+        assert!(state.replication.offset > 100);
     }
 }
