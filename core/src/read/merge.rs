@@ -289,7 +289,6 @@ impl<C: Cursor> MergeCursor<C> {
     /// advance the first. If that reaches the second, it must call [`MergeCursor::end_run`].
     #[inline(always)]
     pub(super) fn run(&mut self) -> Option<(&mut C, Nearest<'_, C>)> {
-        // One pattern: with two tests, a scan compiles to more instructions for each row.
         let (&[n], Direction::Forward) = (&self.at[..], self.direction) else { return None };
         let Some(top) = self.heap.first() else {
             return Some((&mut self.sources[n as usize], Nearest(None)));
