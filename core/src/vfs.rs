@@ -137,6 +137,9 @@ pub struct ReadRequest<'a> {
 }
 
 /// A file system. Cheap to clone; clones are the same file system.
+///
+/// A port needs only the required methods. The defaults are safe on any storage, and the others make it faster. A wrapper
+/// should forward them all.
 pub trait Vfs: Clone + Send + Sync + 'static {
     /// An open file.
     type File: VfsFile;
@@ -158,8 +161,10 @@ pub trait Vfs: Clone + Send + Sync + 'static {
         Err(crate::Error::io(crate::error::IoOp::Open.name(), dir, IoError::new(IoErrorKind::Unsupported)))
     }
 
-    /// The features that the file system supports.
-    fn capabilities(&self) -> Capabilities;
+    /// The features that the file system supports. The default assumes none, and that directories need syncs.
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { maps: false, atomic_rename: false, directory_sync: true, hard_links: false }
+    }
 
     /// Makes a new, empty file for reading and writing; [`IoErrorKind::AlreadyExists`] if the name is taken.
     fn create(&self, path: &str) -> IoResult<Self::File>;
@@ -175,10 +180,14 @@ pub trait Vfs: Clone + Send + Sync + 'static {
 
     /// Renames a file; [`IoErrorKind::AlreadyExists`] if `to` is taken, [`IoErrorKind::Unsupported`] if the file system
     /// cannot do both in one step. The engine then uses [`Vfs::rename`] under its lock.
-    fn rename_noreplace(&self, from: &str, to: &str) -> IoResult<()>;
+    fn rename_noreplace(&self, _from: &str, _to: &str) -> IoResult<()> {
+        Err(IoError::new(IoErrorKind::Unsupported))
+    }
 
     /// Creates `to` as a hard link to `from`. Called only with [`Capabilities::hard_links`].
-    fn link(&self, from: &str, to: &str) -> IoResult<()>;
+    fn link(&self, _from: &str, _to: &str) -> IoResult<()> {
+        Err(IoError::new(IoErrorKind::Unsupported))
+    }
 
     /// Removes a name. An open file stays readable, and can be synced, until it is closed.
     fn unlink(&self, path: &str) -> IoResult<()>;
@@ -186,8 +195,10 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// The names in a directory, in no particular order.
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>>;
 
-    /// The length of a file by name, in bytes.
-    fn size(&self, path: &str) -> IoResult<u64>;
+    /// The length of a file by name, in bytes. The default opens the file.
+    fn size(&self, path: &str) -> IoResult<u64> {
+        self.open(path, OpenMode::Read)?.size()
+    }
 
     /// Makes the entries of `dir` durable.
     ///
@@ -200,8 +211,10 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// process.
     fn lock(&self, path: &str) -> IoResult<Self::Lock>;
 
-    /// Bytes that can still be written below `dir`; `u64::MAX` if unknown.
-    fn free_space(&self, dir: &str) -> IoResult<u64>;
+    /// Bytes that can still be written below `dir`; `u64::MAX`, the default, if unknown.
+    fn free_space(&self, _dir: &str) -> IoResult<u64> {
+        Ok(u64::MAX)
+    }
 
     /// Files take space in multiples of this many bytes, at least 1. [`Store`](crate::Store) sizes its reserve by it.
     fn allocation_bytes(&self) -> u64 {
@@ -293,7 +306,9 @@ pub trait VfsFile: Send + Sync + 'static {
     /// Reserves blocks for `len` bytes at `offset` and grows the length to cover them, so that writes and map
     /// stores there cannot run out of space. Bytes that are added read as zeros. After [`IoErrorKind::Unsupported`], the
     /// engine uses [`VfsFile::set_len`].
-    fn allocate(&self, offset: u64, len: u64) -> IoResult<()>;
+    fn allocate(&self, _offset: u64, _len: u64) -> IoResult<()> {
+        Err(IoError::new(IoErrorKind::Unsupported))
+    }
 
     /// Waits for the previous write-back of this file, and starts one for the bytes written since. It makes nothing
     /// durable, but keeps a later [`VfsFile::sync`] short, and with it the syncs of other files that queue behind it. An
@@ -326,7 +341,9 @@ pub trait VfsFile: Send + Sync + 'static {
 
     /// Maps the first `len` bytes for writing; they must be allocated. Called only with [`Capabilities::maps`].
     /// After [`IoErrorKind::Unsupported`], the engine uses positional writes.
-    fn map(&self, len: u64) -> IoResult<Box<dyn VfsMap>>;
+    fn map(&self, _len: u64) -> IoResult<Box<dyn VfsMap>> {
+        Err(IoError::new(IoErrorKind::Unsupported))
+    }
 }
 
 /// A writable map of a file. Stores reach the kernel at once and survive a process crash; they are
