@@ -1,8 +1,12 @@
 //! Host hooks: hot key detection and event callbacks. By default no key is hot.
 
+use core::time::Duration;
+
 use nokv_formats::{KeyBuf, KeyRef};
 
 use crate::engine::ValueLogStep;
+use crate::engine::watchdog::Decision;
+use crate::error::Result;
 use crate::pace::{Backlog, Priority};
 use crate::sync::Arc;
 
@@ -19,6 +23,16 @@ pub trait Heat: Send + Sync + 'static {
     fn read_most(&self) -> Arc<[KeyBuf]> {
         Arc::default()
     }
+
+    /// How often [`Heat::step`] is due; `None` for never. The open asks once.
+    #[doc(hidden)]
+    fn step_interval(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Ages the counters. `warm` brings the block of a key into the cache.
+    #[doc(hidden)]
+    fn step(&self, _warm: &dyn Fn(KeyRef<'_>) -> Result<()>) {}
 }
 
 /// Nothing is hot.
@@ -49,9 +63,13 @@ pub trait Signals: Send + Sync + 'static {
         false
     }
 
-    /// Writers have appended large values. A host with threads calls `Engine::write_back_values` on one of them.
+    /// Writers have appended large values. Only `Lane::WriteBack` has new work.
     #[doc(hidden)]
     fn write_back_due(&self) {}
+
+    /// Reports a periodic pass of the WAL watchdog.
+    #[doc(hidden)]
+    fn watchdog_passed(&self, _decision: &Decision, _took: Duration) {}
 
     /// Reports a value-log event.
     fn value_log(&self, step: &ValueLogStep) {

@@ -63,9 +63,14 @@ pub mod watchdog;
 mod writes;
 
 pub use crate::table::family::CfOptions;
+pub use background::Work;
 #[doc(hidden)]
 pub use background::backlog::FullSpeed;
-pub use background::{Stall, Work};
+#[doc(hidden)]
+pub use background::lanes::Lane;
+pub use background::stall::Stall;
+#[doc(hidden)]
+pub use background::timers::Cadence;
 pub use check::CheckReport;
 #[doc(hidden)]
 pub use checkpoint::pinned::{PinnedFile, PinnedFiles, write_manifest};
@@ -134,6 +139,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     deleted_files: tree::deletion::DeletedFiles<V>,
     in_flight: InFlight,
     schedule: Schedule,
+    timers: background::timers::Timers,
     debts: background::backlog::Debts,
     /// The published seq after the recovery.
     opened_at: Seq,

@@ -1,6 +1,6 @@
 //! Administrative methods of [`Db`]: column families, sync, flush, compaction, checkpoints, integrity checks and close.
 
-use nokv_core::engine::{CheckReport, GcReport, OpenReport, ReadMode, ReplacedRange};
+use nokv_core::engine::{CheckReport, GcReport, Lane, OpenReport, ReadMode, ReplacedRange};
 use nokv_core::formats::{CfId, KeyRef, Seq};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
@@ -99,13 +99,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let _entered = self.enter_with_callback()?;
         let _full_speed = self.inner.engine.full_speed();
         let target = self.target();
-        loop {
-            while target.run_step()? {}
-            match &self.inner.periodic {
-                Some(periodic) if periodic.run(&self.inner.engine)? => {}
-                _ => return Ok(()),
-            }
-        }
+        while target.run_step(Lane::All)? {}
+        Ok(())
     }
 
     /// Compacts a key range of a column family down to the lowest level that overlaps it, dropping overwritten, deleted
@@ -144,7 +139,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn wait_idle(&self) -> Result<()> {
         self.check(CfId::DEFAULT)?;
         let _full_speed = self.inner.engine.full_speed();
-        if self.inner.periodic.is_some() {
+        if self.target().is_inline {
             self.run_background_work()?;
         }
         if let Some(workers) = &self.inner.workers {

@@ -35,7 +35,6 @@ mod mailbox;
 mod maintenance;
 mod options;
 mod pacing;
-mod periodic;
 mod pool;
 mod private;
 mod process_memory;
@@ -57,7 +56,6 @@ mod waiting;
 mod wal;
 mod wal_cleaner;
 pub mod wal_tail;
-mod watchdog;
 mod write_counters;
 mod writes;
 
@@ -105,7 +103,6 @@ pub use write_counters::WriteSnapshot;
 use background::Workers;
 use commit::CommitQueue;
 use hot::HotRings;
-use periodic::PeriodicTasks;
 use random::Ids;
 use signals::HostSignals;
 use waiting::WaitContext;
@@ -176,7 +173,7 @@ struct SystemClock {
 /// Returns the system clock, for opening a standalone log without a database.
 #[doc(hidden)]
 pub fn system_clock() -> Arc<dyn Clock> {
-    Arc::new(SystemClock { start: std::time::Instant::now() })
+    Arc::new(SystemClock { start: sync::now() })
 }
 
 impl Clock for SystemClock {
@@ -185,7 +182,7 @@ impl Clock for SystemClock {
     }
 
     fn monotonic_ns(&self) -> u64 {
-        self.start.elapsed().as_nanos() as u64
+        sync::now().saturating_duration_since(self.start).as_nanos() as u64
     }
 }
 
@@ -197,8 +194,6 @@ struct Inner<V: Vfs, I: MemIndex> {
     hot: Arc<HotRings>,
     /// The background jobs. `None` if the database is read-only or `background_threads` is off.
     workers: Option<Arc<Workers<V, I>>>,
-    /// Set if `background_threads` is off, so that calling threads run the background work.
-    periodic: Option<PeriodicTasks>,
     options: Options,
     stats: stats::HostStats,
     /// The engine's monotonic time when the database was opened.
@@ -300,13 +295,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     fn open_in(cache: &SharedCache, fs: V, index: I::Config, options: Options) -> Result<Self> {
         options.validate()?;
         let dir = options.dir()?;
-        let clock = options
-            .clock
-            .clone()
-            .unwrap_or_else(|| Arc::new(SystemClock { start: std::time::Instant::now() }));
-        // The rate limiter sleeps. Without background threads it would stall the caller, so it is disabled.
-        let io_limit = if options.background_threads { options.background_bytes_per_second } else { 0 };
-        let signals = Arc::new(HostSignals::new(io_limit, options.value_log_verbose));
+        let clock = options.clock.clone().unwrap_or_else(system_clock);
+        let signals = Arc::new(HostSignals::new(&options));
         let mut ids = Ids::new(options.seed);
         let hot = Arc::new(HotRings::new(options.to_hot(ids.next()), clock.clone()));
         let environment = Environment {
@@ -315,7 +305,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             signals: signals.clone() as Arc<dyn Signals>,
         };
         let engine_options = options.to_engine(index, ids.next());
-        let engine = Engine::open_with_caches(fs, &dir, engine_options, environment, cache.tables.clone())?;
+        let cadence = options.to_cadence(&clock);
+        let engine =
+            Engine::open_with(fs, &dir, engine_options, environment, cache.tables.clone(), &cadence)?;
         let report = engine.open_report();
         if !(report.clean || report.created || options.read_only) {
             let cut_bytes = report.cut.as_ref().map_or(0, |cut| cut.bytes);
@@ -327,12 +319,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             engine.keep_expired_from(0);
         }
         maintenance::at_open(&engine, &options);
-        engine.enable_space_reviews(!options.value_log_gc_interval.is_zero());
-        let is_inline = !options.read_only && !options.background_threads;
-        let periodic = is_inline.then(|| PeriodicTasks::new(&options, hot.clone(), engine.monotonic_ns()));
+        engine.enable_space_reviews();
         let opened_ns = engine.monotonic_ns();
-        let has_jobs = !options.read_only && !is_inline;
-        let workers = has_jobs.then(|| Workers::start(&engine, &signals, &hot, &options)).transpose()?;
+        let has_jobs = !options.read_only && options.background_threads;
+        let workers = has_jobs.then(|| Workers::start(&engine, &signals, &options)).transpose()?;
         let db = Self {
             inner: Arc::new(Inner {
                 opened_ns,
@@ -341,7 +331,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 queue: CommitQueue::new(options.to_queue(), clock),
                 admission: Arc::default(),
                 workers,
-                periodic,
                 options,
                 hot,
                 stats: stats::HostStats::default(),
@@ -353,9 +342,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 table_catalog: Mutex::new(()),
             }),
         };
-        if let Some(listener) = &db.inner.options.listener {
-            listener.on_event(&Event::Opened);
-        }
+        db.inner.signals.notify(|| Event::Opened);
         Ok(db)
     }
 
@@ -376,7 +363,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             engine: &inner.engine,
             signals: &inner.signals,
             closing: &inner.closing,
-            periodic: inner.periodic.as_ref(),
+            is_inline: inner.workers.is_none() && !inner.options.read_only,
         }
     }
 

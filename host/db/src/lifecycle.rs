@@ -115,9 +115,7 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
         self.signals.bump();
         *result = Some(closed.clone());
         drop(result);
-        if let Some(listener) = &self.options.listener {
-            listener.on_event(&Event::Closed);
-        }
+        self.signals.notify(|| Event::Closed);
         closed
     }
 }

@@ -18,7 +18,7 @@ fn maintain<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, options: &Options, budge
     if options.read_only || engine.failure().is_some() {
         return Ok(());
     }
-    engine.maintain(budget, !options.value_log_gc_interval.is_zero())
+    engine.maintain(budget)
 }
 
 /// Does the share of earlier runs that never closed the database. No background thread may have started.

@@ -1,7 +1,8 @@
 //! The background threads, which the databases of a process share.
 //!
 //! A *job* runs until it has nothing to do, and then sleeps until its next poll or a wake-up. Each [`Role`] has its own
-//! queue and threads. The timer thread runs no job: it queues the jobs that are due, and starts threads.
+//! queue and threads. An idle thread waits for its role's next poll itself, so that a poll costs one wake-up. The timer
+//! thread runs no job: it queues the polls that no thread waits for, and starts threads.
 //!
 //! 1. A job runs on one thread at a time. If it is woken meanwhile, it runs again.
 //! 2. A queue that has waited for [`QUEUE_WAIT_MAX`] gets another thread, so a job that is stuck on a slow disk delays no
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use crate::mailbox::Mailbox;
 use crate::sync::thread::{self, JoinHandle};
-use crate::sync::{Condvar, Mutex, now, thread_id};
+use crate::sync::{Condvar, Mutex, MutexGuard, now, thread_id};
 
 const QUEUE_WAIT_MAX: Duration = Duration::from_millis(5);
 const IDLE_MAX: Duration = Duration::from_secs(2);
@@ -47,11 +48,11 @@ impl Role {
     }
 }
 
-/// Runs a job, and returns the time of its next poll. It must not panic.
-pub(crate) type Run = Box<dyn FnMut() -> Instant + Send>;
+/// Runs a job, and returns the time of its next poll, if it needs one. It must not panic.
+pub(crate) type Run = Box<dyn FnMut() -> Option<Instant> + Send>;
 
 enum Status {
-    Sleeping { until: Instant },
+    Sleeping { until: Option<Instant> },
     Queued,
     Running { thread: u64, is_woken: bool },
 }
@@ -70,11 +71,20 @@ struct WaitingJob {
     since: Instant,
 }
 
+/// A thread that waits for a job.
+struct IdleThread {
+    mailbox: Arc<Mailbox<Option<u64>>>,
+    /// When it wakes by itself.
+    until: Option<Instant>,
+}
+
 #[derive(Default)]
 struct Queue {
+    /// The next polls of sleeping jobs.
+    polls: BTreeSet<(Instant, u64)>,
     waiting: VecDeque<WaitingJob>,
-    /// Threads that wait for a job. The last one gets it, so that the others time out.
-    idle: Vec<Arc<Mailbox<Option<u64>>>>,
+    /// The last one gets the next job, so that the others time out.
+    idle: Vec<IdleThread>,
     threads: usize,
     grown_at: Option<Instant>,
 }
@@ -84,12 +94,32 @@ impl Queue {
         let since = self.waiting.front()?.since;
         Some(self.grown_at.map_or(since, |at| at.max(since)) + QUEUE_WAIT_MAX)
     }
+
+    /// When the timer thread must look at this queue.
+    fn alarm(&self) -> Option<Instant> {
+        let is_awaited =
+            |at: &Instant| self.idle.iter().any(|idle| idle.until.is_some_and(|until| until <= *at));
+        let poll = self.next_poll().filter(|at| !is_awaited(at));
+        // By then a thread has usually come back, and taken the poll over.
+        poll.map(|at| at + QUEUE_WAIT_MAX).into_iter().chain(self.grows_at()).min()
+    }
+
+    fn next_poll(&self) -> Option<Instant> {
+        self.polls.first().map(|(at, _)| *at)
+    }
+
+    /// Takes a job whose poll is due.
+    fn pop_due(&mut self, now: Instant) -> Option<u64> {
+        if self.next_poll()? > now {
+            return None;
+        }
+        self.polls.pop_first().map(|(_, id)| id)
+    }
 }
 
 #[derive(Default)]
 struct State {
     jobs: BTreeMap<u64, Job>,
-    timers: BTreeSet<(Instant, u64)>,
     queues: BTreeMap<Role, Queue>,
     threads: BTreeMap<u64, JoinHandle<()>>,
     /// For jobs and threads.
@@ -129,8 +159,11 @@ impl Shared {
         Ok(())
     }
 
-    fn set_alarm(&self, state: &mut State, at: Instant) {
-        if state.alarm.is_none_or(|alarm| at < alarm) {
+    /// Called when a queue has got a waiting job, or may have lost the thread that waited for its next poll.
+    fn update_alarm(&self, state: &mut State, role: Role) {
+        if let Some(at) = state.queue(role).alarm()
+            && state.alarm.is_none_or(|alarm| at < alarm)
+        {
             state.alarm = Some(at);
             self.alarm_changed.notify_one();
         }
@@ -142,15 +175,18 @@ impl Shared {
             Status::Queued => {}
             Status::Running { is_woken, .. } => *is_woken = true,
             Status::Sleeping { until } => {
-                state.timers.remove(&(*until, id));
-                job.status = Status::Queued;
-                let queue = state.queues.entry(job.role).or_default();
-                if let Some(thread) = queue.idle.pop() {
-                    return thread.send(Some(id));
+                let role = job.role;
+                let queue = state.queues.entry(role).or_default();
+                if let Some(until) = until {
+                    queue.polls.remove(&(*until, id));
                 }
-                let now = now();
-                queue.waiting.push_back(WaitingJob { id, since: now });
-                self.set_alarm(state, now + QUEUE_WAIT_MAX);
+                job.status = Status::Queued;
+                // That thread updates the alarm.
+                if let Some(thread) = queue.idle.pop() {
+                    return thread.mailbox.send(Some(id));
+                }
+                queue.waiting.push_back(WaitingJob { id, since: now() });
+                self.update_alarm(state, role);
             }
         }
     }
@@ -159,10 +195,10 @@ impl Shared {
         let mut state = self.state.lock();
         while !state.is_stopped {
             let now = now();
-            while let Some(&(at, id)) = state.timers.first().filter(|(at, _)| *at <= now) {
-                state.timers.remove(&(at, id));
+            while let Some(id) = state.queues.values_mut().find_map(|queue| queue.pop_due(now)) {
                 self.wake(&mut state, id);
             }
+
             let is_stuck = |queue: &Queue| queue.grows_at().is_some_and(|at| at <= now);
             while let Some((&role, queue)) = state.queues.iter_mut().find(|(_, queue)| is_stuck(queue)) {
                 queue.grown_at = Some(now);
@@ -174,8 +210,8 @@ impl Shared {
                     let _ = self.spawn(&mut state, Some(role));
                 }
             }
-            let poll = state.timers.first().map(|(at, _)| *at);
-            state.alarm = state.queues.values().filter_map(Queue::grows_at).chain(poll).min();
+
+            state.alarm = state.queues.values().filter_map(Queue::alarm).min();
             match state.alarm {
                 Some(at) => _ = self.alarm_changed.wait_until(&mut state, at),
                 None => self.alarm_changed.wait(&mut state),
@@ -185,65 +221,85 @@ impl Shared {
 
     fn run_worker(&self, role: Role, thread: u64) {
         let mailbox = Arc::default();
-        while let Some(id) = self.next_job(role, thread, &mailbox) {
-            self.run_job(id);
+        let mut state = self.state.lock();
+        loop {
+            let job;
+            (state, job) = self.next_job(state, role, thread, &mailbox);
+            self.update_alarm(&mut state, role);
+            let Some(id) = job else { return };
+            state = self.run_job(state, id);
         }
     }
 
     /// Waits for a job. `None` ends the thread.
-    fn next_job(&self, role: Role, thread: u64, mailbox: &Arc<Mailbox<Option<u64>>>) -> Option<u64> {
-        let mut state = self.state.lock();
-        if state.is_stopped {
-            return None;
+    fn next_job<'s>(
+        &'s self,
+        mut state: MutexGuard<'s, State>,
+        role: Role,
+        thread: u64,
+        mailbox: &Arc<Mailbox<Option<u64>>>,
+    ) -> (MutexGuard<'s, State>, Option<u64>) {
+        let exits_at = now() + IDLE_MAX;
+        while !state.is_stopped {
+            let queue = state.queue(role);
+            let waiting = queue.waiting.pop_front().map(|job| job.id);
+            if let Some(id) = waiting.or_else(|| queue.pop_due(now())) {
+                return (state, Some(id));
+            }
+            let may_exit = queue.threads > 1;
+            if may_exit && now() >= exits_at {
+                queue.threads -= 1;
+                state.threads.remove(&thread);
+                break;
+            }
+
+            // One thread is enough to wait for a poll. If all did, they would take turns, and none would time out.
+            let poll = queue.alarm().and(queue.next_poll());
+            let until = poll.into_iter().chain(may_exit.then_some(exits_at)).min();
+            queue.idle.push(IdleThread { mailbox: mailbox.clone(), until });
+            drop(state);
+            let message = mailbox.wait(until);
+            state = self.state.lock();
+
+            let idle = &mut state.queue(role).idle;
+            match idle.iter().position(|idle| Arc::ptr_eq(&idle.mailbox, mailbox)) {
+                Some(position) => _ = idle.remove(position),
+                // The thread that took it from the list has sent a message under the lock.
+                None => return (state, message.or_else(|| mailbox.wait(None)).flatten()),
+            }
         }
-        let queue = state.queue(role);
-        if let Some(job) = queue.waiting.pop_front() {
-            return Some(job.id);
-        }
-        queue.idle.push(mailbox.clone());
-        let until = (queue.threads > 1).then(|| now() + IDLE_MAX);
-        drop(state);
-        if let Some(job) = mailbox.wait(until) {
-            return job;
-        }
-        let mut state = self.state.lock();
-        let queue = state.queue(role);
-        let position = queue.idle.iter().position(|idle| Arc::ptr_eq(idle, mailbox));
-        if let Some(position) = position
-            && queue.threads > 1
-        {
-            queue.idle.remove(position);
-            queue.threads -= 1;
-            state.threads.remove(&thread);
-            return None;
-        }
-        drop(state);
-        mailbox.wait(None).flatten()
+        (state, None)
     }
 
-    fn run_job(&self, id: u64) {
-        let mut state = self.state.lock();
-        let Some(mut run) = state.jobs.get_mut(&id).and_then(|job| job.run.take()) else { return };
-        let mut until = None;
+    /// Runs a job until it goes to sleep.
+    fn run_job<'s>(&'s self, mut state: MutexGuard<'s, State>, id: u64) -> MutexGuard<'s, State> {
+        let Some(mut run) = state.jobs.get_mut(&id).and_then(|job| job.run.take()) else { return state };
         while let Some(job) = state.jobs.get_mut(&id).filter(|job| !job.is_stopped) {
-            if let (Some(until), Status::Running { is_woken: false, .. }) = (until, &job.status) {
-                job.run = Some(run);
-                job.status = Status::Sleeping { until };
-                state.timers.insert((until, id));
-                self.set_alarm(&mut state, until);
-                self.job_returned.notify_all();
-                return;
-            }
             job.status = Status::Running { thread: thread_id(), is_woken: false };
             drop(state);
-            until = Some(run());
+            let until = run();
             state = self.state.lock();
+
+            let State { jobs, queues, .. } = &mut *state;
+            if let Some(job) = jobs.get_mut(&id)
+                && !job.is_stopped
+                && matches!(job.status, Status::Running { is_woken: false, .. })
+            {
+                job.run = Some(run);
+                job.status = Status::Sleeping { until };
+                queues.entry(job.role).or_default().polls.extend(until.map(|until| (until, id)));
+                self.job_returned.notify_all();
+                return state;
+            }
         }
+
         drop(state);
         // ORDER: the job's references to its database are gone before `Jobs::stop` returns.
         drop(run);
-        self.state.lock().jobs.remove(&id);
+        let mut state = self.state.lock();
+        state.jobs.remove(&id);
         self.job_returned.notify_all();
+        state
     }
 }
 
@@ -293,7 +349,7 @@ impl Drop for Pool {
         let mut state = self.0.state.lock();
         state.is_stopped = true;
         for idle in state.queues.values_mut().flat_map(|queue| queue.idle.drain(..)) {
-            idle.send(None);
+            idle.mailbox.send(None);
         }
         self.0.alarm_changed.notify_one();
         // A job that remains has closed its own database, perhaps on this thread. On Windows, no thread can exit while
@@ -317,12 +373,6 @@ pub(crate) struct Jobs {
     pool: Mutex<Option<Arc<Pool>>>,
 }
 
-impl std::fmt::Debug for Jobs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.ids.fmt(f)
-    }
-}
-
 impl Jobs {
     /// Adds jobs, which sleep until the first [`Jobs::wake`]. Fails if a role has no thread and none can be started.
     pub(crate) fn new(jobs: Vec<(Role, Run)>) -> io::Result<Self> {
@@ -343,7 +393,7 @@ impl Jobs {
         let ids = state.next_id..state.next_id + jobs.len() as u64;
         state.next_id = ids.end;
         for (id, (role, run)) in ids.clone().zip(jobs) {
-            let status = Status::Sleeping { until: now() };
+            let status = Status::Sleeping { until: None };
             state.jobs.insert(id, Job { role, status, run: Some(run), is_stopped: false });
         }
         drop(state);
@@ -398,7 +448,9 @@ impl Jobs {
                 _ => dropped.extend(state.jobs.remove(&id)),
             }
         }
-        state.timers.retain(|(_, id)| !self.ids.contains(id));
+        for queue in state.queues.values_mut() {
+            queue.polls.retain(|(_, id)| !self.ids.contains(id));
+        }
         while !self.are_asleep(&state, |_| true) {
             self.shared.job_returned.wait(&mut state);
         }
@@ -422,7 +474,7 @@ mod tests {
             let barrier = barrier.clone();
             let run = move || {
                 barrier.wait();
-                now() + Duration::from_secs(3600)
+                None
             };
             (Role::Flush, Box::new(run))
         };
@@ -439,11 +491,42 @@ mod tests {
     }
 
     #[test]
+    fn polls_of_a_single_job_never_alarm_the_timer_thread() {
+        let pool = Arc::new(Pool::default());
+        let shared = Arc::downgrade(&pool.0);
+        let (sender, alarms) = mpsc::channel();
+        let run = move || {
+            let shared = shared.upgrade()?;
+            let state = shared.state.lock();
+            sender.send(state.queues[&Role::Periodic].alarm()).ok()?;
+            Some(now() + Duration::from_millis(1))
+        };
+        let jobs = Jobs::in_pool(pool, vec![(Role::Periodic, Box::new(run))]).unwrap();
+        jobs.wake();
+        assert!(alarms.iter().take(20).eq([None; 20]));
+        jobs.stop();
+    }
+
+    #[test]
+    fn a_poll_runs_while_the_only_thread_of_its_role_is_blocked() {
+        let (sender, polls) = mpsc::channel();
+        let (unblock, blocked) = mpsc::channel::<()>();
+        let polling = move || sender.send(()).ok().map(|()| now() + Duration::from_millis(1));
+        let blocking = move || blocked.recv().ok().and(None);
+        let jobs: Vec<(Role, Run)> = vec![(Role::Gc, Box::new(polling)), (Role::Gc, Box::new(blocking))];
+        let jobs = Jobs::in_pool(Arc::default(), jobs).unwrap();
+        jobs.wake();
+        assert_eq!(polls.iter().take(5).count(), 5);
+        drop(unblock);
+        jobs.stop();
+    }
+
+    #[test]
     fn job_that_is_woken_while_it_runs_runs_again() {
         let (sender, runs) = mpsc::sync_channel(0);
         let run = move || {
             ["begins", "ends"].into_iter().for_each(|what| sender.send(what).unwrap());
-            now() + Duration::from_secs(3600)
+            None
         };
         let jobs = Jobs::new(vec![(Role::Gc, Box::new(run))]).unwrap();
         jobs.wake();

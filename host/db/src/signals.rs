@@ -4,17 +4,20 @@
 //! the check and the sleep is therefore never missed.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use nokv_core::engine::ValueLogStep;
+use nokv_core::engine::watchdog::Decision;
 use nokv_core::heat::Signals;
 use nokv_core::pace::{Backlog, Priority};
 
 use super::background_pace::BackgroundPace;
+use super::events::{Event, EventListener};
 use super::limit::RateLimit;
+use super::options::Options;
 use super::pool::{Jobs, Role};
-use crate::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
+use crate::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use crate::sync::{Condvar, Mutex, spin_loop, spins};
 
 /// A step that fails repeatedly, for example on a full disk, is logged as an error at most once in this interval.
@@ -24,7 +27,7 @@ const FAILING_MAX: usize = 64;
 
 /// Coordinates the threads of one database: wakes them on engine events, lets writers wait until their writes are
 /// visible, and paces background I/O.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct HostSignals {
     epoch: Mutex<u64>,
     changed: Condvar,
@@ -40,11 +43,30 @@ pub(crate) struct HostSignals {
     /// For each failing step, when its failure was last logged, in nanoseconds of the engine's clock.
     failing: Mutex<BTreeMap<String, u64>>,
     successes: AtomicU64,
+    listener: Option<Arc<dyn EventListener>>,
+    /// The watchdog's warning has been logged, and its condition still holds.
+    has_watchdog_warned: AtomicBool,
+    /// Without background threads, how often in a row a caller has timed out waiting for another thread's step.
+    pub(crate) idle_waits: AtomicU64,
 }
 
 impl HostSignals {
-    pub(crate) fn new(background_bytes_per_second: u64, verbose: bool) -> Self {
-        Self { io: RateLimit::new(background_bytes_per_second), verbose, ..Self::default() }
+    pub(crate) fn new(options: &Options) -> Self {
+        // The rate limiter sleeps. Without background threads it would stall the caller, so it is disabled.
+        let io_limit = if options.background_threads { options.background_bytes_per_second } else { 0 };
+        Self {
+            io: RateLimit::new(io_limit),
+            verbose: options.value_log_verbose,
+            listener: options.listener.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Tells the listener, if there is one.
+    pub(crate) fn notify(&self, event: impl FnOnce() -> Event) {
+        if let Some(listener) = &self.listener {
+            listener.on_event(&event());
+        }
     }
 
     /// Whether to log this failure of a background step as an error. False if the same step was logged recently.
@@ -170,6 +192,16 @@ impl Signals for HostSignals {
         self.jobs.get().inspect(|jobs| jobs.wake_role(Role::Periodic));
     }
 
+    fn watchdog_passed(&self, decision: &Decision, took: Duration) {
+        let had_warned = self.has_watchdog_warned.swap(decision.warn, Ordering::Relaxed);
+        if decision.warn && !had_warned {
+            tracing::warn!(target: "nokv_db::watchdog", reason = decision.reason, "the log holds many raft records");
+        }
+        if decision.remove_below.is_some() {
+            self.notify(|| Event::step("log watchdog", took, &Ok(())));
+        }
+    }
+
     fn value_log(&self, step: &ValueLogStep) {
         match step {
             ValueLogStep::Refused(refusal) => tracing::warn!("value log: {refusal}"),
@@ -187,7 +219,7 @@ mod tests {
     /// error log.
     #[test]
     fn a_repeated_background_failure_is_reported_once() {
-        let signals = HostSignals::new(0, false);
+        let signals = HostSignals::default();
         assert!(signals.should_log_failure("flush", 5) && !signals.should_log_failure("flush", 100_000_005));
         assert!(signals.should_log_failure("compaction", 6));
         assert!(signals.should_log_failure("flush", 30_000_000_005));

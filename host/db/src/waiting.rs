@@ -10,11 +10,10 @@
 
 use std::time::{Duration, Instant};
 
-use nokv_core::engine::Engine;
+use nokv_core::engine::{Engine, Lane};
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::background::run_step;
-use super::periodic::PeriodicTasks;
 use super::signals::HostSignals;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::now;
@@ -30,8 +29,8 @@ pub(crate) struct WaitContext<'a, V: Vfs, I: MemIndex> {
     pub(crate) signals: &'a HostSignals,
     /// Set when the database is closing, which ends all waits.
     pub(crate) closing: &'a AtomicBool,
-    /// The periodic tasks that waiting callers run themselves. `None` if the database has background threads.
-    pub(crate) periodic: Option<&'a PeriodicTasks>,
+    /// The database has no background threads, so callers run the work themselves.
+    pub(crate) is_inline: bool,
 }
 
 impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
@@ -55,8 +54,8 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
     /// As [`WaitContext::wait_for_work`], but does not speed the work up.
     pub(crate) fn wait_at_pace(&self, epoch: u64, deadline: Option<Instant>) -> Result<()> {
         self.check()?;
-        if let Some(periodic) = self.periodic {
-            return self.work(periodic, epoch);
+        if self.is_inline {
+            return self.work(epoch);
         }
         // A full disk blocks memtable flushes. Return that error to the writer, which has written nothing.
         if let Some(transient_error) = self.engine.transient_error() {
@@ -71,36 +70,31 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
     }
 
     /// Runs one background step on the calling thread instead of waiting.
-    fn work(&self, periodic: &PeriodicTasks, epoch: u64) -> Result<()> {
-        if self.run_step()? {
-            periodic.idle_waits.store(0, Ordering::Relaxed);
+    fn work(&self, epoch: u64) -> Result<()> {
+        if self.run_step(Lane::Backlog)? {
+            self.signals.idle_waits.store(0, Ordering::Relaxed);
             return Ok(());
         }
         // No background step can run now: another thread is busy, for example with an ingest, or the engine has only
         // just found new work. This point is never reached if a single thread makes all database calls.
         if !self.signals.wait_change(epoch, Some(now() + POLL_INTERVAL))
             && !self.engine.is_paused()
-            && periodic.idle_waits.fetch_add(1, Ordering::Relaxed) >= POLLS_MAX
+            && self.signals.idle_waits.fetch_add(1, Ordering::Relaxed) >= POLLS_MAX
         {
             return Err(Error::Busy("no background work can end the stall"));
         }
         Ok(())
     }
 
-    /// Runs one background step on the calling thread. Returns false if none is pending.
+    /// Runs one step of `lane` on the calling thread. Returns false if none is pending.
     ///
     /// # Errors
     /// The step's error. After a transient error the step stays pending.
-    pub(crate) fn run_step(&self) -> Result<bool> {
-        let Some(work) = self.engine.next_work(false).or_else(|| self.engine.next_collection()) else {
-            return Ok(false);
-        };
-        let listener = self.periodic.and_then(|periodic| periodic.listener.as_deref());
-        if run_step(self.engine, self.signals, work, listener) {
-            return Ok(true);
-        }
+    pub(crate) fn run_step(&self, lane: Lane) -> Result<bool> {
+        let Some(work) = self.engine.next_work_in(lane) else { return Ok(false) };
+        let Err(error) = run_step(self.engine, self.signals, work) else { return Ok(true) };
         self.check()?;
-        self.engine.transient_error().map_or(Ok(true), Err)
+        Err(error)
     }
 }
 

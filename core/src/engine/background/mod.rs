@@ -1,10 +1,17 @@
-//! Background work scheduling. The host polls for a step and runs it on a thread of its choice.
+//! Background work. The engine decides what is due, and the host runs it on a thread of its choice.
+//!
+//! | file | decides |
+//! |---|---|
+//! | `lanes` | which step comes next, and when to ask again |
+//! | `timers` | when the periodic checks are due |
+//! | `upkeep` | what those checks do |
+//! | `stall` | whether writers must wait |
+//! | `backlog` | how fast the work must run |
 
 use nokv_formats::Seq;
 
 use crate::engine::Engine;
 use crate::engine::compaction::Claim;
-use crate::engine::gc::CollectStep;
 use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -14,7 +21,13 @@ use crate::vfs::Vfs;
 use crate::wal::{Appended, BatchLog, Position};
 
 pub(super) mod backlog;
+pub(super) mod lanes;
 pub(super) mod populate;
+pub(super) mod stall;
+pub(super) mod timers;
+pub(super) mod upkeep;
+
+use upkeep::Upkeep;
 
 /// WAL bytes appended between checks for whether to preallocate the next segment.
 const PREALLOCATE_CHECK_BYTES: u64 = 64 << 10;
@@ -29,8 +42,16 @@ pub enum Work<I> {
     RemoveRetired,
     /// Preallocate the next WAL segment, or fault in pages ahead of the writers.
     PrepareLog,
-    /// One step of an automatic value-log collection.
-    Collect(CollectStep),
+    /// One step of an automatic value-log collection, or a check for what can be reclaimed.
+    Collect(Upkeep),
+}
+
+impl<I> Work<I> {
+    /// Whether the step is routine: its success is no event, and ends no wait.
+    #[doc(hidden)]
+    pub const fn is_routine(&self) -> bool {
+        matches!(self, Self::Collect(upkeep) if upkeep.is_routine())
+    }
 }
 
 impl<I> core::fmt::Debug for Work<I> {
@@ -40,49 +61,12 @@ impl<I> core::fmt::Debug for Work<I> {
             Self::Compact(claim) => return claim.fmt(f),
             Self::RemoveRetired => "remove retired files",
             Self::PrepareLog => "prepare the log",
-            Self::Collect(_) => "value-log collection",
+            Self::Collect(upkeep) => upkeep.name(),
         })
     }
 }
 
-/// The write stall state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stall {
-    /// No stall.
-    None,
-    /// Delay each write in proportion to its size, so that the backlog stops growing.
-    Slow {
-        /// Nanoseconds per KiB written.
-        ns_per_kib: u64,
-    },
-    /// Wait until background work has made progress.
-    Stop,
-}
-
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The next step of background work, claimed for the caller; `None` when there is nothing to do now.
-    /// `small_only` asks for short steps (flush, log) and leaves compactions to other threads.
-    #[inline(never)]
-    pub fn next_work(&self, small_only: bool) -> Option<Work<I>> {
-        if self.health.check_writable().is_err() {
-            return None;
-        }
-        self.seal_if_slowing_scans();
-        if let Some(work) = self.claim_flush() {
-            return Some(work);
-        }
-        if let Some(work) = self.next_log_work() {
-            return Some(work);
-        }
-        if self.retired.has_removable() && self.schedule.removing.try_set() {
-            return Some(Work::RemoveRetired);
-        }
-        if small_only || self.health.is_stopping() {
-            return None;
-        }
-        self.claim_compaction().map(Work::Compact)
-    }
-
     /// Like [`Engine::next_work`], but only for WAL preallocation. A dedicated thread for it keeps that work off
     /// the write path even when flushes and compactions occupy all other threads.
     pub fn next_log_work(&self) -> Option<Work<I>> {
@@ -119,7 +103,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let result = match work {
             Work::Flush(memtable) => return self.run_flush(memtable),
             Work::Compact(claim) => self.schedule.merging(|| self.run_compaction(claim, &|| false)),
-            Work::Collect(step) => self.schedule.merging(|| self.run_collect(step)),
+            Work::Collect(upkeep) => return self.run_upkeep(upkeep),
             Work::RemoveRetired => {
                 let result = self.remove_retired();
                 self.note_space_freed();
@@ -184,66 +168,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !self.view.load().sealed.is_empty()
     }
 
-    /// Returns the current write stall. The delay grows from zero with the backlog.
-    ///
-    /// The backlog is the largest of three fractions: level-0 tables between the slowdown and stop thresholds, sealed
-    /// memtables, and value-log garbage that is not collected yet. The delay is 64 us per KiB times the square of that
-    /// fraction. With the defaults, 18 level-0 tables (halfway from 12 to 24) limit each writing thread to 61 MiB/s.
-    pub fn stall(&self) -> Stall {
-        self.stall_with(false)
-    }
-
-    /// As [`Engine::stall`], but writes also count as stopped if the pending flushes will stop them, or if they
-    /// wait for disk space.
-    #[doc(hidden)]
-    pub fn stall_after_flushes(&self) -> Stall {
-        if self.writers_wait_for_space() { Stall::Stop } else { self.stall_with(true) }
-    }
-
-    fn stall_with(&self, counts_flushes: bool) -> Stall {
-        let view = self.view.load();
-        let sealed = view.sealed.len();
-        let level0 = view.tables.levels()[0].tables.len();
-        let options = &self.options;
-        let active_full = self.is_full(&view.active);
-        let coming = if counts_flushes { sealed } else { 0 };
-        // Without space for the compaction, only deletes can help. The reserve then limits the other writes.
-        let is_level0_full = level0 + coming >= options.level0_stop_tables && !self.space.has_merge_run_out();
-        if (sealed >= options.sealed_memtables_max && active_full) || is_level0_full {
-            return Stall::Stop;
-        }
-        // 0 at the slowdown mark, 1 at the stop mark.
-        let low = options.level0_slowdown_tables;
-        let high = options.level0_stop_tables;
-        let by_level0 = if level0 <= low { 0.0 } else { (level0 - low) as f64 / (high - low).max(1) as f64 };
-        let memtables = options.sealed_memtables_max as f64;
-        let waiting = if sealed >= 2 { (sealed as f64 - 1.0) / memtables } else { 0.0 };
-        let by_sealed = waiting * waiting;
-        let replaced = view.memtables().map(|memtable| memtable.replaced_values()).sum();
-        // Memtables are small on a small disk, so they show little of the garbage.
-        let replaced =
-            if self.is_disk_small() { self.gc.growth.appended().saturating_mul(2) } else { replaced };
-        let by_garbage = match self.gc.unmoved_bytes() {
-            0 => self.gc.growth.debt(replaced),
-            // What was written since the sweep began is the next one's garbage.
-            _ => self.gc.growth.debt(replaced.max(self.gc.growth.appended())),
-        };
-        let share = by_level0.max(by_sealed).max(by_garbage).min(1.0).max(self.space.slowdown());
-        if share <= 0.0 {
-            return Stall::None;
-        }
-        // From 0 to 64 us per KiB (16 MiB/s). To keep the disk's margin, up to 1 ms.
-        Stall::Slow { ns_per_kib: (share * share * 64_000.0) as u64 }
-    }
-
-    /// Runs background work on the calling thread until nothing is left, steps of collections included. For hosts
-    /// without threads.
+    /// Runs all background work that is due, on the calling thread. Call it again after [`Engine::time_until_work`].
     ///
     /// # Errors
     /// The first error of a step.
     pub fn run_all_work(&self) -> Result<()> {
         let _full_speed = self.full_speed();
-        while let Some(work) = self.next_work(false).or_else(|| self.next_collection()) {
+        while let Some(work) = self.next_work(false) {
             self.run_work(work)?;
         }
         Ok(())

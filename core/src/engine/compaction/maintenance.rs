@@ -47,13 +47,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Flushes, and then rewrites up to about `budget` bytes to reclaim space and merge small files. The value log is
-    /// left alone unless `collects_values`. No write and no background work may be running.
+    /// left alone if automatic GC is off. No write and no background work may be running.
     ///
     /// # Errors
     /// The error of a step, after which the database is read-only. A transient error, such as a full disk, only leaves
     /// the remaining work to a later call.
     #[doc(hidden)]
-    pub fn maintain(&self, budget: u64, collects_values: bool) -> Result<()> {
+    pub fn maintain(&self, budget: u64) -> Result<()> {
         let _full_speed = self.full_speed();
         self.health.set_stopping(false);
         let run = || {
@@ -62,7 +62,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 self.install.lock().manifest.shrink()?;
             }
             let left = self.maintain_tables(budget)?;
-            if collects_values { self.maintain_values(left) } else { Ok(()) }
+            if self.gc.is_automatic { self.maintain_values(left) } else { Ok(()) }
         };
         match run() {
             Err(error) if !is_transient(&error) && error != Error::GcRejected => {

@@ -16,7 +16,9 @@ use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
 use crate::compact::garbage::sum;
 use crate::compact::run::{self, Job, OlderTables, Relocate};
-use crate::compact::{Choice, Input, LevelHeat, LevelSet, Picker, Pressure, Reason, Scores, Ticket, scores};
+use crate::compact::{
+    BusySet, Choice, Input, LevelHeat, LevelSet, Picker, Pressure, Reason, Scores, Ticket, scores,
+};
 use crate::engine::Engine;
 use crate::engine::background::backlog::PacedJob;
 use crate::engine::gc::Relocator;
@@ -72,21 +74,43 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.space.has_merge_run_out() {
             self.measure_space();
         }
-        let has_run_out = self.space.has_merge_run_out();
         let mut install = self.install.lock();
         let view = self.view.load();
-        let pressure = self.pressure(&view);
+        let (choice, task) = self.pick_compaction(&view, &install.busy)?;
+
+        let is_claimed = match task {
+            Task::RemoveDeadTables => self.schedule.dropping_tables.try_set(),
+            Task::ReviewSpace(_) => self.claim_review(),
+            Task::Compact | Task::CompactForScans | Task::Survey(_) => {
+                let token = install.busy.claim(&view.tables, &choice)?;
+                self.update_compaction_debt(&install.busy);
+                return Some(Claim { choice, token: Some(token), task });
+            }
+        };
+        is_claimed.then_some(Claim { choice, token: None, task })
+    }
+
+    /// Whether [`Engine::claim_compaction`] may find something. It is taken for granted while the manifest is written.
+    pub(super) fn is_compaction_due(&self) -> bool {
+        let Some(install) = self.install.try_lock() else { return true };
+        self.pick_compaction(&self.view.load(), &install.busy).is_some()
+    }
+
+    /// The caller holds `install`.
+    fn pick_compaction(&self, view: &View<V, I>, busy: &BusySet) -> Option<(Choice, Task)> {
+        let has_run_out = self.space.has_merge_run_out();
+        let pressure = self.pressure(view);
         let stamp = self.review_stamp();
-        if self.may_have_dead_tables(&view.tables, &install.busy, &pressure) {
-            let claim = Claim { choice: Choice::Idle, token: None, task: Task::RemoveDeadTables };
-            return self.schedule.dropping_tables.try_set().then_some(claim);
+        if self.may_have_dead_tables(&view.tables, busy, &pressure) {
+            return Some((Choice::Idle, Task::RemoveDeadTables));
         }
-        if self.waits_for_room(&install.busy) {
+        if self.waits_for_room(busy) {
             return None;
         }
+
         let l0_tables = if self.level0_crowds_disk() { 1 } else { self.options.pick.l0_tables };
         let options = crate::compact::PickOptions { l0_tables, ..self.pick_options() };
-        let picker = Picker::new(&view.tables, &install.busy, &options).heated(&pressure.heat);
+        let picker = Picker::new(&view.tables, busy, &options).heated(&pressure.heat);
         let picker = if has_run_out { picker.within(self.output_bytes_max()) } else { picker };
         let fits = |choice: &Choice| self.surely_fits(&view.tables, choice);
         // The outputs may be far smaller than the inputs, so a larger compaction is tried until it has failed.
@@ -99,19 +123,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             None => Some((picker.join_small(self.table_bytes())?, Task::Compact)),
         };
         let urgent = urgent.map(|choice| (choice, Task::Compact));
-        let (choice, task) = match urgent.or_else(|| optional().filter(|(choice, _)| fits(choice))) {
-            Some((choice, task)) => (self.split_oversized(&view.tables, choice), task),
-            None => match self.pick_reclaim(&view.tables, &picker, &pressure) {
-                Some(found) => found,
-                None => {
-                    let claim = Claim { choice: Choice::Idle, token: None, task: Task::ReviewSpace(stamp) };
-                    return (install.busy.running() == 0 && self.claim_review()).then_some(claim);
-                }
-            },
+        if let Some((choice, task)) = urgent.or_else(|| optional().filter(|(choice, _)| fits(choice))) {
+            return Some((self.split_oversized(&view.tables, choice), task));
+        }
+
+        let review = || {
+            let is_due = busy.running() == 0 && self.is_review_due();
+            is_due.then_some((Choice::Idle, Task::ReviewSpace(stamp)))
         };
-        let token = install.busy.claim(&view.tables, &choice)?;
-        self.update_compaction_debt(&install.busy);
-        Some(Claim { choice, token: Some(token), task })
+        self.pick_reclaim(&view.tables, &picker, &pressure).or_else(review)
     }
 
     pub(super) fn pressure(&self, view: &View<V, I>) -> Pressure {

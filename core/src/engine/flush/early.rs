@@ -1,7 +1,7 @@
 //! Early flush triggers. Deleted data in the active memtable slows every scan, and a flush drops all but the
 //! necessary tombstones.
 //!
-//! Called by writers (under `commit`), by background steps, and by the host when idle.
+//! Called by writers (under `commit`), by background steps, and by the idle check.
 //!
 //! | trigger | threshold |
 //! |---|---|
@@ -121,19 +121,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         (self.options.memtable_bytes as u64).saturating_mul(VALUES_PER_MEMTABLE).max(VALUE_BYTES_MIN)
     }
 
-    /// The host calls this about once a second while no flush is due. Seals the memtable if it keeps much space from
-    /// being reclaimed.
-    #[inline(never)]
-    pub fn look_when_idle(&self) {
-        if self.check_directory().is_err() || self.health.check_writable().is_err() {
-            return;
-        }
-        self.poll_free_space();
+    /// Called at each idle check. Seals the memtable if it slows scans, or keeps much space from being reclaimed.
+    pub(in crate::engine) fn seal_if_idle(&self) {
+        self.seal_if_slowing_scans();
         self.schedule
             .note_written(self.counters.written_bytes(), self.options.memtable_bytes as u64 / BUSY_CHECKS);
-        if let Err(error) = self.review_unclaimed_backup(false).and_then(|()| self.trim_log_if_quiet()) {
-            self.health.poison_if_fatal(&error);
-        }
+
         let last = self.publisher.published().0;
         let view = self.view();
         let table_entries = || view.tables.tables().map(|table| table.meta().props.entries()).sum();
@@ -141,7 +134,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && (view.active.value_bytes() >= self.memtable_value_bytes_max() / (2 * VALUES_PER_MEMTABLE)
                 || triggers_of(&view.active, last + 1).wants_idle_flush(table_entries()));
         // After a read error, the survey of the flushed table repeats the lookups and reports it.
-        if uses_pause || (view.sealed.is_empty() && self.memtable_hides_much(&view).unwrap_or(true)) {
+        if view.sealed.is_empty() && (uses_pause || self.memtable_hides_much(&view).unwrap_or(true)) {
             drop(view);
             let _ = self.rotate_memtable();
         }

@@ -10,7 +10,7 @@ use super::reuse::Reused;
 use super::stats::GcCounters;
 use super::{GcStats, Job, Refusal, SegmentId};
 use crate::error::{Error, Result};
-use crate::sync::{Arc, AtomicU64, Mutex, Ordering};
+use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vlog::{Sampled, SegmentUse};
 
 /// Schedules value-log GC jobs.
@@ -22,6 +22,10 @@ pub(crate) struct Collector {
     pub(crate) reused: Reused,
     /// The live bytes that the running sweep has yet to move, at most.
     unmoved_bytes: AtomicU64,
+    /// Whether the engine starts passes by itself.
+    pub(in crate::engine) is_automatic: bool,
+    /// A pass is due as soon as none runs.
+    is_pick_requested: AtomicBool,
 }
 
 #[derive(Default)]
@@ -65,6 +69,22 @@ impl GcState {
 }
 
 impl Collector {
+    pub(in crate::engine) fn new(is_automatic: bool) -> Self {
+        Self { is_automatic, ..Self::default() }
+    }
+
+    pub(in crate::engine) fn request_pick(&self) {
+        self.is_pick_requested.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_pick_requested(&self) -> bool {
+        self.is_pick_requested.load(Ordering::Acquire)
+    }
+
+    pub(super) fn clear_pick_request(&self) {
+        self.is_pick_requested.store(false, Ordering::Release);
+    }
+
     pub(super) fn add_limit(&self, segments: Arc<Vec<SegmentId>>) {
         self.state.lock().limits.push(segments);
     }

@@ -1,4 +1,4 @@
-//! Triggers value-log GC ahead of the host's interval when the value log grows quickly.
+//! Triggers value-log GC ahead of its interval when the value log grows quickly.
 //!
 //! Repeated overwrites produce garbage at the full write rate. So GC checks the log whenever it has grown by an
 //! eighth, and writes are throttled once overwrites in the memtables alone reach several times that amount.

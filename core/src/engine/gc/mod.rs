@@ -16,9 +16,9 @@
 //!    jobs, so a table is rewritten about once. Moving is always safe; only the removal relies on the sample.
 //! 4. Buckets are reserved after the victims are picked; segments that another job freed in between are skipped.
 //!    From then on, only this job removes segments from these buckets.
-//! 5. The host calls [`Engine::gc_tick`] periodically and when [`Engine::is_collection_due`], and runs the steps
-//!    from [`Engine::next_collection`] on any number of threads. A step rewrites one table. Load is checked between
-//!    steps, and GC pauses while it is high.
+//! 5. A pass is due at an interval, when the value log has grown, on a full disk, and after a pass that found victims.
+//!    Its steps run on any number of threads. A step rewrites one table. Load is checked between steps, and GC pauses
+//!    while it is high.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

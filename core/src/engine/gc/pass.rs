@@ -10,6 +10,7 @@ use super::segments::live_bytes;
 use super::step::CollectStep;
 use super::verify::{Verifier, table_counts};
 use super::{Job, SegmentId, ValueLogStep};
+use crate::engine::background::upkeep::Upkeep;
 use crate::engine::state::is_transient;
 use crate::engine::{Engine, Work};
 use crate::error::Result;
@@ -51,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Picks victim segments and queues jobs for them. Seals the memtable if it may shadow many values, so that the
-    /// next pass counts that garbage.
+    /// next pass counts that garbage. [`Engine::next_work`] does this when it is due, so a host need not.
     ///
     /// # Errors
     /// [`crate::Error::ReadOnly`], [`crate::Error::Closed`], or an error from rotating the memtable.
@@ -64,6 +65,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.gc.has_automatic() {
             return Ok(GcTick::Running);
         }
+        self.gc.clear_pick_request();
         let picked = self.pick_sweep()?;
         if picked.is_empty() {
             return Ok(GcTick::Nothing);
@@ -87,7 +89,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let count = self.gc.enqueue(jobs, live_bytes);
         // Writers must leave the space that the sweep needs.
         self.measure_space();
-        Ok(if count == 0 { GcTick::Nothing } else { GcTick::Started(count) })
+        if count == 0 {
+            return Ok(GcTick::Nothing);
+        }
+        // More segments may qualify once this pass has ended.
+        self.gc.request_pick();
+        self.signals.work_ready();
+        Ok(GcTick::Started(count))
     }
 
     /// The next step of an automatic collection, claimed for the caller; `None` when there is none now, because
@@ -102,7 +110,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for _ in 0..waiting {
             let mut job = self.gc.take_job(allowed)?;
             match self.gc_next_action(&mut job) {
-                Ok(Some(action)) => return Some(Work::Collect(CollectStep::new(job, action))),
+                Ok(Some(action)) => {
+                    return Some(Work::Collect(Upkeep::collect(CollectStep::new(job, action))));
+                }
                 Ok(None) => self.gc.requeue_back(job),
                 Err(error) => {
                     self.gc.end(&job);
@@ -120,7 +130,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.gc.has_automatic()
     }
 
-    /// Enables growth tracking for [`Engine::is_collection_due`]. For hosts that run automatic GC.
+    /// Whether the engine is to call [`Engine::gc_tick`] now.
+    pub(in crate::engine) fn is_victim_pick_due(&self) -> bool {
+        let is_requested =
+            || self.gc.is_pick_requested() && !self.health.is_stopping() && !self.has_collections();
+        self.gc.is_automatic && (self.is_collection_due() || is_requested())
+    }
+
+    /// Enables growth tracking for [`Engine::is_collection_due`]. The open does so, unless automatic GC is off.
     pub fn watch_value_log(&self) {
         self.gc.growth.enable(self.gc_segment_bytes());
     }

@@ -30,7 +30,7 @@ pub(super) enum Action {
 
 /// A step of an automatic collection.
 #[derive(Debug)]
-pub struct CollectStep(Box<(Job, Action)>);
+pub(crate) struct CollectStep(Box<(Job, Action)>);
 
 impl CollectStep {
     pub(super) fn new(job: Job, action: Action) -> Self {

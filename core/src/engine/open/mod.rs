@@ -22,6 +22,7 @@ use nokv_formats::{Seq, TableId};
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
+use crate::engine::background::timers::{Cadence, Timers};
 use crate::engine::compaction::table_name;
 use crate::engine::gc::Collector;
 use crate::engine::open::replay::Replay;
@@ -31,6 +32,7 @@ use crate::engine::state::{
     Watermarks,
 };
 use crate::engine::stats::compaction::CompactionCounters;
+use crate::engine::tree::deletion::DeletedFiles;
 use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, stats, watchdog};
 use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::heat::{Heat, Signals};
@@ -115,25 +117,35 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<Arc<Self>> {
         let shared = TableShared::new(options.block_cache_bytes, options.open_files_max);
         let shared = Arc::new(shared.with_filter_bytes(options.filter_cache_bytes));
-        Self::open_with_caches(fs, dir, options, environment, shared)
+        let cadence = Cadence::new(environment.clock.clone());
+        Self::open_with(fs, dir, options, environment, shared, &cadence)
     }
 
-    /// Like [`Engine::open`], with caches that other engines may use too. The options' cache sizes are ignored.
+    /// Like [`Engine::open`], with the host's cadence, and with caches that other engines may use too. The options'
+    /// cache sizes are ignored.
     #[doc(hidden)]
-    pub fn open_with_caches(
+    pub fn open_with(
         fs: V,
         dir: &str,
         options: EngineOptions<I::Config>,
         environment: Environment,
         shared: Arc<TableShared>,
+        cadence: &Cadence,
     ) -> Result<Arc<Self>> {
         options.validate()?;
         let mut last_failure = None;
         let mut retries = 0;
         loop {
             let mut manifest_end = None;
-            let opened =
-                Self::try_open(&fs, dir, &options, environment.clone(), shared.clone(), &mut manifest_end);
+            let opened = Self::try_open(
+                &fs,
+                dir,
+                &options,
+                environment.clone(),
+                shared.clone(),
+                cadence,
+                &mut manifest_end,
+            );
             let Err(error) = opened else { return opened };
             // A writer makes the files look inconsistent, but only damage fails in the same way twice.
             let may_be_race = match &error {
@@ -162,6 +174,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         options: &EngineOptions<I::Config>,
         environment: Environment,
         shared: Arc<TableShared>,
+        cadence: &Cadence,
         manifest_end: &mut Option<(String, u64)>,
     ) -> Result<Arc<Self>> {
         let started_ns = environment.clock.monotonic_ns();
@@ -172,11 +185,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             recovery.report.swept_files = recovery.sweep_tables()?;
         }
         let lacks_receipt = recovery.lacks_receipt();
-        let engine = recovery.into_engine(environment, started_ns);
+        let engine = recovery.into_engine(environment, cadence, started_ns);
         if !options.read_only {
             backed_up.inspect(|stored| engine.await_backup(*stored));
             engine.check_tree();
             engine.measure_space();
+            if engine.gc.is_automatic {
+                engine.watch_value_log();
+            }
             if lacks_receipt {
                 engine.append_receipt(&engine.appending.lock())?;
             }
@@ -324,7 +340,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
     }
 
     /// Assembles the engine, without I/O.
-    fn into_engine(mut self, environment: Environment, started_ns: u64) -> Engine<V, I> {
+    fn into_engine(mut self, environment: Environment, cadence: &Cadence, started_ns: u64) -> Engine<V, I> {
         let last = self.last_seq();
         let active = Arc::new(self.take_active_memtable());
         let Self {
@@ -355,6 +371,9 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             tables: Arc::new(tables),
         };
         let health = Health::new(options.read_only);
+        let watchdog_interval = if options.watchdog.enabled { cadence.watchdog_interval } else { None };
+        let cadence = Cadence { watchdog_interval, ..cadence.clone() };
+        let timers = Timers::start(&cadence, environment.heat.step_interval(), view.id);
         Engine {
             clock: environment.clock.clone(),
             heat: environment.heat,
@@ -381,11 +400,12 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             retired,
             in_flight: InFlight::default(),
             schedule: Schedule::new(),
+            timers,
             debts: Default::default(),
-            deleted_files: Default::default(),
+            deleted_files: DeletedFiles::new(cadence.deletes_gradually),
             opened_at: last,
             health,
-            gc: Collector::default(),
+            gc: Collector::new(cadence.gc_interval.is_some()),
             compaction_counters: CompactionCounters::default(),
             space: Space::new(options),
             log_trim: Default::default(),

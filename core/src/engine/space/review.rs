@@ -19,7 +19,6 @@ const POLLS_MAX: u64 = 20;
 pub(super) struct Review {
     /// See [`Engine::enable_space_reviews`].
     is_enabled: AtomicBool,
-    collects: AtomicBool,
     is_due: AtomicBool,
     /// The [`Engine::review_stamp`] at which nothing was left to reclaim; otherwise 0.
     exhausted_at: AtomicU64,
@@ -40,11 +39,18 @@ impl Review {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// For a host that runs all background work while a writer waits. With `collects`, a review may start value-log GC.
+    /// Called once the host has shown that it runs all background work. Until then a writer could wait for ever for a
+    /// review, so it is refused instead.
     #[doc(hidden)]
-    pub fn enable_space_reviews(&self, collects: bool) {
-        self.space.review.collects.store(collects, Ordering::Relaxed);
-        self.space.review.is_enabled.store(true, Ordering::Relaxed);
+    #[inline]
+    pub fn enable_space_reviews(&self) {
+        if !self.space.review.is_enabled() {
+            self.space.review.is_enabled.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(in crate::engine) fn is_review_due(&self) -> bool {
+        self.space.review.is_due.load(Ordering::Acquire)
     }
 
     pub(in crate::engine) fn claim_review(&self) -> bool {
@@ -111,7 +117,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.remove_retired()?;
         }
         self.measure_space();
-        if !self.space.review.collects.load(Ordering::Relaxed) || self.gc_tick()? == GcTick::Nothing {
+        if !self.gc.is_automatic || self.gc_tick()? == GcTick::Nothing {
             self.release_retained_log()?;
             self.space.review.exhausted_at.store(stamp, Ordering::Release);
             self.space.wanted_bytes.store(0, Ordering::Relaxed);

@@ -1,6 +1,6 @@
 //! Lock-free scheduling state of background work. Flushes and compactions are claimed under the install lock instead.
 //!
-//! 1. At most one file removal, one removal of dead tables and one WAL preallocation run at a time.
+//! 1. At most one file removal, one removal of dead tables, one WAL preallocation and one choice of victims run at a time.
 //! 2. A flush that waits for a batch to be published is woken by that batch's writer.
 
 use nokv_formats::Seq;
@@ -43,6 +43,7 @@ pub(crate) struct Schedule {
     pub(crate) removing: RunFlag,
     pub(crate) dropping_tables: RunFlag,
     pub(crate) preallocating: RunFlag,
+    pub(crate) picking_victims: RunFlag,
     /// Whether the claimed WAL step is to make a segment. Otherwise it only populates pages.
     pub(crate) segment_due: AtomicBool,
     /// Writers are about to reach pages that are not faulted in.
@@ -71,6 +72,7 @@ impl Schedule {
             removing: RunFlag::new(),
             dropping_tables: RunFlag::new(),
             preallocating: RunFlag::new(),
+            picking_victims: RunFlag::new(),
             segment_due: AtomicBool::new(false),
             pages_due: RunFlag::new(),
             merges: AtomicU64::new(0),

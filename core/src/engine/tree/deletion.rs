@@ -25,22 +25,27 @@ struct DeletedFile<V: Vfs> {
     bytes: u64,
 }
 
-/// `None` unless the host calls [`Engine::shrink_deleted_file`].
-pub(in crate::engine) struct DeletedFiles<V: Vfs>(Mutex<Option<Vec<DeletedFile<V>>>>);
-
-impl<V: Vfs> Default for DeletedFiles<V> {
-    fn default() -> Self {
-        Self(Mutex::new(None))
-    }
+/// The files that are being freed.
+pub(in crate::engine) struct DeletedFiles<V: Vfs> {
+    is_enabled: bool,
+    files: Mutex<Vec<DeletedFile<V>>>,
 }
 
 impl<V: Vfs> DeletedFiles<V> {
+    pub(in crate::engine) fn new(is_enabled: bool) -> Self {
+        Self { is_enabled, files: Mutex::default() }
+    }
+
+    pub(in crate::engine) fn is_empty(&self) -> bool {
+        self.files.lock().is_empty()
+    }
+
     fn has_room(&self) -> bool {
-        self.0.lock().as_ref().is_some_and(|files| files.len() < FILES_MAX)
+        self.is_enabled && self.files.lock().len() < FILES_MAX
     }
 
     fn push(&self, file: DeletedFile<V>) {
-        self.0.lock().get_or_insert_default().push(file);
+        self.files.lock().push(file);
     }
 }
 
@@ -72,16 +77,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !self.backlog().is_urgent && self.space_runway_bytes() / FILES_MAX as u64 > bytes
     }
 
-    /// Frees one step of a deleted file, and returns false if there was none. After its first call, the host must call it
-    /// after background steps, and then many times a second until it returns false.
-    ///
-    /// # Errors
-    /// The truncation failed. The file is then freed at once.
-    #[doc(hidden)]
-    pub fn shrink_deleted_file(&self) -> Result<bool> {
-        let Some(mut deleted) = self.deleted_files.0.lock().get_or_insert_default().pop() else {
-            return Ok(false);
-        };
+    /// Frees one step of a deleted file. If the truncation fails, the file is freed at once.
+    pub(in crate::engine) fn shrink_deleted_file(&self) -> Result<()> {
+        let Some(mut deleted) = self.deleted_files.files.lock().pop() else { return Ok(()) };
         if !self.may_delete_gradually(deleted.bytes) {
             self.free_deleted_files();
         } else if deleted.bytes > STEP_BYTES {
@@ -89,12 +87,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             deleted.file.set_len(deleted.bytes).at("set length", &deleted.path)?;
             self.deleted_files.push(deleted);
         }
-        Ok(true)
+        Ok(())
     }
 
     pub(in crate::engine) fn free_deleted_files(&self) {
         // Closing them is slow, so it comes after the lock.
-        let files = self.deleted_files.0.lock().as_mut().map(core::mem::take);
+        let files = core::mem::take(&mut *self.deleted_files.files.lock());
         drop(files);
     }
 }

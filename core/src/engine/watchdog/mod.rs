@@ -1,6 +1,6 @@
 //! The WAL watchdog: deletes obsolete segments, and monitors Raft record volume and group lag.
 //!
-//! The host calls [`Engine::watchdog_step`] periodically. [`decide`] and [`raft_status`] are pure.
+//! [`Engine::next_work`] hands out a pass periodically. [`decide`] and [`raft_status`] are pure.
 //!
 //! Without Raft groups, or with the watchdog off, a flush deletes obsolete segments itself. Otherwise flushes and
 //! pointer updates only advance the manifest's WAL floor, and the watchdog deletes a few segments per pass. Open

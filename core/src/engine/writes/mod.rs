@@ -7,6 +7,7 @@
 //! sync_to   make the log durable up to the own record              members that asked for it
 //! ```
 //! A write is visible when `published` has passed its last seq; the host waits for that before it answers.
+//! A host that needs no group commit calls [`Engine::write`] instead.
 
 use alloc::borrow::Cow;
 use alloc::format;
@@ -40,6 +41,7 @@ use crate::write::WriteBatch;
 pub(super) mod compressed_ahead;
 pub(super) mod ingest;
 pub(super) mod markers;
+mod one_call;
 pub(super) mod range_check;
 pub(super) mod separate;
 pub(super) mod table_commit;

@@ -246,7 +246,7 @@ impl<I: MemIndex> CommitQueue<I> {
             return Ok(target.engine.published());
         }
         if !params.no_wait {
-            let debt = (params.is_paced && target.periodic.is_none()).then_some(&self.debt);
+            let debt = (params.is_paced && !target.is_inline).then_some(&self.debt);
             slow_down(target, batch.bytes() + batch.value_bytes_max(), options.deadline, debt)?;
         } else if target.engine.stall() == Stall::Stop
             // Fail early: logging would also fail, but only after the batch's large values had become garbage in the
@@ -327,7 +327,7 @@ impl<I: MemIndex> CommitQueue<I> {
         params: CommitParams,
     ) -> Result<Prepared<'b, 'e, V, I>> {
         // A paced writer has waited already, and the engine keeps headroom for one that must not.
-        if !params.no_wait && (!params.is_paced || target.periodic.is_some()) {
+        if !params.no_wait && (!params.is_paced || target.is_inline) {
             wait_for_space(target, deadline, || target.engine.poll_space(batch))?;
         }
         if batch.value_bytes_max() < target.engine.value_threshold_min() {
@@ -473,11 +473,7 @@ impl<I: MemIndex> CommitQueue<I> {
     ) -> Result<Ticket<I>> {
         // Without background threads the database is assumed to have a single writer, so waiting for followers is
         // pointless.
-        if followers.0.is_empty()
-            && !self.options.wait.is_zero()
-            && !params.no_wait
-            && target.periodic.is_none()
-        {
+        if followers.0.is_empty() && !self.options.wait.is_zero() && !params.no_wait && !target.is_inline {
             followers = self.wait_for_others(target, own, options, params.scale);
         }
         let mut counts = LeaderCounts::default();

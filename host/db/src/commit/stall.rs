@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use nokv_core::engine::Stall;
+use nokv_core::engine::{Lane, Stall};
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::{CommitQueue, Reply, WOULD_WAIT};
@@ -125,10 +125,10 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
         let epoch = target.signals.epoch();
         match stall {
             Stall::None => return Ok(()),
-            Stall::Slow { .. } if target.periodic.is_some() => {
+            Stall::Slow { .. } if target.is_inline => {
                 // Without background threads, run one flush or compaction step instead of sleeping. Ignore its error,
                 // which surfaces in the call that needs the step's result.
-                let _ = target.run_step();
+                let _ = target.run_step(Lane::Backlog);
                 return Ok(());
             }
             Stall::Slow { ns_per_kib } => {

@@ -18,7 +18,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nokv_core::clock::Clock;
-use nokv_core::engine::Engine;
 use nokv_core::formats::{CfId, KeyBuf, KeyRef, Kind};
 use nokv_core::heat::Heat;
 use nokv_core::hotring::{HotKey, RingOptions, RingStats, RotatingRing};
@@ -189,46 +188,6 @@ impl HotRings {
         Ok(self.scale(hottest))
     }
 
-    /// The interval between maintenance steps; `None` if no ring is enabled.
-    pub(crate) fn step_interval(&self) -> Option<Duration> {
-        let rings = [
-            (&self.read, &self.options.shape),
-            (&self.write, &self.options.shape),
-            (&self.value_log, &self.options.value_log),
-        ];
-        let mut interval = None;
-        for (_, o) in rings.into_iter().filter(|(ring, _)| ring.is_some()) {
-            let own = [o.ring.decay_interval_ns, o.rotation_ns].into_iter().filter(|ns| *ns > 0).min();
-            let own = own.map_or(STEP_MAX, Duration::from_nanos).clamp(STEP_MIN, STEP_MAX);
-            interval = Some(interval.map_or(own, |i: Duration| i.min(own)));
-        }
-        interval
-    }
-
-    /// Periodic maintenance: rotates and decays the hot-key counters, and prefetches the hottest keys' blocks.
-    pub(crate) fn step<V: Vfs, I: MemIndex>(&self, engine: &Engine<V, I>) {
-        let now = self.clock.monotonic_ns();
-        let unix_s = self.clock.unix_ms() / 1000;
-        for ring in [&self.read, &self.write, &self.value_log].into_iter().flatten() {
-            ring.maintain(now, unix_s);
-        }
-        if self.is_for_clients.load(Ordering::Relaxed) {
-            let rates = self.rank();
-            *self.rates.lock() = rates;
-        }
-        let Some(read) = &self.read else { return };
-        let mut top = read.top_n(self.top_k(), now);
-        top.retain(|hot| hot.count >= WARM_COUNT_MIN);
-        let keys: Arc<[KeyBuf]> = top.into_iter().map(|hot| hot.key).collect();
-        *self.read_most.lock() = keys.clone();
-        for key in keys.iter() {
-            // Only log a failed prefetch: a real read of the key will report the error.
-            if let Err(error) = engine.warm(key.as_ref()) {
-                tracing::debug!(%error, "prefetching a hot key's block failed");
-            }
-        }
-    }
-
     fn top_k(&self) -> usize {
         if self.options.top_k == 0 { TOP_K_DEFAULT } else { self.options.top_k }
     }
@@ -270,6 +229,45 @@ impl Heat for HotRings {
     fn read_most(&self) -> Arc<[KeyBuf]> {
         self.read_most.lock().clone()
     }
+
+    fn step_interval(&self) -> Option<Duration> {
+        let rings = [
+            (&self.read, &self.options.shape),
+            (&self.write, &self.options.shape),
+            (&self.value_log, &self.options.value_log),
+        ];
+        let mut interval = None;
+        for (_, o) in rings.into_iter().filter(|(ring, _)| ring.is_some()) {
+            let own = [o.ring.decay_interval_ns, o.rotation_ns].into_iter().filter(|ns| *ns > 0).min();
+            let own = own.map_or(STEP_MAX, Duration::from_nanos).clamp(STEP_MIN, STEP_MAX);
+            interval = Some(interval.map_or(own, |i: Duration| i.min(own)));
+        }
+        interval
+    }
+
+    /// Periodic maintenance: rotates and decays the hot-key counters, and prefetches the hottest keys' blocks.
+    fn step(&self, warm: &dyn Fn(KeyRef<'_>) -> Result<()>) {
+        let now = self.clock.monotonic_ns();
+        let unix_s = self.clock.unix_ms() / 1000;
+        for ring in [&self.read, &self.write, &self.value_log].into_iter().flatten() {
+            ring.maintain(now, unix_s);
+        }
+        if self.is_for_clients.load(Ordering::Relaxed) {
+            let rates = self.rank();
+            *self.rates.lock() = rates;
+        }
+        let Some(read) = &self.read else { return };
+        let mut top = read.top_n(self.top_k(), now);
+        top.retain(|hot| hot.count >= WARM_COUNT_MIN);
+        let keys: Arc<[KeyBuf]> = top.into_iter().map(|hot| hot.key).collect();
+        *self.read_most.lock() = keys.clone();
+        for key in keys.iter() {
+            // Only log a failed prefetch: a real read of the key will report the error.
+            if let Err(error) = warm(key.as_ref()) {
+                tracing::debug!(%error, "prefetching a hot key's block failed");
+            }
+        }
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
@@ -287,6 +285,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Runs hot-key maintenance now: applies the rotation and decay that are due by the database's clock, and
     /// prefetches the hottest keys' blocks into the cache. With background threads this happens automatically.
     pub fn hot_step(&self) {
-        self.inner.hot.step(&self.inner.engine);
+        self.inner.hot.step(&|key| self.inner.engine.warm(key));
     }
 }

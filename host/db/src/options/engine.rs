@@ -1,9 +1,12 @@
 //! Translates [`Options`] into the settings of the engine, the commit queue and the background threads.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use nokv_core::compact::PickOptions;
-use nokv_core::engine::{EngineOptions, WatchdogOptions};
+use nokv_core::engine::{Cadence, EngineOptions, WatchdogOptions};
 use nokv_core::table::TableOptions;
-use nokv_core::{Error, Result};
+use nokv_core::{Clock, Error, Result};
 
 use super::Options;
 use crate::MemTableEngine;
@@ -80,6 +83,17 @@ impl Options {
                 warn_segments: self.wal_typed_record_warn_segments,
                 lag_warn_segments: self.raft_lag_warn_segments,
             },
+        }
+    }
+
+    /// `clock` is the database's. Background threads sleep by the real time instead.
+    pub(crate) fn to_cadence(&self, clock: &Arc<dyn Clock>) -> Cadence {
+        let unless_zero = |interval: Duration| (!interval.is_zero()).then_some(interval);
+        Cadence {
+            clock: if self.background_threads { crate::system_clock() } else { clock.clone() },
+            gc_interval: unless_zero(self.value_log_gc_interval),
+            watchdog_interval: unless_zero(self.wal_auto_gc_interval),
+            deletes_gradually: self.background_threads,
         }
     }
 

@@ -2,7 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use nokv_db::{CfId, Compression, Options, Result};
+use nokv_core::engine::{Cadence, Engine, EngineOptions, Environment, Lane};
+use nokv_core::heat::{NoHeat, NoSignals};
+use nokv_core::table::TableShared;
+use nokv_db::{BuiltinIndex, CfId, Compression, ManualClock, MemTableEngine, Options, Result, WriteBatch};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op};
 
@@ -77,29 +80,48 @@ fn low_disk_space_lifts_all_pacing() {
     assert_eq!(runways(), [false; 3]);
 }
 
-/// A table of 10 MB has just been deleted by a background step.
-fn with_deleted_table(fs: &MemFs, before_deletion: impl FnOnce(&TestDb)) -> TestDb {
-    let options = Options { background_threads: false, compression: Compression::None, ..Options::new("db") };
-    let db = open_db(fs.clone(), options).unwrap();
-    assert_eq!(db.engine().shrink_deleted_file(), Ok(false));
-    (0..5000u16).for_each(|key| db.set(&key.to_be_bytes(), &[7; 2000]).unwrap());
-    db.flush().unwrap();
-    before_deletion(&db);
-    (0..5000u16).for_each(|key| db.del(&key.to_be_bytes()).unwrap());
-    db.compact_range(CfId::DEFAULT, None, None).unwrap();
-    while let Some(work) = db.engine().next_work(false) {
-        db.engine().run_work(work).unwrap();
+/// A table of 10 MB has just been deleted by a background step. The host asks for work on time.
+fn with_deleted_table(
+    fs: &MemFs,
+    clock: &Arc<ManualClock>,
+    has_checkpoint: bool,
+) -> Arc<Engine<MemFs, BuiltinIndex>> {
+    let mut options = EngineOptions::new(MemTableEngine::default(), 1);
+    options.memtable_bytes = 64 << 20;
+    options.table.compression = Compression::None;
+    let environment =
+        Environment { clock: clock.clone(), heat: Arc::new(NoHeat), signals: Arc::new(NoSignals) };
+    let cadence = Cadence { deletes_gradually: true, ..Cadence::new(clock.clone()) };
+    let caches = Arc::new(TableShared::new(1 << 20, 16));
+    let engine = Engine::open_with(fs.clone(), "db", options, environment, caches, &cadence).unwrap();
+
+    let mut batch = WriteBatch::new();
+    (0..5000u16).for_each(|key| batch.put(CfId::DEFAULT, &key.to_be_bytes(), &[7; 2000]).unwrap());
+    engine.write(&batch).unwrap();
+    engine.flush_all().unwrap();
+    if has_checkpoint {
+        engine.checkpoint("copy").unwrap();
     }
-    db
+
+    let mut batch = WriteBatch::new();
+    (0..5000u16).for_each(|key| batch.delete(CfId::DEFAULT, &key.to_be_bytes()).unwrap());
+    engine.write(&batch).unwrap();
+    engine.flush_all().unwrap();
+    while !engine.compact_range_step(CfId::DEFAULT, None, None).unwrap() {}
+    while let Some(work) = engine.next_work_in(Lane::Backlog) {
+        engine.run_work(work).unwrap();
+    }
+    engine
 }
 
 #[test]
 fn deleted_table_is_freed_in_steps_and_no_crash_brings_it_back() {
-    let fs = MemFs::new();
-    let db = with_deleted_table(&fs, |_| {});
+    let (fs, clock) = (MemFs::new(), Arc::new(ManualClock::new(0)));
+    let engine = with_deleted_table(&fs, &clock, false);
     let freed_mib = [(); 4].map(|()| {
         let before = fs.used();
-        db.engine().shrink_deleted_file().unwrap();
+        clock.advance_ms(engine.time_until_work().as_millis() as u64);
+        engine.run_work(engine.next_work(false).unwrap()).unwrap();
         let image = fs.crash_clone(1, CrashMode::Posix, CrashImage::None);
         assert!(nokv_db::Vfs::list(&image, "db/tables").unwrap().iter().all(|file| file.size < 1 << 20));
         (before - fs.used()) >> 20
@@ -109,8 +131,8 @@ fn deleted_table_is_freed_in_steps_and_no_crash_brings_it_back() {
 
 #[test]
 fn deleted_table_stays_whole_for_a_checkpoint() {
-    let fs = MemFs::new();
-    let db = with_deleted_table(&fs, |db| _ = db.checkpoint("copy").unwrap());
-    assert_eq!(db.engine().shrink_deleted_file(), Ok(false));
+    let (fs, clock) = (MemFs::new(), Arc::new(ManualClock::new(0)));
+    let engine = with_deleted_table(&fs, &clock, true);
+    assert!(engine.next_work(false).is_none());
     assert!(open_db(fs, Options::new("copy")).unwrap().check_all().unwrap().is_clean());
 }

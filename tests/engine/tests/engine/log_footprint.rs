@@ -52,13 +52,9 @@ fn overwrites_of_a_quarter_of_a_small_volume_are_never_refused() {
 #[test]
 fn overwrites_of_separated_values_on_a_small_volume_are_never_refused() {
     let db = open_db(volume(16 * MIB), inline()).unwrap();
-    db.engine().watch_value_log();
     for _ in 0..48 {
         overwrite(&db, 50, 20_000, MIB);
-        // As the background jobs do.
-        while db.run_background_work().map(|()| db.engine().is_collection_due()).unwrap() {
-            db.engine().gc_tick().unwrap();
-        }
+        db.run_background_work().unwrap();
     }
 }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_core::engine::GcTick;
 use nokv_db::{CfId, ManualClock, Options, Result, Seq, WriteBatch, WriteOptions};
 use nokv_testkit::{Rng, TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs};
@@ -117,7 +116,6 @@ fn open(fs: &FaultFs<MemFs>, clock: &Arc<ManualClock>, plan: Plan) -> TestDb {
         ..Options::new("db")
     };
     let db = open_db(fs.clone(), options).unwrap();
-    db.engine().watch_value_log();
     if plan.separates {
         db.engine().separate_at_flush(CfId::DEFAULT, 512);
     }
@@ -189,15 +187,7 @@ impl Life {
         if self.plan.has_threads {
             return Ok(());
         }
-        // As the background jobs do.
-        let mut has_swept = false;
-        loop {
-            self.db.run_background_work()?;
-            if !has_swept && !self.db.engine().is_collection_due() {
-                return Ok(());
-            }
-            has_swept = matches!(self.db.engine().gc_tick()?, GcTick::Started(_));
-        }
+        self.db.run_background_work()
     }
 
     /// Reads all writes since the last call. Only a lack of space may have taken some away.

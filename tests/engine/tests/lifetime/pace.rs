@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use nokv_core::compact::PickOptions;
-use nokv_core::engine::{EngineOptions, Environment, Member, Stall, Work};
+use nokv_core::engine::{EngineOptions, Environment, Lane, Member, Stall, Work};
 use nokv_core::heat::Signals;
 use nokv_core::pace::{Backlog, Pacer, Priority};
 use nokv_db::{CfId, MemTableEngine, WriteBatch};
@@ -121,16 +121,13 @@ fn next_work(engine: &TestEngine, interrupted: Running) -> Option<(Running, Work
     if interrupted == Running::Flush {
         return None;
     }
-    match engine.next_work(interrupted == Running::Compaction) {
-        Some(work @ Work::Compact(_)) => return Some((Running::Compaction, work)),
-        Some(work) => return Some((Running::Flush, work)),
-        None if interrupted < Running::Nothing => return None,
-        None => {}
+    match engine.next_work_in(if interrupted == Running::Compaction { Lane::Flush } else { Lane::Compaction })
+    {
+        Some(work @ Work::Compact(_)) => Some((Running::Compaction, work)),
+        Some(work) => Some((Running::Flush, work)),
+        None if interrupted < Running::Nothing => None,
+        None => Some((Running::Collection, engine.next_work_in(Lane::Collection)?)),
     }
-    if engine.is_collection_due() {
-        engine.gc_tick().unwrap();
-    }
-    Some((Running::Collection, engine.next_collection()?))
 }
 
 /// The pace depends only on the ratios of debts and runways.
@@ -183,7 +180,6 @@ fn simulate(separates: bool, is_paced: bool, load: fn(u64) -> u64) -> Counts {
     };
     let environment = Environment { signals: host.clone(), ..environment() };
     let engine = open_engine(MemFs::new(), "db", options, environment).unwrap();
-    engine.watch_value_log();
     if separates {
         engine.separate_at_flush(CfId::DEFAULT, 512);
     }

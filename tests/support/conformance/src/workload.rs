@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_core::clock::ManualClock;
-use nokv_core::engine::{Engine, EngineOptions, Environment, Member};
+use nokv_core::engine::{Engine, EngineOptions, Environment};
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::heat::{NoHeat, NoSignals};
 use nokv_core::table::CursorOptions;
@@ -45,7 +45,7 @@ pub(crate) fn run<V: Vfs, I: MemIndex>(
         compare(&engine, &model)?;
         for step in 0..6 {
             before_step();
-            write(&engine, &next_batch(round * 6 + step, &mut model)?)?;
+            engine.write(&next_batch(round * 6 + step, &mut model)?)?;
             if step == 2 {
                 engine.flush_all()?;
             }
@@ -90,15 +90,6 @@ fn next_batch(step: usize, model: &mut Model) -> Result<WriteBatch> {
         }
     }
     Ok(batch)
-}
-
-fn write<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, batch: &WriteBatch) -> Result<()> {
-    let (batch, _guard) = engine.prepare(batch)?;
-    let mut group = [Member { batch: &batch, disable_wal: false, outcome: None }];
-    engine.log(&mut group);
-    let ticket = group[0].outcome.take().expect("`log` sets every outcome")?;
-    engine.apply(&batch, &ticket);
-    engine.sync_to(&ticket)
 }
 
 fn compare<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, model: &Model) -> Result<()> {

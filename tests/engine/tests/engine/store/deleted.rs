@@ -261,11 +261,10 @@ fn a_clock_that_was_ahead_does_not_expire_later_entries_early() {
 #[test]
 fn no_gc_check_is_due_after_a_fatal_error() {
     let db = open(&MemFs::new(), options());
-    db.engine().watch_value_log();
     let mut n = 0u32;
     while !db.engine().is_collection_due() {
-        db.set(&n.to_be_bytes(), &[7; 4000]).unwrap();
         db.run_background_work().unwrap();
+        db.set(&n.to_be_bytes(), &[7; 4000]).unwrap();
         n += 1;
         assert!(n < 1000, "no look is ever due");
     }

@@ -211,15 +211,18 @@ fn periodic_tasks_follow_the_injected_clock() {
         compression: nokv_db::Compression::None,
         ..options()
     };
-    let db = open(&MemFs::new(), options);
-    let wal = db.wal();
-    while wal.active_segment() < 4 {
-        wal.append_typed(RecordKind::RaftEntries, 1, &[0; 9000], false).unwrap();
-    }
+    let fs = MemFs::new();
+    let db = open(&fs, Options { value_log_gc_interval: Duration::ZERO, ..options.clone() });
     for i in 0..100u8 {
         db.set(&[i % 10], &[i; 4000]).unwrap();
     }
     db.flush().unwrap();
+    // The garbage of an earlier run is no growth, which would start GC at once.
+    let db = open(&fs.kill_clone(), options);
+    let wal = db.wal();
+    while wal.active_segment() < 5 {
+        wal.append_typed(RecordKind::RaftEntries, 1, &[0; 9000], false).unwrap();
+    }
     wal.release_typed_before(wal.end().unwrap()).unwrap();
     let state = |db: &TestDb| {
         db.run_background_work().unwrap();
