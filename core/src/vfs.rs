@@ -211,8 +211,15 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// process.
     fn lock(&self, path: &str) -> IoResult<Self::Lock>;
 
-    /// Bytes that can still be written below `dir`; `u64::MAX`, the default, if unknown.
+    /// Bytes that can still be written below `dir`; `u64::MAX`, the default, if unknown. The engine takes it as a hint, and
+    /// measures the real space with a file of its own. For that, a full disk must give [`IoErrorKind::NoSpace`].
     fn free_space(&self, _dir: &str) -> IoResult<u64> {
+        Ok(u64::MAX)
+    }
+
+    /// The size of the disk that holds `dir`, with the files of other programs; `u64::MAX`, the default, if unknown.
+    /// Databases that share a disk need it to leave one margin together.
+    fn total_space(&self, _dir: &str) -> IoResult<u64> {
         Ok(u64::MAX)
     }
 
@@ -308,6 +315,12 @@ pub trait VfsFile: Send + Sync + 'static {
     /// engine uses [`VfsFile::set_len`].
     fn allocate(&self, _offset: u64, _len: u64) -> IoResult<()> {
         Err(IoError::new(IoErrorKind::Unsupported))
+    }
+
+    /// As [`VfsFile::allocate`], but [`IoErrorKind::Unsupported`] if that would have to write the bytes.
+    #[doc(hidden)]
+    fn preallocate(&self, offset: u64, len: u64) -> IoResult<()> {
+        self.allocate(offset, len)
     }
 
     /// Waits for the previous write-back of this file, and starts one for the bytes written since. It makes nothing

@@ -65,6 +65,9 @@ impl<V: Vfs> Vfs for Metered<V> {
     fn free_space(&self, dir: &str) -> IoResult<u64> {
         self.inner.free_space(dir)
     }
+    fn total_space(&self, dir: &str) -> IoResult<u64> {
+        self.inner.total_space(dir)
+    }
     fn allocation_bytes(&self) -> u64 {
         self.inner.allocation_bytes()
     }

@@ -394,6 +394,10 @@ impl<V: Vfs> Vfs for FaultFs<V> {
     fn free_space(&self, dir: &str) -> IoResult<u64> {
         self.faults.call(Op::FreeSpace, [dir; 2], || self.inner.free_space(dir))
     }
+
+    fn total_space(&self, dir: &str) -> IoResult<u64> {
+        self.inner.total_space(dir)
+    }
 }
 
 /// An open file of a [`FaultFs`]. It declines [`VfsFile::try_read_exact_at`], so that rules and the observer see every read.

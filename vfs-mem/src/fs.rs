@@ -268,6 +268,12 @@ impl Vfs for MemFs {
         disk.dir(dir)?;
         Ok(if disk.capacity == u64::MAX { u64::MAX } else { disk.capacity.saturating_sub(disk.used) })
     }
+
+    fn total_space(&self, dir: &str) -> IoResult<u64> {
+        let disk = self.shared.disk.read();
+        disk.dir(dir)?;
+        Ok(disk.capacity)
+    }
 }
 
 /// The error of a failed sync.

@@ -170,6 +170,19 @@ impl VfsFile for StdFile {
         result
     }
 
+    fn preallocate(&self, offset: u64, len: u64) -> IoResult<()> {
+        self.check_writable()?;
+        // Unix kills a process that exceeds its limit for the size of a file.
+        if offset.checked_add(len).is_none_or(|end| end > MAX_LEN.min(sys::file_bytes_max())) {
+            return fail(IoErrorKind::InvalidInput);
+        }
+        if len == 0 || sys::reserve(&self.file, offset, len)? {
+            Ok(())
+        } else {
+            fail(IoErrorKind::Unsupported)
+        }
+    }
+
     #[cfg(target_os = "linux")]
     fn write_back(&self) -> IoResult<()> {
         crate::write_back::write_back(&self.file).map_err(from_io)

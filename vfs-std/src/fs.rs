@@ -170,6 +170,10 @@ impl Vfs for StdFs {
     }
 
     fn free_space(&self, dir: &str) -> IoResult<u64> {
-        sys::free_space(&self.dir_name(dir)?)
+        Ok(sys::disk_space(&self.dir_name(dir)?)?.free_bytes)
+    }
+
+    fn total_space(&self, dir: &str) -> IoResult<u64> {
+        Ok(sys::disk_space(&self.dir_name(dir)?)?.total_bytes)
     }
 }

@@ -7,6 +7,7 @@
 //! | c. manifest edit {log floor, value-log segments} | the same |
 //! | d. log segments below the floor unlinked | the same |
 //! | e. CURRENT with the clean mark | a clean database |
+//! | f. the reserve file refilled | the same |
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -14,6 +15,7 @@ use alloc::vec::Vec;
 use nokv_formats::manifest::Edit;
 
 use crate::engine::Engine;
+use crate::engine::space::When;
 use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -66,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let segments = self.sync_values()?;
         let Some(batch_log) = self.wal.log() else { return Ok(()) };
         if flushed.is_ok() {
-            self.restart_log()?;
+            self.trim_log_at_close()?;
         }
         let end = batch_log.seal_for_close()?;
         let mut install = self.install.lock();
@@ -84,19 +86,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
             batch_log.release_below(floor)?;
         }
-        install.manifest.close_clean(CleanClose {
+        let heads = self.vlog.segments().into_iter().filter(|s| s.head);
+        let clean = CleanClose {
             wal_segment: end.segment,
             wal_offset: end.offset,
             last_seq: self.last_seq(),
-            vlog_heads: self
-                .vlog
-                .segments()
-                .iter()
-                .filter(|s| s.head)
+            vlog_heads: heads
                 .map(|s| HeadEnd { bucket: s.bucket, segment: s.segment, bytes: s.size })
                 .collect(),
             ..CleanClose::default()
-        })?;
+        };
+        self.retry_with_reserve(|| install.manifest.close_clean(clean.clone()))?;
+        drop(install);
+
+        // Nothing is retried any more, so the next open can have all the reserve that fits.
+        self.note_step_fitted();
+        self.refill_reserve(When::Closed)?;
         flushed
     }
 

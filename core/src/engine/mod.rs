@@ -93,6 +93,7 @@ pub use reads::snapshots::Snapshot;
 pub use reads::versions::Versions;
 pub use reads::{Entries, InternalScan, prefix_end};
 pub use repair::{RepairPlan, RepairStep, apply_repair, plan_repair};
+pub(crate) use space::RESERVE_FILE;
 pub use stats::compaction::{CompactionStats, IngestStats, LevelPressure, MergeReasons};
 pub use stats::{
     CounterValues, EngineStats, FamilyCounts, FlushStages, Latencies, Latency, LevelStats, LogStats, Pin,

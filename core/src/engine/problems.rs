@@ -51,8 +51,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Err(closed) = self.health.check_open() {
             return Vec::from([Problem::Failed(self.failure().unwrap_or(closed))]);
         }
+        if let Err(error) = self.recheck_full_disk() {
+            self.health.poison_if_fatal(&error);
+        }
         let reads = self.read_errors();
-        let free_bytes = self.directory.free_bytes();
+        let free_bytes = self.free_bytes().unwrap_or(u64::MAX);
         let refusal = self.write_refusal();
         let stall_ms = self.watch_stall().filter(|ms| *ms >= LONG_STALL_MS && refusal.is_none());
         let all = [
@@ -93,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !is_transient(error) || matches!(error, Error::Busy(_)) {
             return;
         }
-        let free_bytes = self.directory.free_bytes();
+        let free_bytes = self.free_bytes().unwrap_or(u64::MAX);
         let at_ns = self.clock.monotonic_ns();
         let mut refused = self.health.refused.lock();
         let bytes = refused.as_ref().map_or(0, |old| old.bytes).max(bytes as u64).min(PROBE_BYTES_MAX);
@@ -125,7 +128,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The error of the last refused write, unless its cause has ended.
     fn recheck_refusal(&self) -> Option<Error> {
         let last = self.health.refused.lock().clone()?;
-        let free_bytes = self.directory.free_bytes();
+        let free_bytes = self.free_bytes().unwrap_or(u64::MAX);
         // `Busy` does not end a refusal: the work that writers wait for may free nothing.
         let lacks_space = free_bytes <= last.bytes
             || self.probe_wal().is_err()

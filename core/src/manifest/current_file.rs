@@ -59,7 +59,7 @@ fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Resu
         return Ok(fs.list(&path).at("list", &path)?.is_empty());
     }
     let is_ignored = [".lock", ".tmp", ".rdb"].iter().any(|end| name.ends_with(end));
-    if name == "LOCK" || is_ignored || SLOTS.contains(&name) {
+    if ["LOCK", crate::engine::RESERVE_FILE].contains(&name) || is_ignored || SLOTS.contains(&name) {
         return Ok(true);
     }
     if parse_name(name).is_none() || entry.size > FRESH_MANIFEST_BYTES_MAX {

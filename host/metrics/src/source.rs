@@ -88,8 +88,7 @@ impl<V: Vfs, I: MemIndex> Handle<V, I> {
 
     /// The free space of the database's file system, if that is known.
     fn free_bytes(&self) -> Option<u64> {
-        let engine = self.db.engine();
-        engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX)
+        self.db.engine().free_bytes()
     }
 }
 

@@ -134,6 +134,7 @@ impl Vfs for Files {
         fn sync_dir(dir: &str) -> IoResult<()>;
         fn lock(path: &str) -> IoResult<Self::Lock>;
         fn free_space(dir: &str) -> IoResult<u64>;
+        fn total_space(dir: &str) -> IoResult<u64>;
         fn allocation_bytes() -> u64;
     }
 }
@@ -171,6 +172,7 @@ impl VfsFile for File {
         fn write_at(bytes: &[u8], offset: u64) -> IoResult<()>;
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
+        fn preallocate(offset: u64, len: u64) -> IoResult<()>;
         fn write_back() -> IoResult<()>;
         fn sync() -> IoResult<()>;
         fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;

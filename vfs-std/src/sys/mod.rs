@@ -11,6 +11,12 @@ pub(crate) use unix::*;
 #[cfg(windows)]
 pub(crate) use windows::*;
 
+/// The space of a disk.
+pub(crate) struct DiskSpace {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+}
+
 /// How a lock file is locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lock {

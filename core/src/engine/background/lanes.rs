@@ -22,7 +22,7 @@ const COLLECTION_POLL: Duration = Duration::from_millis(10);
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// WAL preallocation.
+    /// Space ahead of the writers: WAL preallocation, and the reserve file.
     Log,
     /// That, flushes, and the other short steps.
     Flush,
@@ -123,6 +123,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether any lane but the periodic one may have work. Claims none.
     pub(super) fn has_unclaimed_work(&self) -> bool {
         self.has_flush_work()
+            || self.is_reserve_due()
             || self.wants_log_segment()
             || self.retired.has_removable()
             || self.vlog.is_write_back_due()

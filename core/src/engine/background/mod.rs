@@ -12,6 +12,7 @@ use nokv_formats::Seq;
 
 use crate::engine::Engine;
 use crate::engine::compaction::Claim;
+use crate::engine::space::ReserveStamp;
 use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -40,7 +41,7 @@ pub enum Work<I> {
     Compact(Claim),
     /// Unlink files that nobody reads any more.
     RemoveRetired,
-    /// Preallocate the next WAL segment, or fault in pages ahead of the writers.
+    /// Preallocate the next WAL segment or the reserve file, or fault in pages ahead of the writers.
     PrepareLog,
     /// One step of an automatic value-log collection, or a check for what can be reclaimed.
     Collect(Upkeep),
@@ -72,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn next_log_work(&self) -> Option<Work<I>> {
         self.health.check_writable().ok()?;
         let wants_segment = self.wants_log_segment();
-        let is_due = wants_segment || self.schedule.pages_due.is_set();
+        let is_due = wants_segment || self.schedule.pages_due.is_set() || self.is_reserve_due();
         (is_due && self.schedule.preallocating.try_set()).then(|| {
             self.schedule.segment_due.store(wants_segment, Ordering::Release);
             Work::PrepareLog
@@ -100,31 +101,56 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[inline(never)]
     pub fn run_work(&self, work: Work<I>) -> Result<()> {
         let _watch = self.health.panics.watch();
-        let result = match work {
-            Work::Flush(memtable) => return self.run_flush(memtable),
-            Work::Compact(claim) => self.schedule.merging(|| self.run_compaction(claim, &|| false)),
-            Work::Collect(upkeep) => return self.run_upkeep(upkeep),
-            Work::RemoveRetired => {
-                let result = self.remove_retired();
-                self.note_space_freed();
-                self.schedule.removing.clear();
-                result
+        match work {
+            Work::Flush(memtable) => self.run_flush(memtable),
+            Work::Compact(claim) => {
+                self.finish_work(self.schedule.merging(|| self.run_compaction(claim, &|| false)))
             }
-            Work::PrepareLog => {
-                self.populate();
-                if !self.schedule.segment_due.load(Ordering::Acquire) {
-                    self.schedule.preallocating.clear();
-                    // Nothing was written, so a recorded transient error stands.
-                    return Ok(());
-                }
-                let result = match self.wal.log() {
-                    Some(batch_log) => batch_log.prepare_next_if_wanted().map(|_| ()),
-                    None => Ok(()),
-                };
-                self.schedule.preallocating.clear();
-                result
-            }
-        };
+            Work::Collect(upkeep) => self.run_upkeep(upkeep),
+            Work::RemoveRetired => self.run_removal(),
+            Work::PrepareLog => self.run_preallocation(),
+        }
+    }
+
+    fn run_removal(&self) -> Result<()> {
+        let stamp = self.reserve_stamp();
+        let result = self.remove_retired();
+        self.note_space_freed();
+        self.schedule.removing.clear();
+        self.finish_step(stamp, result)
+    }
+
+    fn run_preallocation(&self) -> Result<()> {
+        self.populate();
+
+        // ORDER: the probe first, because the size of the segment depends on what it finds.
+        let mut wants_segment = self.schedule.segment_due.load(Ordering::Acquire);
+        let tends_reserve = self.is_reserve_due();
+        let mut result = Ok(());
+        if tends_reserve {
+            result = self.tend_reserve();
+            wants_segment = wants_segment && result.is_ok() && self.wants_log_segment();
+        }
+
+        let stamp = self.reserve_stamp();
+        if let Some(log) = self.wal.log()
+            && wants_segment
+        {
+            result = log.prepare_next_if_wanted().map(drop);
+        }
+        self.schedule.preallocating.clear();
+
+        // Only a new segment shows that a full disk has room again.
+        let is_news = result.is_err() || wants_segment || (tends_reserve && !self.health.is_out_of_space());
+        if is_news { self.finish_step(stamp, result) } else { Ok(()) }
+    }
+
+    /// As [`Engine::finish_work`], for a step that began at `stamp` and is handed out again if it fails. If it has run out
+    /// of space and another attempt may fit, no writer hears of that.
+    pub(super) fn finish_step(&self, stamp: ReserveStamp, result: Result<()>) -> Result<()> {
+        if result.as_ref().is_err_and(Error::is_no_space) && self.learn_from_no_space(stamp) {
+            return Ok(());
+        }
         self.finish_work(result)
     }
 

@@ -8,8 +8,10 @@ use super::Work;
 use super::timers::{Check, Triggers};
 use crate::engine::Engine;
 use crate::engine::gc::CollectStep;
+use crate::engine::space::When;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
+use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
 /// A claimed step of upkeep.
@@ -71,7 +73,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     pub(super) fn run_upkeep(&self, upkeep: Upkeep) -> Result<()> {
         let result = match upkeep.0 {
-            Task::Collect(step) => return self.finish_work(self.schedule.merging(|| self.run_collect(step))),
+            Task::Collect(step) => {
+                let stamp = self.reserve_stamp();
+                return self.finish_step(stamp, self.schedule.merging(|| self.run_collect(step)));
+            }
             Task::PickVictims => {
                 let tick = self.gc_tick();
                 self.schedule.picking_victims.clear();
@@ -140,13 +145,28 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.is_short_of_space() {
             self.gc.request_pick();
         }
-        if let Err(error) = self.review_unclaimed_backup(false).and_then(|()| self.trim_log_if_quiet()) {
+        let checked = self
+            .recheck_disk_when_idle()
+            .and_then(|()| self.review_unclaimed_backup(false))
+            .and_then(|()| self.trim_log_if_quiet());
+        if let Err(error) = checked {
             self.health.poison_if_fatal(&error);
         }
         self.seal_if_idle();
 
         if self.has_unclaimed_work() {
             self.signals.work_ready();
+        } else if self.is_at_rest()
+            && let Err(error) = self.refill_reserve(When::AtRest)
+        {
+            self.health.poison_if_fatal(&error);
         }
+    }
+
+    /// Whether nothing was written since the last idle check, and no merge runs or has failed.
+    fn is_at_rest(&self) -> bool {
+        self.schedule.is_idle()
+            && self.schedule.merges.load(Ordering::Acquire) == 0
+            && self.health.transient_error().is_none()
     }
 }

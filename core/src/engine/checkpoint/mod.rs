@@ -111,7 +111,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let free = ancestors.find_map(|dir| self.fs().free_space(dir).ok());
         let Some(free) = free else { return Ok(()) };
         let Some(bytes @ 1..) = copied_bytes else { return Ok(()) };
-        match self.admit_copy(free, bytes + plan.reserve_bytes) {
+        match self.admit_copy(free, plan.bytes_for_copy(bytes)) {
             // The checkpoint itself decides, by the exact sizes.
             Err(error) if error.is_no_space() => Ok(()),
             polled => polled,

@@ -222,7 +222,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     #[inline(never)]
     pub(crate) fn run_compaction(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
-        let result = match claim.task {
+        let stamp = self.reserve_stamp();
+        let mut result = match claim.task {
             Task::Compact => self.compact(&claim.choice, is_cancelled),
             Task::CompactForScans => {
                 let _full_speed = self.full_speed();
@@ -232,6 +233,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Task::RemoveDeadTables => self.remove_dead_tables(),
             Task::ReviewSpace(stamp) => return self.review_space(stamp),
         };
+
+        // ORDER: before the claim is released, so that the next choice is made for the real free space.
+        if result.as_ref().is_err_and(Error::is_no_space) {
+            if self.learn_from_no_space(stamp) {
+                result = Ok(());
+            } else if matches!(claim.choice, Choice::Merge { .. }) {
+                self.note_merge_ran_out();
+            }
+        }
         // ORDER: after the counters, because this ends the wait of a manual compaction.
         match claim.token {
             Some(token) => self.release_claim(token),
@@ -257,8 +267,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 let victims = if helps_gc { self.gc.moving() } else { Vec::new() };
                 let mut relocator = Relocator::new(self, inputs, &victims, false, is_cancelled);
                 let merged = self.merge_tables(inputs, *to, &mut relocator, is_cancelled);
-                self.note_merge(&merged);
-                merged
+                merged.inspect(|()| self.note_merge_fitted())
             }
         };
         let took = self.clock.monotonic_ns().saturating_sub(started);
@@ -288,6 +297,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         relocate: &mut impl Relocate,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
+        self.yield_reserve_to_step()?;
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let taken = inputs.iter().map(|input| find(&view.tables, input.id)).collect::<Result<Vec<_>>>()?;
@@ -342,6 +352,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.view.replace(|old| old.with_tables(next));
         self.retired.add_tables(taken);
         self.gc.growth.add_dropped(dropped_value_bytes);
+        self.note_step_fitted();
         self.counters.merged(read, written, stats.entries_in, stats.entries_out);
         Ok(())
     }

@@ -35,7 +35,7 @@ use crate::memtable::Memtable;
 use crate::pace::Priority;
 use crate::planted::{self, Bug};
 use crate::read::view::{Tables, View};
-use crate::sync::Arc;
+use crate::sync::{Arc, Ordering};
 use crate::vfs::Vfs;
 
 pub(super) mod appends;
@@ -82,7 +82,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.schedule.flushing.set();
         // While flushes follow each other and compactions hold the other threads, no other step gets to this.
         self.retired.free_memtables();
-        let mut result = self.flush_memtable(&memtable);
+        let mut result = self.flush_with_reserve(&memtable);
         if planted::is(Bug::FailedFlushForgotten) && result.is_err() {
             result = planted::wrong::failed_flush_forgotten(self, &memtable);
         }
@@ -97,7 +97,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         result
     }
 
+    /// Tries again at once if the engine can make room, because a caller takes success for a durable table.
+    fn flush_with_reserve(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
+        let is_pending = || self.view.load().sealed.iter().any(|sealed| Arc::ptr_eq(sealed, memtable));
+        loop {
+            let stamp = self.reserve_stamp();
+            match self.flush_memtable(memtable) {
+                Err(error) if error.is_no_space() && self.learn_from_no_space(stamp) && is_pending() => {
+                    self.release_preallocated();
+                }
+                result => return result,
+            }
+        }
+    }
+
     fn flush_memtable(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
+        self.yield_reserve_to_step()?;
         let appends = self.reserve_appends(memtable)?;
         let result = self.write_and_install(memtable, &appends);
         for Append { ticket, .. } in appends {
@@ -157,7 +172,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.release_log(&install)?;
         drop(install);
         self.limit_backup_values();
-        self.note_log_released();
+        self.note_step_fitted();
+        self.measure_space();
         let times = FlushTimes { wait, value_sync, build, install: installed, release: watch.lap() };
         self.counters.flushed(bytes, times);
         Ok(())
@@ -216,7 +232,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_open()?;
         self.health.panics.check()?;
         let sync = must_sync || self.options.manifest_sync;
-        let result = install.manifest.append_with(edits, sync);
+        let result = self.retry_with_reserve(|| install.manifest.append_with(edits, sync));
+        self.space.manifest_bytes.store(install.manifest.len_bytes(), Ordering::Relaxed);
         if let Err(error) = &result
             && (!error.is_no_space() || install.manifest.dead().is_some())
         {

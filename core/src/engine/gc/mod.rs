@@ -181,7 +181,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         gc: &mut Collection,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<GcStep> {
-        let result = self.gc_step_inner(&mut gc.job, is_cancelled);
+        let result = self.retry_with_reserve(|| self.gc_step_inner(&mut gc.job, is_cancelled));
         if !matches!(result, Ok(GcStep::Wait | GcStep::Again)) {
             self.gc.end(&gc.job);
         }

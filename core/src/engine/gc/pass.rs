@@ -66,7 +66,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(GcTick::Running);
         }
         self.gc.clear_pick_request();
-        let picked = self.pick_sweep()?;
+        let mut picked = self.pick_sweep()?;
+        if picked.is_empty() && self.yield_reserve_to_gc()? {
+            picked = self.pick_sweep()?;
+        }
         if picked.is_empty() {
             return Ok(GcTick::Nothing);
         }

@@ -35,7 +35,7 @@ use crate::engine::stats::compaction::CompactionCounters;
 use crate::engine::tree::deletion::DeletedFiles;
 use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, stats, watchdog};
 use crate::error::{Error, IoContext, IoOp, Result, missing};
-use crate::heat::{Heat, Signals};
+use crate::heat::{Heat, NoHeat, NoSignals, Signals};
 use crate::index::MemIndex;
 use crate::level::Version as TableVersion;
 use crate::manifest::{CleanClose, Manifest, ManifestState, Opened, probe};
@@ -47,7 +47,7 @@ use crate::sync::Arc;
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
-use crate::wal::batch_log::SEGMENT_EXT;
+use crate::wal::batch_log::{FIRST_SEGMENT_BYTES, SEGMENT_EXT};
 use crate::wal::{BatchLog, Cut, remove_temporaries};
 use crate::write::publish::Publisher;
 
@@ -59,6 +59,9 @@ const TABLE_NUMBER_MAX: u64 = 1 << 62;
 
 /// Appended to the name of an orphan table that a repair must ignore.
 const VOID_SUFFIX: &str = ".void";
+
+/// The first WAL segment on a full disk leaves the rest of the reserve file to the flush of its deletes.
+const SEGMENT_BYTES_ON_FULL_DISK: u64 = 16 << 10;
 
 /// How often a read-only open starts over beside a writer.
 const READ_ONLY_RETRIES_MAX: u32 = 64;
@@ -103,6 +106,13 @@ pub struct Environment {
     pub signals: Arc<dyn Signals>,
 }
 
+impl Environment {
+    /// The least that a host supplies. No key is hot, and no event is reported.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, heat: Arc::new(NoHeat), signals: Arc::new(NoSignals) }
+    }
+}
+
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Opens the database in `dir`, or makes one.
     ///
@@ -133,10 +143,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         cadence: &Cadence,
     ) -> Result<Arc<Self>> {
         options.validate()?;
+        let mut attempt = Attempt { first_segment_bytes: FIRST_SEGMENT_BYTES, manifest_end: None };
         let mut last_failure = None;
         let mut retries = 0;
         loop {
-            let mut manifest_end = None;
             let opened = Self::try_open(
                 &fs,
                 dir,
@@ -144,9 +154,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 environment.clone(),
                 shared.clone(),
                 cadence,
-                &mut manifest_end,
+                &mut attempt,
             );
             let Err(error) = opened else { return opened };
+            let manifest_end = attempt.manifest_end.take();
+
+            if error.is_no_space() && !options.read_only && !attempt.is_disk_full() {
+                attempt.first_segment_bytes = SEGMENT_BYTES_ON_FULL_DISK;
+                continue;
+            }
+
             // A writer makes the files look inconsistent, but only damage fails in the same way twice.
             let may_be_race = match &error {
                 Error::Io { source, .. } => {
@@ -167,7 +184,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Sets `manifest_end` to the path and length of the manifest that it has read.
     fn try_open(
         fs: &V,
         dir: &str,
@@ -175,11 +191,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         environment: Environment,
         shared: Arc<TableShared>,
         cadence: &Cadence,
-        manifest_end: &mut Option<(String, u64)>,
+        attempt: &mut Attempt,
     ) -> Result<Arc<Self>> {
         let started_ns = environment.clock.monotonic_ns();
-        let mut recovery = Recovery::<V, I>::begin(fs, dir, options, &environment, shared, manifest_end)?;
-        recovery.replay_log()?;
+        let mut recovery = Recovery::<V, I>::begin(fs, dir, options, &environment, shared, attempt)?;
+        recovery.replay_log(attempt.first_segment_bytes)?;
         let backed_up = if options.read_only { None } else { recovery.begin_writes()? };
         if options.read_only && planted::is(Bug::ReadOnlySweeps) {
             recovery.report.swept_files = recovery.sweep_tables()?;
@@ -189,7 +205,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !options.read_only {
             backed_up.inspect(|stored| engine.await_backup(*stored));
             engine.check_tree();
+            engine.open_reserve()?;
             engine.measure_space();
+            if attempt.is_disk_full() {
+                engine.learn_from_no_space(engine.reserve_stamp());
+            }
             if engine.gc.is_automatic {
                 engine.watch_value_log();
             }
@@ -203,6 +223,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The database id.
     pub const fn database_id(&self) -> u64 {
         self.directory.database_id()
+    }
+}
+
+/// What differs from one attempt to open a database to the next.
+struct Attempt {
+    first_segment_bytes: u64,
+    /// The path and length of the manifest that the attempt has read.
+    manifest_end: Option<(String, u64)>,
+}
+
+impl Attempt {
+    /// An earlier attempt has run out of space, so this one uses that of the reserve file.
+    const fn is_disk_full(&self) -> bool {
+        self.first_segment_bytes == SEGMENT_BYTES_ON_FULL_DISK
     }
 }
 
@@ -231,11 +265,14 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         options: &'o EngineOptions<I::Config>,
         environment: &Environment,
         shared: Arc<TableShared>,
-        manifest_end: &mut Option<(String, u64)>,
+        attempt: &mut Attempt,
     ) -> Result<Self> {
         let may_create = options.create_if_missing && !options.read_only;
         let (fs, anchor) = open_dir(fs, dir, may_create)?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, dir)?) };
+        if attempt.is_disk_full() {
+            Engine::<V, I>::empty_reserve_of(&fs, dir)?;
+        }
         let created = !probe(&fs, dir)?;
         if created {
             if !may_create {
@@ -251,7 +288,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             Manifest::create(fs.clone(), dir, options.database_id)?;
         }
         let Opened { mut manifest, clean, torn_at } = Manifest::open(fs.clone(), dir, options.read_only)?;
-        *manifest_end = Some((manifest.path(), manifest.len_bytes()));
+        attempt.manifest_end = Some((manifest.path(), manifest.len_bytes()));
         manifest.set_rewrite_threshold(match options.manifest_rewrite_bytes {
             0 => u64::MAX / 2,
             bytes => bytes,
@@ -364,6 +401,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         }
         // Read it again: creating the WAL sets the floor.
         let wal_floor = manifest.state().wal_floor;
+        let manifest_bytes = manifest.len_bytes();
         let view = View {
             id: 1,
             active: active.clone(),
@@ -407,7 +445,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             health,
             gc: Collector::new(cadence.gc_interval.is_some()),
             compaction_counters: CompactionCounters::default(),
-            space: Space::new(options),
+            space: Space::new(options, directory.root(), manifest_bytes),
             log_trim: Default::default(),
             checkpointing: Default::default(),
             unclaimed: Default::default(),

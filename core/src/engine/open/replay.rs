@@ -145,7 +145,7 @@ impl<'o, I: MemIndex> Replay<'o, I> {
 
 impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
     /// Replays the WAL into memtables, or creates it: steps b to d.
-    pub(in crate::engine) fn replay_log(&mut self) -> Result<()> {
+    pub(in crate::engine) fn replay_log(&mut self, first_segment_bytes: u64) -> Result<()> {
         let Self { options, state, clean, vlog, tables, directory, .. } = self;
         let fs = directory.fs();
         let dir = directory.root();
@@ -176,7 +176,9 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
             }
             // ORDER: sync values that the last process left in the page cache before the records that point to them.
             let (batch_log, report) =
-                BatchLog::recover(fs, &wal_dir, config, from, visit, &mut || vlog.sync())?;
+                BatchLog::recover_with(fs, &wal_dir, config, first_segment_bytes, from, visit, &mut || {
+                    vlog.sync()
+                })?;
             Ok((Some(batch_log), report))
         };
         let mut value_lost = false;

@@ -274,7 +274,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ///
     /// # Errors
     /// A value-log read error; [`Error::WouldBlock`] for a non-blocking scan.
-    #[doc(hidden)]
     #[inline]
     pub fn scan_value(&self, scan: &Scan<V, I>) -> Result<Option<Value>> {
         let (Some(key), Some(entry)) = (scan.key(), scan.entry()) else { return Ok(None) };

@@ -24,7 +24,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// prepared writers.
     #[inline]
     pub fn poll_space(&self, batch: &WriteBatch) -> Result<()> {
-        if self.space.spare_bytes() > 0 || frees_space(batch) { Ok(()) } else { self.poll_reclaim() }
+        if !self.space.lacks_room_for_writers() || frees_space(batch) { Ok(()) } else { self.poll_reclaim() }
     }
 
     /// Fails with [`Error::Busy`] if `bytes` outside the WAL would be refused, and space is being reclaimed for them.
@@ -41,7 +41,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// If that is the database's own disk: [`Error::Busy`] while space is being reclaimed, and then a refusal.
     pub fn admit_copy(&self, free: u64, bytes: u64) -> Result<()> {
-        if is_same_disk(self.measure_space().free_bytes, free) { self.admit_file(bytes) } else { Ok(()) }
+        let reading = self.read_disk();
+        if !is_same_disk(reading.report, free) {
+            return Ok(());
+        }
+        match self.admit_file(bytes) {
+            // Garbage has yielded in case the file is under the database's quota. Whether it is, only writing it shows.
+            Err(error) if error.is_no_space() && reading.is_limited() => Ok(()),
+            admitted => admitted,
+        }
     }
 
     /// The size of the live data, if a copy of it would fit the database's disk without the garbage.
@@ -52,12 +60,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         plan.left_after(live.saturating_sub(garbage)).map(|_| live)
     }
 
-    /// Whether a copy of `bytes` fits a destination with `free` bytes. On the database's own disk, it must leave the
-    /// reserve, and as much again for writers.
+    /// Whether a copy of `bytes` fits a destination that reports `free` bytes.
     pub fn has_room_for_copy(&self, free: u64, bytes: u64) -> bool {
         let plan = self.measure_space();
-        let kept = if is_same_disk(plan.free_bytes, free) { 2 * plan.reserve_bytes } else { 0 };
-        free >= bytes.saturating_add(kept)
+        let reading = self.read_disk();
+        if !is_same_disk(reading.report, free) {
+            return free >= bytes;
+        }
+        let needed = plan.reserve_bytes.saturating_add(plan.bytes_for_copy(bytes));
+        reading.capacity.reported_free(free).is_none_or(|free| free >= needed)
     }
 }
 
@@ -109,16 +120,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn refresh_free_space(&self, bytes: u64) -> Result<()> {
         let left = self.left_after(bytes);
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
-        self.space.budget_bytes.store(left.unwrap_or(0) / BUDGET_SHARE, Ordering::Relaxed);
+        let budget_bytes = (left.unwrap_or(0) / BUDGET_SHARE).min(self.bytes_until_probe(&self.space.plan()));
+        self.space.budget_bytes.store(budget_bytes, Ordering::Relaxed);
         left.map(drop).ok_or_else(|| self.refusal())
     }
 
     /// If the free space is unknown, all fits, and the write itself fails.
     fn left_after(&self, bytes: u64) -> Option<u64> {
-        match self.measure_space().left_after(bytes) {
-            None if self.drop_spare_segments() => self.measure_space().left_after(bytes),
-            left => left,
+        if let Some(left) = self.measure_space().left_after(bytes) {
+            return Some(left);
         }
+        self.drop_spare_segments();
+        if let Err(error) = self.recheck_capacity() {
+            self.health.poison_if_fatal(&error);
+        }
+        self.measure_space().left_after(bytes)
     }
 
     fn refusal(&self) -> Error {
@@ -144,7 +160,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[inline]
     pub(in crate::engine) fn writers_wait_for_space(&self) -> bool {
         self.level0_crowds_disk()
-            || ((self.space.spare_bytes() == 0 || self.space.log_is_short.load(Ordering::Relaxed))
+            || ((self.space.lacks_room_for_writers() || self.space.log_is_short.load(Ordering::Relaxed))
                 && self.may_reclaim())
     }
 }

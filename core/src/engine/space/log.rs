@@ -23,9 +23,7 @@ const MEMTABLE_SEGMENTS: u64 = 2;
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn limit_log(&self, free_bytes: u64) {
         self.wal.retention.note_free_bytes(free_bytes, self.space.review.is_enabled());
-        if let Some(log) = self.wal.log()
-            && free_bytes != u64::MAX
-        {
+        if let Some(log) = self.wal.log() {
             log.set_size_limit(free_bytes / SEGMENT_SHARE);
         }
     }
@@ -49,16 +47,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && self.wal.log().is_some_and(|log| plan.left_after(log.next_bytes()).is_some())
         {
             self.space.log_is_short.store(false, Ordering::Relaxed);
-        }
-    }
-
-    /// Called after a flush. If the free space is unknown, only a failed allocation lowers the limit of segments, and
-    /// this raises it again slowly.
-    pub(in crate::engine) fn note_log_released(&self) {
-        if self.measure_space().free_bytes == u64::MAX
-            && let Some(log) = self.wal.log()
-        {
-            log.set_size_limit(log.size_limit().saturating_add(log.size_limit() / 64));
         }
     }
 
@@ -102,7 +90,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(in crate::engine) fn wants_log_segment(&self) -> bool {
         let Some(log) = self.wal.log().filter(|log| log.wants_next()) else { return false };
         self.measure_space();
-        let flush_waits = self.has_flush_work() && self.health.is_out_of_space();
+        let flush_waits =
+            self.has_flush_work() && (self.health.is_out_of_space() || self.space.prober.has_run_out());
         let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
         !is_short
@@ -145,8 +134,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.drop_spare_segments();
     }
 
-    /// Returns whether that freed space. A spare that cannot be deleted is kept, and the close reports the error.
-    pub(super) fn drop_spare_segments(&self) -> bool {
-        self.wal.log().is_some_and(|log| matches!(log.drop_spares(), Ok(true)))
+    /// A spare that cannot be deleted is kept, and the close reports the error.
+    pub(super) fn drop_spare_segments(&self) {
+        if let Some(log) = self.wal.log() {
+            let _ = log.drop_spares();
+        }
     }
 }

@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use crate::compact::{BusySet, Choice, Input, PickOptions, Reason};
 use crate::engine::Engine;
-use crate::error::Result;
 use crate::index::MemIndex;
 use crate::read::view::Tables;
 use crate::sync::Ordering;
@@ -69,12 +68,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         choice
     }
 
-    pub(in crate::engine) fn note_merge(&self, result: &Result<()>) {
-        let retry_from = match result {
-            Err(error) if error.is_no_space() => self.measure_space().free_bytes.saturating_mul(2).max(1),
-            Err(_) => return,
-            Ok(()) => 0,
-        };
+    pub(in crate::engine) fn note_merge_fitted(&self) {
+        self.space.retry_from_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// From now on only merges that surely fit are tried, until the free space has doubled.
+    pub(in crate::engine) fn note_merge_ran_out(&self) {
+        let retry_from = self.measure_space().free_bytes.saturating_mul(2).max(1);
         self.space.retry_from_bytes.store(retry_from, Ordering::Relaxed);
     }
 }

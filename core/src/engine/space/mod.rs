@@ -1,6 +1,7 @@
 //! Disk space. A delete frees space only through flush, compaction and GC, which all write before they delete.
 //!
-//! `policy` has the rule, and this file measures its inputs. The others apply the resulting [`Plan`]:
+//! `policy` has the rule, and this file measures its inputs. The free space among them comes from `capacity`, which `probe`
+//! feeds by means of the `reserve_file`. The others apply the resulting [`Plan`]:
 //!
 //! | file | applies it to |
 //! |---|---|
@@ -15,9 +16,12 @@ use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::Vfs;
 
 mod admission;
+mod capacity;
 mod log;
 mod merges;
 mod policy;
+mod probe;
+mod reserve_file;
 mod review;
 #[cfg(test)]
 mod tests;
@@ -25,6 +29,9 @@ mod tests;
 pub(super) use admission::frees_space;
 pub(super) use policy::{Plan, Room};
 use policy::{Sizes, Usage};
+use probe::{Prober, Reading};
+pub(super) use probe::{ReserveStamp, When};
+pub(crate) use reserve_file::RESERVE_FILE;
 use review::Review;
 
 /// The plan of the last measurement, and the inputs that cannot be measured.
@@ -55,11 +62,16 @@ pub(crate) struct Space {
     /// If the last merge ran out of space, the free bytes from which it is worth another try; otherwise 0.
     retry_from_bytes: AtomicU64,
     review: Review,
+
+    prober: Prober,
+    /// The size of the tables that are being written, and of the manifest.
+    pub(super) unfinished_table_bytes: AtomicU64,
+    pub(super) manifest_bytes: AtomicU64,
 }
 
 impl Space {
     /// Sets no limit until the first measurement.
-    pub(super) fn new<C>(options: &EngineOptions<C>) -> Self {
+    pub(super) fn new<C>(options: &EngineOptions<C>, dir: &str, manifest_bytes: u64) -> Self {
         let sizes = Sizes {
             table: options.table_bytes,
             value_segment: options.value_log_segment_bytes,
@@ -82,6 +94,9 @@ impl Space {
             is_crowded: AtomicBool::new(false),
             retry_from_bytes: AtomicU64::new(0),
             review: Review::default(),
+            prober: Prober::new(dir),
+            unfinished_table_bytes: AtomicU64::new(0),
+            manifest_bytes: AtomicU64::new(manifest_bytes),
         }
     }
 
@@ -105,6 +120,12 @@ impl Space {
     #[inline]
     fn spare_bytes(&self) -> u64 {
         self.spare_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether writers are to wait for the background work that frees space, or that looks for it.
+    #[inline]
+    fn lacks_room_for_writers(&self) -> bool {
+        self.spare_bytes() == 0 || self.prober.is_overdue()
     }
 
     /// [`Plan::slowdown`] as a fraction.
@@ -140,11 +161,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.is_short.load(Ordering::Relaxed) || self.health.is_out_of_space()
     }
 
+    /// The free space as the file system reports it, unless the engine has measured otherwise; `None` if it is unknown.
+    /// Takes no lock that is held across I/O.
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Option<u64> {
+        let occupied_bytes = self.space.prober.capacity().occupied_bytes;
+        Some(self.read_disk_with(occupied_bytes).free_bytes).filter(|bytes| *bytes != u64::MAX)
+    }
+
     /// What can be added to the disk before writers wait.
     #[doc(hidden)]
     pub fn spare_bytes(&self) -> u64 {
         // A request that waits for garbage does not count.
-        let usage = Usage { wanted: 0, ..self.usage(self.directory.free_bytes()) };
+        let usage = Usage { wanted: 0, ..self.usage(&self.read_disk()) };
         Plan::new(&usage, &self.space.sizes).spare_bytes
     }
 
@@ -164,9 +193,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Asks the file system, and puts the resulting plan into effect.
     pub(super) fn measure_space(&self) -> Plan {
-        let free_bytes = self.directory.free_bytes();
+        let reading = self.read_disk();
+        let free_bytes = reading.free_bytes;
         self.limit_log(free_bytes);
-        let plan = Plan::new(&self.usage(free_bytes), &self.space.sizes);
+        let plan = Plan::new(&self.usage(&reading), &self.space.sizes);
+
         if free_bytes > self.space.last_free_bytes().saturating_add(plan.file_bytes_max) {
             self.space.review.reopen();
         }
@@ -178,10 +209,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if plan.revokes_holds {
             self.retired.revoke_holds();
         }
+        self.schedule_reserve(&reading, &plan);
         plan
     }
 
-    fn usage(&self, free: u64) -> Usage {
+    /// The size of the database's files, without the reserve file. What it misses only shifts a measured limit.
+    fn occupied_bytes(&self) -> u64 {
+        self.view.load().tables.file_bytes()
+            + self.retired.table_bytes()
+            + self.space.unfinished_table_bytes.load(Ordering::Relaxed)
+            + self.vlog.file_bytes()
+            + self.wal.log().map_or(0, |log| log.file_bytes())
+            + self.space.manifest_bytes.load(Ordering::Relaxed)
+    }
+
+    fn usage(&self, reading: &Reading) -> Usage {
         let space = &self.space;
         let log = self.wal.log();
         let tables = self.view.load().tables.file_bytes();
@@ -191,12 +233,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let unmoved = self.gc.unmoved_bytes();
         let is_gc_behind = unmoved > 0 || self.gc.growth.exceeds_threshold();
         Usage {
-            free,
+            free: reading.free_bytes,
+            disk: reading.capacity.shared_disk_bytes(),
             tables,
             value_log,
             garbage: value_log.saturating_sub(kept),
             memtables: self.memtables_bytes(),
             wal_segment: log.map_or(0, |log| log.size_limit().min(space.sizes.wal_segment)),
+            next_wal_segment: log.map_or(0, |log| log.next_bytes()),
             held,
             unmoved,
             ahead_of_gc: if is_gc_behind { self.gc.growth.appended() } else { 0 },

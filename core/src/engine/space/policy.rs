@@ -7,16 +7,19 @@
 //! ```
 //!
 //! 1. The *reserve* is enough for one step of reclaiming. Files and steps are sized to fit it.
-//! 2. The working space is half of what is left over beside the reserve, and leaves a margin of an eighth of the volume.
-//!    But it is at least a 14th of the volume, because less costs too many rewrites. Garbage may take two thirds of it.
+//! 2. The working space is half of what is left over beside the reserve, and leaves a margin of an eighth of the disk.
+//!    But it is at least a 14th of the *volume*, the part of the disk that other programs leave, because less costs too
+//!    many rewrites. Garbage may take two thirds of it.
 //!    A margin below a tenth is not worth small sweeps, and fades away.
 //! 3. Writers slow down if they outrun GC into the margin, or into the space that a running sweep needs.
 //! 4. Close to the reserve they wait while anything can be reclaimed. They are refused only at the reserve.
+//! 5. The free space may be false, or taken by others. So the engine probes for the space of its next steps, and holds
+//!    a *reserve file*, which is outside these sizes until it is given up.
 
 /// Garbage below this fraction of the stored bytes is never worth its price.
 const GARBAGE_SHARE_MIN: u64 = 64;
 const WORKING_SHARE_MIN: u64 = 14;
-/// The margin should have this fraction of the volume. Writers do not slow down for more.
+/// The margin should have this fraction of the disk. Writers do not slow down for more.
 const DEFENDED_SHARE: u64 = 8;
 const FADING_SHARE: u64 = 10;
 /// Writers are slowest after taking this fraction of the margin.
@@ -39,6 +42,16 @@ const STEP_BASES: u64 = 4;
 /// For the manifest and the first WAL segment of the next open.
 const OPEN_BYTES: u64 = 1 << 20;
 
+/// The reserve file has this fraction of the stored bytes, which is the size of a value-log segment, up to a full step.
+const RESERVE_FILE_SHARE: u64 = SEGMENT_SHARE;
+/// That of a small database has this fraction, up to [`OPEN_BYTES`].
+const SMALL_RESERVE_FILE_SHARE: u64 = 4;
+/// Enough to open with the smallest WAL segment, and to flush some deletes.
+const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;
+const RESERVE_FILE_WORKING_SHARE: u64 = 8;
+/// With less data than this, nothing is probed.
+const PROBED_BYTES_MIN: u64 = 128 << 10;
+
 /// The file sizes that the options ask for, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizes {
@@ -50,15 +63,18 @@ pub(super) struct Sizes {
 /// What was measured, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Usage {
-    /// [`u64::MAX`] if the file system does not say.
+    /// [`u64::MAX`] if it is unknown.
     pub free: u64,
+    /// The size of the whole disk, with the files of other programs; 0 if it is unknown.
+    pub disk: u64,
     pub tables: u64,
     pub value_log: u64,
     /// The part of `value_log` that GC could free.
     pub garbage: u64,
     pub memtables: u64,
-    /// The size of the next WAL segment, at most.
+    /// The size of a WAL segment, at most.
     pub wal_segment: u64,
+    pub next_wal_segment: u64,
     /// Obsolete files that readers and backups keep.
     pub held: u64,
     /// Live values that the running sweep has yet to copy.
@@ -128,6 +144,13 @@ pub(in crate::engine) struct Plan {
     pub file_bytes_max: u64,
     /// The size of a new value-log segment.
     pub segment_bytes: u64,
+
+    /// The free space with which a database that has planned for a larger disk can still adapt to the real one.
+    pub look_ahead_bytes: u64,
+    /// The size of the reserve file on a disk that has room for it.
+    pub reserve_file_bytes: u64,
+    /// What it may take of the working space.
+    pub reserve_file_bytes_max: u64,
 }
 
 impl Plan {
@@ -139,10 +162,7 @@ impl Plan {
         // Rule 1.
         let file_max = (volume / FILE_SHARE).max(FILE_BYTES_MIN);
         let segment_max = sizes.value_segment.min(file_max);
-        let segment = match free {
-            u64::MAX => segment_max,
-            _ => segment_max.min((stored / SEGMENT_SHARE).max(SEGMENT_BYTES_MIN)),
-        };
+        let segment = segment_max.min((stored / SEGMENT_SHARE).max(SEGMENT_BYTES_MIN));
         let table_step = sizes.table.saturating_mul(STEP_TABLES);
         let value_step = (segment_max * STEP_SEGMENTS).min(usage.value_log);
         let step = table_step.max(value_step).min(stored / STEP_SHARE);
@@ -155,16 +175,23 @@ impl Plan {
 
         // Rule 2.
         let leftover = free.saturating_add(usage.garbage);
-        let defended = volume / DEFENDED_SHARE;
+        let disk = volume.max(usage.disk);
+        let defended = disk / DEFENDED_SHARE;
         let half = leftover.saturating_sub(reserve) / 2;
         let working = half.min(leftover.saturating_sub(defended)).max(volume / WORKING_SHARE_MIN);
-        let margin = fade(leftover.saturating_sub(working), volume / FADING_SHARE);
+        let margin = fade(leftover.saturating_sub(working), disk / FADING_SHARE);
         let garbage_min = stored / GARBAGE_SHARE_MIN;
         // Garbage that has taken the margin must still be able to leave.
         let copies = free.saturating_sub(margin).max(working / 5);
         let sweep_max = copies.min(unclaimed_bytes(usage) / 2);
         let beside_victim = usage.memtables + usage.tables.min(sizes.table);
         let victim_max = free.saturating_sub(beside_victim) / 16 * 15;
+
+        // Rule 5.
+        let reserve_file = (stored / RESERVE_FILE_SHARE)
+            .min(step)
+            .max((stored / SMALL_RESERVE_FILE_SHARE).min(OPEN_BYTES))
+            .max(RESERVE_FILE_BYTES_MIN);
 
         Self {
             room: Room::of(usable, stored),
@@ -187,12 +214,20 @@ impl Plan {
             base_bytes_max: (free.max(step) / STEP_BASES).max(2 * FILE_BYTES_MIN),
             file_bytes_max: file_max,
             segment_bytes: segment,
+            look_ahead_bytes: look_ahead_bytes(usage, table_step, segment * STEP_SEGMENTS),
+            reserve_file_bytes: reserve_file,
+            reserve_file_bytes_max: (working / RESERVE_FILE_WORKING_SHARE).max(RESERVE_FILE_BYTES_MIN),
         }
     }
 
     /// The free space with which a segment of `live_bytes` can be collected.
     pub const fn free_bytes_for_victim(&self, live_bytes: u64) -> u64 {
         live_bytes.div_ceil(15) * 16 + self.beside_victim_bytes
+    }
+
+    /// What a copy of `bytes` needs beside the reserve. Writers go on meanwhile, and get as much again, up to a second reserve.
+    pub fn bytes_for_copy(&self, bytes: u64) -> u64 {
+        bytes.saturating_add(bytes.min(self.reserve_bytes))
     }
 
     /// What is left beside the reserve after `bytes` of new data; `None` if those are refused.
@@ -225,6 +260,17 @@ fn spare_bytes(usage: &Usage, reserve: u64) -> u64 {
     let spare = usage.free.saturating_sub(needed.max(for_sweeps));
     // Writes must not take what is being freed for a large request, or what an operator has freed for GC.
     if usage.wanted > spare || (1..=usage.free).contains(&usage.needed_for_gc) { 0 } else { spare }
+}
+
+/// Files that were sized for a large disk may be as large as the data, and so may the step that first rewrites them.
+fn look_ahead_bytes(usage: &Usage, table_step: u64, value_step: u64) -> u64 {
+    if usage.tables + usage.value_log + usage.memtables < PROBED_BYTES_MIN {
+        return 0;
+    }
+    let merge = table_step.min(usage.tables + usage.memtables);
+    // The memtables grow with the WAL, which is looked at only twice in a segment.
+    let log = 2 * usage.next_wal_segment;
+    usage.memtables + merge + value_step.min(usage.value_log) + log
 }
 
 /// The free space that neither flushes nor the host need. Sweeps enter the host's reserve only if they would be too small.

@@ -75,6 +75,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !review.is_enabled() {
             return false;
         }
+        if self.space.prober.is_overdue() {
+            return true;
+        }
         let may_poll = || review.polls.fetch_add(1, Ordering::Relaxed) < POLLS_MAX;
         if let Some(barrier) = self.gc.sweep_barrier() {
             // The sweep may be waiting for this very writer.

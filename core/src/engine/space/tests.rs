@@ -66,6 +66,17 @@ fn writers_run_then_slow_down_then_wait_then_are_refused() {
     }
 }
 
+#[test]
+fn databases_that_share_a_disk_leave_one_margin_of_its_size() {
+    // Each of four has 172 GiB of data, and as much garbage as the plan allows.
+    let garbage_max = |garbage| {
+        let own = Usage { free: (312 - 4 * garbage) * GIB, disk: 1000 * GIB, ..disk(172, garbage) };
+        plan(own).garbage_bytes_max / GIB
+    };
+    let garbage = (0..78).find(|garbage| garbage_max(*garbage) <= *garbage).unwrap();
+    assert_eq!(4 * (172 + garbage), 856);
+}
+
 /// Seeded usages whose fields range over all orders of magnitude.
 fn usages() -> impl Iterator<Item = Usage> {
     let mut state = 1u64;
@@ -77,11 +88,13 @@ fn usages() -> impl Iterator<Item = Usage> {
         let value_log = bytes();
         Usage {
             free: bytes(),
+            disk: 0,
             tables: bytes(),
             value_log,
             garbage: bytes().min(value_log),
             memtables: bytes() % GIB,
             wal_segment: bytes().min(SIZES.wal_segment),
+            next_wal_segment: SIZES.wal_segment,
             held: bytes(),
             unmoved: bytes().min(value_log),
             ahead_of_gc: bytes(),

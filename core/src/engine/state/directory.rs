@@ -104,7 +104,12 @@ impl<V: Vfs> Directory<V> {
         }
     }
 
-    /// Free disk space; `u64::MAX` if it is unknown.
+    /// The size of the whole disk, if the file system says.
+    pub(crate) fn disk_bytes(&self) -> Option<u64> {
+        self.fs.total_space(&self.dir).ok().filter(|bytes| *bytes != u64::MAX)
+    }
+
+    /// The free space that the file system reports; `u64::MAX` if it is unknown.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.fs.free_space(&self.dir).unwrap_or(u64::MAX)
     }

@@ -159,6 +159,11 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
         }
     }
 
+    /// The size of the obsolete tables that are not deleted yet.
+    pub(crate) fn table_bytes(&self) -> u64 {
+        self.lists.lock().tables.iter().map(|table| table.meta().file_bytes).sum()
+    }
+
     /// The size of the obsolete files that readers and followers keep.
     pub(crate) fn held_bytes(&self) -> u64 {
         let retired = self.lists.lock();

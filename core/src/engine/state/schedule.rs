@@ -1,6 +1,6 @@
 //! Lock-free scheduling state of background work. Flushes and compactions are claimed under the install lock instead.
 //!
-//! 1. At most one file removal, one removal of dead tables, one WAL preallocation and one choice of victims run at a time.
+//! 1. At most one step runs of each kind that has a [`RunFlag`].
 //! 2. A flush that waits for a batch to be published is woken by that batch's writer.
 
 use nokv_formats::Seq;
@@ -44,7 +44,7 @@ pub(crate) struct Schedule {
     pub(crate) dropping_tables: RunFlag,
     pub(crate) preallocating: RunFlag,
     pub(crate) picking_victims: RunFlag,
-    /// Whether the claimed WAL step is to make a segment. Otherwise it only populates pages.
+    /// Whether the claimed WAL step is to make a segment. Otherwise it only populates pages, or tends the reserve file.
     pub(crate) segment_due: AtomicBool,
     /// Writers are about to reach pages that are not faulted in.
     pub(crate) pages_due: RunFlag,
@@ -141,6 +141,11 @@ impl Schedule {
             self.quiet_checks.store((2 * pause).min(QUIET_CHECKS_MAX), Ordering::Relaxed);
         }
         is_idle
+    }
+
+    /// Whether the last idle check has found no new write.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.idle_checks.load(Ordering::Relaxed) > 0
     }
 
     /// Whether nothing was written for twice as long as in the previous pause, so that regular bursts never count.

@@ -37,6 +37,8 @@ pub(crate) struct NewTables<'e, V: Vfs, I: MemIndex> {
     done: Vec<TableMeta>,
     /// Those whose values all have an expiry time.
     expiring: Vec<TableId>,
+    /// Its part of the engine's count of unfinished table bytes.
+    written_bytes: u64,
     /// `None` for the tables of a writer.
     pub(in crate::engine) paced: Option<&'e PacedJob<'e, V, I>>,
 }
@@ -50,6 +52,7 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
             unfinished: Vec::new(),
             done: Vec::new(),
             expiring: Vec::new(),
+            written_bytes: 0,
             paced: None,
         }
     }
@@ -85,6 +88,7 @@ impl<V: Vfs, I: MemIndex> Drop for NewTables<'_, V, I> {
         if crate::sync::is_unwinding() {
             return;
         }
+        self.engine.space.unfinished_table_bytes.fetch_sub(self.written_bytes, Ordering::Relaxed);
         // The job failed, so these files are orphans. The next open deletes any that remain.
         for id in &self.made {
             let _ = self.engine.fs().unlink(&self.engine.directory.table_path(*id));
@@ -112,6 +116,8 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
     }
 
     fn wrote(&mut self, bytes: u64) {
+        self.written_bytes += bytes;
+        self.engine.space.unfinished_table_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.engine.signals.background_io(bytes);
     }
 

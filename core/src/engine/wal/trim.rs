@@ -25,6 +25,8 @@ const QUIET_BYTES: u64 = 256 << 10;
 const KEPT_BYTES: u64 = 8 << 20;
 /// A smaller WAL is never trimmed.
 const KEPT_BYTES_MIN: u64 = 2 << 20;
+/// The last segment of a small database that is closed holds no record.
+const CLOSED_SEGMENT_BYTES: u64 = 4096;
 
 #[derive(Default)]
 pub(crate) struct LogTrim {
@@ -50,7 +52,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Steps a to c, unless the WAL is small.
     pub(in crate::engine) fn trim_log(&self) -> Result<()> {
-        if self.wal.log().is_none_or(|log| log.file_bytes() <= KEPT_BYTES_MIN) || !self.restart_log()? {
+        if self.wal.log().is_none_or(|log| log.file_bytes() <= KEPT_BYTES_MIN)
+            || !self.restart_log(u64::MAX)?
+        {
             return Ok(());
         }
         self.rotate_memtable()?;
@@ -63,14 +67,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.wal.log().map_or(Ok(()), |log| log.drop_spares().map(drop))
     }
 
+    /// Steps a and b at close, when everything is flushed. The next open makes a segment of its own.
+    pub(in crate::engine) fn trim_log_at_close(&self) -> Result<()> {
+        // Another segment costs syncs, which pay only if the usual one would be much of the database.
+        let is_small = self.view.load().tables.file_bytes() + self.vlog.file_bytes() < KEPT_BYTES;
+        self.restart_log(if is_small { CLOSED_SEGMENT_BYTES } else { u64::MAX }).map(drop)
+    }
+
     /// Steps a and b. Returns false if a follower or Raft needs the segments, or the disk has no space for a new one.
-    pub(in crate::engine) fn restart_log(&self) -> Result<bool> {
+    fn restart_log(&self, bytes_max: u64) -> Result<bool> {
         let has_follower = self.wal.retention.bytes() > 0;
         let Some(log) = self.wal.log().filter(|log| !has_follower && !log.has_groups()) else {
             return Ok(false);
         };
         let _appending = self.appending.lock();
-        match log.restart() {
+        match log.restart(bytes_max) {
             Err(error) if is_transient(&error) => Ok(false),
             restarted => restarted.map(|()| true).inspect_err(|error| self.health.poison(error)),
         }

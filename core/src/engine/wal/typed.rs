@@ -212,7 +212,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let batch_log = self.wal.log().ok_or(Error::Closed)?;
         let next_seq = self.commit.lock().next_seq;
         check_seqs(next_seq)?;
-        let appended = batch_log.append(next_seq, sections);
+        let appended = self.retry_with_reserve(|| batch_log.append(next_seq, sections));
         appended.inspect(|appended| self.note_appended(batch_log, *appended)).map_err(|error| {
             if is_transient(&error) {
                 self.note_write_error(&error, 0);

@@ -116,18 +116,29 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.check_bytes(batch, batch.bytes())?;
             return Ok((Cow::Borrowed(batch), None));
         }
-        let mut separator = Separator::new(self);
-        let bytes = separator.bytes_after(batch.iter(), batch.bytes());
+        let bytes = Separator::new(self).bytes_after(batch.iter(), batch.bytes());
         self.check_bytes(batch, bytes)?;
+
         let note = |error: &Error| self.note_write_error(error, batch.bytes());
-        self.check_free_space(batch.bytes() as u64).inspect_err(note)?;
+        loop {
+            self.check_free_space(batch.bytes() as u64).inspect_err(note)?;
+            let stamp = self.reserve_stamp();
+            match self.separate(batch, bytes) {
+                Err(error) if error.is_no_space() && self.learn_from_no_space(stamp) => {}
+                separated => return separated.inspect_err(note),
+            }
+        }
+    }
+
+    /// `bytes` is the size of the result.
+    fn separate<'b>(&self, batch: &WriteBatch, bytes: usize) -> Result<Prepared<'b, '_, V, I>> {
         let guard = self.register_in_flight();
+        let mut separator = Separator::new(self);
         let mut ops = Vec::with_capacity(bytes);
-        batch.iter().try_for_each(|op| separator.pass(&op, |op| op.encode(&mut ops))).inspect_err(note)?;
+        batch.iter().try_for_each(|op| separator.pass(&op, |op| op.encode(&mut ops)))?;
         separator.finish();
-        let separated = batch.with_ops(ops);
         self.counters.shared.separated_bytes.add(batch.bytes().saturating_sub(bytes) as u64);
-        Ok((Cow::Owned(separated), Some(guard)))
+        Ok((Cow::Owned(batch.with_ops(ops)), Some(guard)))
     }
 
     /// Registers an in-flight value-log writer until the guard is dropped.
@@ -219,8 +230,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let mut appended = None;
         if logged {
+            let stamp = self.reserve_stamp();
             appended = match self.append(batch_log, group, extra) {
                 Err(_) if planted::is(Bug::FailedAppendAcknowledged) => None,
+                // The next attempt decides by the real free space who may use it.
+                Err(error) if error.is_no_space() && self.learn_from_no_space(stamp) => {
+                    self.note_new_segment();
+                    return Err(Error::Busy("the disk was fuller than it seemed"));
+                }
                 result => Some(result.inspect_err(|error| self.note_write_error(error, 0))?),
             };
             let end = appended.as_ref().map(|last| last.end);

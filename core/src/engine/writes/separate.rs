@@ -30,8 +30,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.check_free_space(bytes as u64).inspect_err(|error| self.note_write_error(error, bytes))?;
         let guard = self.register_in_flight();
         let mut separator = Separator::new(self);
+        let stamp = self.reserve_stamp();
         let pushed = ops.try_for_each(|op| separator.pass(&op, |op| batch.push(op))?);
         separator.finish();
+        self.learn_if_no_space(stamp, &pushed);
         pushed.inspect_err(|error| self.note_write_error(error, bytes))?;
         self.counters.shared.separated_bytes.add(bytes.saturating_sub(batch.bytes()) as u64);
         Ok(guard)

@@ -61,12 +61,14 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         engine.check_preconditions(ticket, conditions, first, &[])?;
         engine.check_free_space(bytes as u64)?;
         let _in_flight = engine.register_in_flight();
+        let stamp = engine.reserve_stamp();
         let mut outputs = NewTables::new(engine, (first, first));
         let mut separator = Separator::new(engine);
         let mut tally = engine.counters.tally();
         let written =
             self.write_tables(ops.inspect(|op| tally.op(op.key.cf)), first, &mut separator, &mut outputs);
         separator.finish();
+        engine.learn_if_no_space(stamp, &written);
         let last = written?;
         // ORDER: values are durable before the edit that adds their pointers.
         let segments = engine.sync_values()?;

@@ -15,7 +15,7 @@ use nokv_formats::current;
 
 use super::FileStore;
 use super::files::Files;
-use crate::engine::{TABLE_DIR, WAL_DIR};
+use crate::engine::{RESERVE_FILE, TABLE_DIR, WAL_DIR};
 use crate::error::Result;
 use crate::manifest::replay::parse_name;
 use crate::store::internal::{Cursor, ImportTarget, Limits, Pair, RawStore, pairs};
@@ -77,7 +77,7 @@ impl<V: Vfs> Import<V> {
             Phase::Copied => {
                 let files = &self.files;
                 files.remove(&files.dir, &|name| {
-                    [current::NAME, "LOCK"].contains(&name) || parse_name(name).is_some()
+                    [current::NAME, "LOCK", RESERVE_FILE].contains(&name) || parse_name(name).is_some()
                 })?;
                 for name in &[WAL_DIR, TABLE_DIR] {
                     files.remove(&files.path(name), &|_| true)?;

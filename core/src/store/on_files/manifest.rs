@@ -18,7 +18,7 @@ use super::files::{Files, WINDOW_BYTES, needs_engine};
 use super::limits::UNIT_BYTES;
 use super::log::append_synced;
 use super::table::TableFile;
-use crate::engine::{TABLE_DIR, WAL_DIR, list_or_empty, sync_parents};
+use crate::engine::{RESERVE_FILE, TABLE_DIR, WAL_DIR, list_or_empty, sync_parents};
 use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::frames::Frames;
 use crate::limits::LEVELS;
@@ -342,13 +342,13 @@ impl<V: Vfs> Manifest<V> {
         Ok(())
     }
 
-    /// Removes the tables and manifests that nothing names.
+    /// Removes the tables and manifests that nothing names, and the reserve file of the full engine.
     pub fn sweep(&self, files: &Files<V>) -> Result<()> {
         files.remove(&files.path(TABLE_DIR), &|name| {
             parse_table(name).is_some_and(|id| self.tree.tables().all(|table| table.id != id))
         })?;
         files.remove(&files.dir, &|name| {
-            name == current_file::TMP
+            [current_file::TMP, RESERVE_FILE].contains(&name)
                 || parse_name(name).is_some_and(|number| number != self.current.manifest)
         })
     }

@@ -41,7 +41,7 @@ pub const SEGMENT_EXT: &str = ".wal";
 /// Minimum free space for starting a multi-part batch in the active segment.
 const PART_FREE_BYTES_MIN: u64 = 4096;
 /// Size of the first segment after a start, in bytes, if `segment_bytes` is not smaller.
-const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
+pub(crate) const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// The smallest segment: a frame of an envelope and some bytes.
 const SEGMENT_BYTES_MIN: u64 = 512;
 
@@ -419,10 +419,10 @@ impl<V: Vfs> BatchLog<V> {
     }
 
     /// Deletes unused files and continues in a small segment, so that the large ones can be released.
-    pub(crate) fn restart(&self) -> Result<()> {
+    pub(crate) fn restart(&self, bytes_max: u64) -> Result<()> {
         let mut state = self.tail.state();
         let record_no = state.record_no;
-        let restarted = self.tail.restart(&mut state, record_no);
+        let restarted = self.tail.restart(&mut state, record_no, bytes_max);
         *self.end.lock() = state.end();
         restarted
     }

@@ -545,6 +545,19 @@ impl<V: Vfs> BatchLog<V> {
         visit: &mut dyn FnMut(BatchLogRecord<'_>) -> Result<()>,
         before_writing: &mut dyn FnMut() -> Result<()>,
     ) -> Result<(Self, RecoveryReport)> {
+        Self::recover_with(fs, dir, config, super::FIRST_SEGMENT_BYTES, from, visit, before_writing)
+    }
+
+    /// As [`BatchLog::recover`], with segments that grow from `first_segment_bytes`.
+    pub(crate) fn recover_with(
+        fs: &V,
+        dir: &str,
+        config: BatchLogConfig,
+        first_segment_bytes: u64,
+        from: RecoverFrom,
+        visit: &mut dyn FnMut(BatchLogRecord<'_>) -> Result<()>,
+        before_writing: &mut dyn FnMut() -> Result<()>,
+    ) -> Result<(Self, RecoveryReport)> {
         config.check()?;
         let mut seqs = SeqIndex::default();
         let visit = &mut |batch: BatchLogRecord<'_>| {
@@ -556,7 +569,8 @@ impl<V: Vfs> BatchLog<V> {
         copy_unknown(fs, &segments)?;
         // Files below the floor are deleted later without being read.
         stale.iter().try_for_each(|file| copy_unless_own(fs, &file.path).map(drop))?;
-        let tail_config = config.tail_config(dir);
+        let first_segment_bytes = first_segment_bytes.min(config.segment_bytes);
+        let tail_config = Config { first_segment_bytes, ..config.tail_config(dir) };
         // ORDER: sync directory entries left unsynced by the previous process before depending on them.
         fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)?;
         // Remove the segments after the truncation point, or the empty ones after the first empty one.

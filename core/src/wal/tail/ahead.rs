@@ -24,10 +24,9 @@ impl<V: Vfs> Tail<V> {
         self.size_limit.store(bytes.max(WAL_SEGMENT_BYTES_MIN as u64), Ordering::Relaxed);
     }
 
-    /// Makes the successor of segment `number`, which has `previous` bytes. The caller holds `next`.
-    fn make_after(&self, number: u32, previous: u64, first_log_index: u64) -> Result<Segment<V>> {
+    /// Makes the successor of segment `number`, with `bytes` if they fit. The caller holds `next`.
+    fn make_after(&self, number: u32, mut bytes: u64, first_log_index: u64) -> Result<Segment<V>> {
         let number = next_number(number)?;
-        let mut bytes = self.bytes_after(previous);
         loop {
             match self.make_segment(number, bytes, first_log_index) {
                 // The free space is unknown, or another file has just taken it.
@@ -37,7 +36,7 @@ impl<V: Vfs> Tail<V> {
                         && bytes > self.config.first_segment_bytes =>
                 {
                     self.set_size_limit(bytes / 16);
-                    bytes = self.bytes_after(previous).min(bytes / 16 * 8);
+                    bytes = self.bytes_after(bytes).min(bytes / 16 * 8);
                 }
                 made => return made,
             }
@@ -50,21 +49,21 @@ impl<V: Vfs> Tail<V> {
         let mut next = self.next.lock();
         while next.len() < count {
             let last = next.back().unwrap_or(&state.active.segment);
-            let made = self.make_after(last.number, last.capacity, first_log_index);
+            let made = self.make_after(last.number, self.bytes_after(last.capacity), first_log_index);
             next.push_back(made.inspect_err(|e| poison_unless_clean(state, e))?);
         }
         Ok(next[count - 1].capacity)
     }
 
-    /// Deletes all unused files and continues in a small segment, as after a start.
-    pub fn restart(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
+    /// Deletes all unused files and continues in a small segment, as after a start, of at most `bytes_max`.
+    pub fn restart(&self, state: &mut State<V>, first_log_index: u64, bytes_max: u64) -> Result<()> {
         state.check_usable()?;
         self.drop_spares()?;
         self.drop_next(state, 0);
-        if state.active.segment.capacity <= self.config.first_segment_bytes {
+        if state.active.segment.capacity <= self.config.first_segment_bytes.min(bytes_max) {
             return Ok(());
         }
-        self.switch_to_small(state, first_log_index)
+        self.switch_to_small(state, first_log_index, bytes_max)
     }
 
     /// Like [`Tail::restart`], but always leaves the active segment, and no file up to it is ever recycled. The caller
@@ -83,16 +82,20 @@ impl<V: Vfs> Tail<V> {
         }
         drop(next);
         state.recycles_from = next_number(state.active.segment.number)?;
-        self.switch_to_small(state, first_log_index)
+        self.switch_to_small(state, first_log_index, u64::MAX)
     }
 
-    fn switch_to_small(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
+    fn switch_to_small(&self, state: &mut State<V>, first_log_index: u64, bytes_max: u64) -> Result<()> {
         if state.active.entries == 0 {
             self.set_first_index(state, first_log_index)?;
         }
         let mut next = self.next.lock();
         if next.is_empty() {
-            let made = self.make_after(state.active.segment.number, 0, first_log_index);
+            let made = self.make_after(
+                state.active.segment.number,
+                self.bytes_after(0).min(bytes_max),
+                first_log_index,
+            );
             next.push_back(made.inspect_err(|e| poison_unless_clean(state, e))?);
         }
         drop(next);
@@ -170,7 +173,7 @@ impl<V: Vfs> Tail<V> {
         if !next.is_empty() || expected.is_some_and(|expected| expected != active) {
             return Ok(false);
         }
-        match self.make_after(active, previous, 0) {
+        match self.make_after(active, self.bytes_after(previous), 0) {
             Ok(segment) => {
                 next.push_back(segment);
                 Ok(true)

@@ -4,6 +4,7 @@ use std::sync::Mutex;
 
 use nokv_conformance::vfs::check_builtin_vfs;
 use nokv_core::vfs::{Capabilities, Vfs};
+use nokv_harness::foreign::SmallestPort;
 use nokv_testkit::AnyFs;
 use nokv_vfs_mem::{FaultFs, MemFs};
 use nokv_vfs_std::StdFs;
@@ -31,6 +32,15 @@ fn check_mem<V: Vfs>(make: impl Fn() -> V) {
 fn std_fs_conforms() {
     check_std(StdFs::new());
     assert_eq!(StdFs::new().capabilities().maps, cfg!(feature = "mmap") && cfg!(target_os = "linux"));
+}
+
+#[test]
+fn a_port_with_only_the_required_methods_conforms() {
+    nokv_conformance::check_vfs(|| {
+        let fs = MemFs::new();
+        fs.create_dir_all("some/dir").unwrap();
+        (AnyFs::new(SmallestPort(fs)), "some/dir".to_owned())
+    });
 }
 
 #[test]

@@ -55,6 +55,9 @@ workloads! {
     ingest "ingest",
     unlogged "unlogged",
     unlogged_on_a_hostile_disk_with_maps "unlogged-hostile-maps",
+    writes_on_the_smallest_port_survive_each_crash "writes-smallest-port",
+    collected_values_on_the_smallest_port_survive_each_crash "collection-smallest-port",
+    checkpoints_on_the_smallest_port_survive_each_crash "checkpoint-smallest-port",
 }
 
 #[test]

@@ -41,8 +41,9 @@ fn timely_log_preparation_spares_writers_all_segment_creation() {
         let before = segments();
         put(&engine, key);
         assert_eq!(segments(), before, "write {key} made a segment");
-        if told.0.swap(false, Ordering::Relaxed) {
+        if told.0.load(Ordering::Relaxed) {
             engine.run_work(engine.next_log_work().expect("it was told for a reason")).unwrap();
+            told.0.store(false, Ordering::Relaxed);
         }
     }
     assert!(segments() > 5);
@@ -79,10 +80,9 @@ fn the_log_does_not_take_back_the_space_that_it_gave_to_a_flush() {
     // Another program fills the disk.
     fs.set_capacity(DISK_BYTES - fs.free_space("db").unwrap());
     let flush = || engine.run_work(engine.next_work(true).expect("a flush is due"));
-    assert!(flush().unwrap_err().is_no_space());
-    assert!(engine.next_log_work().is_none());
     flush().unwrap();
     assert!(!engine.has_flush_work());
+    assert!(engine.next_log_work().is_none());
     fs.set_capacity(DISK_BYTES);
     engine.run_work(engine.next_log_work().expect("there is room again")).unwrap();
 }

@@ -110,7 +110,7 @@ fn close_compact_and_a_quiet_period_shrink_the_log_and_a_power_cut_in_them_loses
             }
         });
         trim(&db);
-        assert_eq!(log_bytes(&disk), MIB);
+        assert_eq!(log_bytes(&disk), if db.is_closed() { 4096 } else { MIB });
         drop(db);
         for image in images.lock().unwrap().drain(..).chain([disk]) {
             let db = open_db(image, inline()).unwrap();

@@ -37,6 +37,7 @@ mod log_footprint;
 mod many_databases;
 mod model;
 mod model_regressions;
+mod one_call_writes;
 mod options_bounds;
 mod options_effect;
 mod options_manifest_sync;

@@ -321,7 +321,9 @@ fn compact_frees_all_dead_space_and_can_be_cancelled_at_any_point() {
         is_complete
     };
     assert!((0..40).map(|n| n * n).find(completes_within).expect("it completes") > 4);
-    assert!(world.usage("db").1 < world.live() + (64 << 10), "{:?} for {}", world.usage("db"), world.live());
+    // The reserve file is free space that the database holds.
+    let used = world.usage("db").1 - world.fs.size("db/RESERVE").unwrap();
+    assert!(used < world.live() + (64 << 10), "{used} for {}", world.live());
     world.delete_range(&db, 0, u64::MAX);
     db.compact().unwrap();
     assert_eq!([world.usage("db/tables"), world.usage("db/vlog")], [(0, 0); 2]);

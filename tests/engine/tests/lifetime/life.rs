@@ -1,11 +1,15 @@
-//! One database's life on a simulated disk and clock. Sizes are the defaults divided by 1,024, and WAL segments the smallest.
+//! One database's life on a simulated disk and clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_db::{CfId, ManualClock, Options, Result, Seq, WriteBatch, WriteOptions};
-use nokv_testkit::{Rng, TestDb, open_db};
+use nokv_core::formats::{KeyRef, Version};
+use nokv_db::{CfId, ManualClock, Result, Seq, WriteBatch};
+use nokv_harness::foreign::{Misreporting, Report, SmallestPort};
+use nokv_testkit::{AnyFs, Rng, TestDb, TestEngine};
 use nokv_vfs_mem::{FaultFs, MemFs};
+
+use crate::hosts::{Handle, Host};
 
 /// The data turns over this often before the measurement, and again during it.
 const TURNOVERS: u64 = 2;
@@ -39,7 +43,18 @@ pub struct Plan {
     pub disk_percent: Option<u64>,
     /// A backup follows the log, and reads it once in each turnover.
     pub has_follower: bool,
-    pub has_threads: bool,
+    pub host: Host,
+    pub disk: Disk,
+}
+
+/// What the database can know about its free space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disk {
+    Own(Report),
+    /// Nothing, on a file system that can neither preallocate nor link.
+    SmallestPort,
+    /// As `Own`, but now and then another program takes a third of what the data leaves, as far as that is free.
+    Shared(Report),
 }
 
 /// What the owner sees in the last part of a life.
@@ -55,7 +70,15 @@ pub struct Costs {
 
 impl Plan {
     pub const fn new(mix: Mix, data_bytes: u64) -> Self {
-        Self { mix, data_bytes, separates: true, disk_percent: None, has_follower: false, has_threads: false }
+        Self {
+            mix,
+            data_bytes,
+            separates: true,
+            disk_percent: None,
+            has_follower: false,
+            host: Host::Inline,
+            disk: Disk::Own(Report::True),
+        }
     }
 
     /// Loads the data and turns it over, with a crash in each turnover. No write may be refused or lost.
@@ -81,7 +104,7 @@ impl Plan {
 }
 
 pub struct Life {
-    pub db: TestDb,
+    handle: Handle,
     pub fs: FaultFs<MemFs>,
     plan: Plan,
     clock: Arc<ManualClock>,
@@ -98,31 +121,17 @@ pub fn key(n: u64) -> Vec<u8> {
     format!("key{n:09}").into_bytes()
 }
 
-fn open(fs: &FaultFs<MemFs>, clock: &Arc<ManualClock>, plan: Plan) -> TestDb {
-    let options = Options {
-        background_threads: plan.has_threads,
-        num_compactors: 2,
-        seed: Some(1),
-        clock: Some(clock.clone()),
-        mem_table_bytes: 64 << 10,
-        wal_segment_bytes: 256 << 10,
-        value_log_segment_bytes: 256 << 10,
-        value_threshold_bytes: if plan.separates { 4 << 10 } else { 0 },
-        table_bytes: 64 << 10,
-        level_base_bytes: 128 << 10,
-        compression: nokv_db::Compression::None,
-        block_cache_bytes: 256 << 10,
-        manifest_rewrite_threshold_bytes: 128 << 10,
-        ..Options::new("db")
+fn open(fs: &FaultFs<MemFs>, clock: &Arc<ManualClock>, plan: Plan) -> Handle {
+    let fs = match plan.disk {
+        Disk::Own(Report::True) | Disk::Shared(Report::True) => AnyFs::new(fs.clone()),
+        Disk::Own(report) | Disk::Shared(report) => AnyFs::new(Misreporting(fs.clone(), report)),
+        Disk::SmallestPort => AnyFs::new(SmallestPort(fs.clone())),
     };
-    let db = open_db(fs.clone(), options).unwrap();
-    if plan.separates {
-        db.engine().separate_at_flush(CfId::DEFAULT, 512);
-    }
+    let handle = plan.host.open(fs, "db", clock, plan.separates);
     if plan.has_follower {
-        db.engine().retain_changes(db.published_seq(), u64::MAX);
+        handle.engine().retain_changes(handle.engine().published(), u64::MAX);
     }
-    db
+    handle
 }
 
 impl Life {
@@ -131,10 +140,10 @@ impl Life {
         if let Some(percent) = plan.disk_percent {
             fs.inner().set_capacity(plan.data_bytes * 100 / percent);
         }
-        let (db, mut rng, keys) = (open(&fs, &clock, plan), Rng::new(1), plan.keys());
+        let (handle, mut rng, keys) = (open(&fs, &clock, plan), Rng::new(1), plan.keys());
         let (noise, model) = (rng.bytes(4 << 20), vec![(0..0, 0); keys as usize]);
         let mut life = Self {
-            db,
+            handle,
             fs,
             plan,
             clock,
@@ -151,9 +160,17 @@ impl Life {
         life
     }
 
+    pub fn db(&self) -> &TestDb {
+        self.handle.db()
+    }
+
+    pub fn engine(&self) -> &TestEngine {
+        self.handle.engine()
+    }
+
     fn fail(&self, error: &nokv_db::Error) -> ! {
-        let (used, space) = (self.fs.inner().used(), self.db.stats().engine.space);
-        panic!("{:?}, write {}: {error}; {used} bytes in use, {space:?}", self.plan, self.writes)
+        let (used, space) = (self.fs.inner().used(), self.engine().free_bytes());
+        panic!("{:?}, write {}: {error}; {used} bytes in use, {space:?} free", self.plan, self.writes)
     }
 
     /// Returns the size of the value.
@@ -166,14 +183,14 @@ impl Life {
         };
         let expires_at = match self.plan.mix {
             Mix::Expiring if n % 2 == 1 => {
-                self.db.engine().now_ms() + self.plan.keys() * 500 / WRITES_PER_SECOND
+                self.engine().now_ms() + self.plan.keys() * 500 / WRITES_PER_SECOND
             }
             _ => 0,
         };
         let (start, mut batch) =
             (self.rng.below((self.noise.len() - bytes) as u64) as usize, WriteBatch::new());
         batch.put_expiring(CfId::DEFAULT, &key(n), &self.noise[start..start + bytes], expires_at)?;
-        self.db.write(batch, &WriteOptions::default())?;
+        self.handle.write(batch)?;
         self.model[n as usize] = (start..start + bytes, expires_at);
         self.writes += 1;
         if self.writes.is_multiple_of(WRITES_PER_SECOND) {
@@ -184,15 +201,12 @@ impl Life {
 
     pub fn pass_seconds(&self, seconds: u64) -> Result<()> {
         self.clock.advance_ms(seconds * 1000);
-        if self.plan.has_threads {
-            return Ok(());
-        }
-        self.db.run_background_work()
+        self.handle.maintain()
     }
 
     /// Reads all writes since the last call. Only a lack of space may have taken some away.
     fn follow(&mut self) {
-        let (engine, last) = (self.db.engine(), self.db.published_seq());
+        let (engine, last) = (self.engine(), self.engine().published());
         let read = engine.read_changes(self.followed, last, usize::MAX).unwrap().len() as u64;
         assert!(read == last.0 - self.followed.0 || self.plan.disk_percent.is_some());
         engine.retain_changes(last, u64::MAX);
@@ -211,7 +225,7 @@ impl Life {
     }
 
     fn written(&self) -> u64 {
-        self.written_before_crash + self.fs.bytes_written() + self.db.engine().stats().counters.log_bytes
+        self.written_before_crash + self.fs.bytes_written() + self.engine().stats().counters.log_bytes
     }
 
     /// The highest use of the disk from now until the next crash.
@@ -231,8 +245,13 @@ impl Life {
             while bytes < turn * self.plan.data_bytes {
                 bytes += self.overwrite().unwrap_or_else(|error| self.fail(&error));
                 used += self.fs.inner().used();
+                self.move_neighbour();
             }
-            assert!(self.db.health().writable && self.db.engine().gc_refusals().is_empty());
+            assert!(
+                self.engine().write_refusal().is_none()
+                    && self.engine().failure().is_none()
+                    && self.engine().gc_refusals().is_empty()
+            );
             if self.plan.has_follower {
                 self.follow();
             }
@@ -246,29 +265,40 @@ impl Life {
         }
     }
 
+    /// On a shared disk, changes the other program's part a few times in a turnover.
+    fn move_neighbour(&mut self) {
+        let (Disk::Shared(_), Some(percent)) = (self.plan.disk, self.plan.disk_percent) else { return };
+        if self.rng.below(self.plan.keys() / 4) == 0 {
+            let capacity = self.plan.data_bytes * 100 / percent;
+            let taken = self.rng.below(2) * (capacity - self.plan.data_bytes) / 3;
+            self.fs.inner().set_capacity((capacity - taken).max(self.fs.inner().used()));
+        }
+    }
+
     pub fn crash(&mut self) {
         self.written_before_crash = self.written();
         self.fs = FaultFs::new(self.fs.inner().kill_clone());
         if let Some(percent) = self.plan.disk_percent {
             self.fs.inner().set_capacity(self.plan.data_bytes * 100 / percent);
         }
-        self.db = open(&self.fs, &self.clock, self.plan);
+        self.handle = open(&self.fs, &self.clock, self.plan);
     }
 
     pub fn assert_whole(&self) {
-        let now_ms = self.db.engine().now_ms();
+        let now_ms = self.engine().now_ms();
         for ((place, expires_at), n) in self.model.iter().zip(0..) {
             let expected = (*expires_at == 0 || *expires_at > now_ms).then(|| &self.noise[place.clone()]);
-            assert!(self.db.get(&key(n)).unwrap().as_deref() == expected, "{:?}: key {n}", self.plan);
+            let found = self.engine().get(KeyRef::new(CfId::DEFAULT, &key(n)), Version::MAX).unwrap();
+            assert!(found.as_ref().map(|hit| &*hit.value) == expected, "{:?}: key {n}", self.plan);
         }
-        assert!(self.db.check_all().unwrap().is_clean());
+        assert!(self.engine().check(&mut |_| {}).unwrap().is_clean());
     }
 
     fn assert_silent_when_idle(&self) {
-        if self.plan.has_threads {
+        if self.plan.host == Host::Threads {
             return;
         }
-        self.db.engine().retain_changes(Seq::MAX, 0);
+        self.engine().retain_changes(Seq::MAX, 0);
         let traffic_after_a_day = || {
             (0..24).for_each(|_| self.pass_seconds(3600).unwrap());
             (self.fs.bytes_read(), self.fs.bytes_written())

@@ -3,13 +3,19 @@
 //! `--include-ignored --nocapture` prints the costs of each life.
 #![allow(missing_docs)]
 
+mod archive_job;
+mod capacity;
+mod hosts;
 mod life;
 mod pace;
 mod reclaiming;
 mod shared_disk;
 mod sizes;
 
-use life::{Mix, Plan};
+use hosts::{HOSTS, Host};
+use life::{Disk, Mix, Plan};
+use nokv_harness::foreign::Report;
+use nokv_testkit::{Rng, sampled};
 
 const N: u64 = 5 << 20;
 
@@ -37,6 +43,50 @@ fn nearly_full(mix: Mix) -> Plan {
     Plan { disk_percent: Some(85), ..Plan::new(mix, 8 * N) }
 }
 
+const DISKS: [Disk; 8] = [
+    Disk::Own(Report::True),
+    Disk::Own(Report::Unknown),
+    Disk::Own(Report::TooLarge),
+    Disk::Own(Report::Constant(0)),
+    Disk::SmallestPort,
+    Disk::Shared(Report::True),
+    Disk::Shared(Report::Unknown),
+    Disk::Shared(Report::TooLarge),
+];
+
+/// The bounds are those of every host and disk. Each life also checks that no write is refused or lost.
+fn assert_bounds_hold_on(host: Host) {
+    let mut rng = Rng::new(host as u64);
+    let first = rng.below(DISKS.len() as u64) as usize;
+    for disk in DISKS.into_iter().cycle().skip(first).step_by(3).take(sampled(1, DISKS.len())) {
+        let mix = [Mix::Pages, Mix::Sizes, Mix::Strings][rng.below(3) as usize];
+        let plan = Plan { host, disk, disk_percent: Some(60), ..Plan::new(mix, 2 * N) };
+        let costs = plan.live();
+        assert!(costs.written < 14.0 && costs.space < 1.6, "{plan:?}: {costs:?}");
+    }
+}
+
+#[test]
+fn garbage_on_a_roomy_disk_stays_within_the_same_bounds_on_every_host() {
+    for host in HOSTS {
+        let costs = Plan { host, ..Plan::new(Mix::Pages, N) }.live();
+        assert!(costs.written < 3.0 && costs.space < 3.0, "{host:?}: {costs:?}");
+    }
+}
+
+#[test]
+fn the_example_overwrites_a_file_ten_times_in_two_and_a_half_times_its_size() {
+    let mut rng = Rng::new(1);
+    let mut text = Vec::new();
+    let bytes = sampled(3 << 20, 20 << 20);
+    while text.len() < bytes {
+        // Random bytes do not compress. Some paragraphs are long enough for the value log.
+        let len = if rng.below(50) == 0 { rng.below(20_000) } else { rng.below(1500) };
+        text.extend(rng.bytes(len as usize).iter().chain(b"\n\n"));
+    }
+    assert!(archive_job::import_eleven_times(&text).unwrap() == text);
+}
+
 macro_rules! lives {
     ($($(#[$attribute:meta])* $name:ident: $check:expr;)+) => {$(
         #[test]
@@ -48,6 +98,10 @@ macro_rules! lives {
 }
 
 lives! {
+    the_bare_engine_stays_writable_whatever_its_disk_reports: assert_bounds_hold_on(Host::Bare);
+    a_db_without_threads_stays_writable_whatever_its_disk_reports: assert_bounds_hold_on(Host::Inline);
+    a_db_with_threads_stays_writable_whatever_its_disk_reports: assert_bounds_hold_on(Host::Threads);
+
     #[ignore = "long: .ci/run runs it"]
     overwriting_strings_costs_the_same_with_ten_times_the_data: assert_cost_is_independent_of_size(Mix::Strings);
     #[ignore = "long: .ci/run runs it"]
@@ -90,5 +144,5 @@ lives! {
         Plan { has_follower: true, ..on_tight_disk(Mix::Sizes) }.live();
     #[ignore = "long: .ci/run runs it"]
     mixed_sizes_on_a_tight_disk_stay_writable_with_background_threads:
-        Plan { has_threads: true, ..on_tight_disk(Mix::Sizes) }.live();
+        Plan { host: Host::Threads, ..on_tight_disk(Mix::Sizes) }.live();
 }

@@ -118,9 +118,9 @@ fn a_write_does_not_wait_for_ever_for_a_sweep_that_waits_for_it() {
 #[ignore = "long: .ci/run runs it"]
 fn writes_that_an_iterator_has_stopped_resume_when_it_ends() {
     let mut life = Life::loaded(crate::on_tight_disk(Mix::Pages));
-    let rows = life.db.iter(Default::default()).unwrap();
+    let rows = life.db().iter(Default::default()).unwrap();
     assert!((0..2000).find_map(|_| life.overwrite().err()).unwrap().is_no_space());
-    assert!(!life.db.health().writable);
+    assert!(!life.db().health().writable);
     drop(rows);
     life.turn_over();
     life.assert_whole();
@@ -130,7 +130,7 @@ fn writes_that_an_iterator_has_stopped_resume_when_it_ends() {
 fn garbage_leaves_the_reserve_of_the_host_free() {
     const RESERVE: u64 = 8 << 20;
     let mut life = Life::loaded(Plan { disk_percent: Some(50), ..Plan::new(Mix::Pages, 10 << 20) });
-    life.db.engine().set_host_reserve(RESERVE);
+    life.engine().set_host_reserve(RESERVE);
     let peak = life.watch_peak();
     (0..2000).for_each(|_| assert!(life.overwrite().is_ok()));
     assert!(peak.load(Ordering::Relaxed) + RESERVE / 2 < 20 << 20);
@@ -171,7 +171,7 @@ fn a_value_larger_than_the_spare_space_waits_for_gc() {
 fn writes_that_a_snapshot_has_stopped_resume_when_it_ends() {
     for separates in sampled(vec![true], vec![true, false]) {
         let mut life = Life::loaded(Plan { separates, ..crate::on_tight_disk(Mix::Pages) });
-        let snapshot = life.db.snapshot().unwrap();
+        let snapshot = life.db().snapshot().unwrap();
         assert!((0..2000).find_map(|_| life.overwrite().err()).unwrap().is_no_space());
         drop(snapshot);
         (0..500).for_each(|n| assert_eq!(life.overwrite().err(), None, "write {n}, separation {separates}"));

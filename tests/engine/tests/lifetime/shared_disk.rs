@@ -40,7 +40,7 @@ fn assert_refusal_is_predicted(life: &Life, garbage_is_kept: bool) {
     const RESERVE: u64 = (512 + 128 + 256 + 256) << 10;
     let free = free_bytes(&life.fs);
     assert!(free < RESERVE, "refused with {free} bytes free");
-    let space = life.db.stats().engine.space;
+    let space = life.db().stats().engine.space;
     let garbage = space.value_log_bytes.saturating_sub(DATA_BYTES);
     assert!(garbage_is_kept || garbage < DATA_BYTES / 16, "refused with {garbage} bytes of garbage");
 }
@@ -57,9 +57,9 @@ fn writes_on_a_shared_disk_are_refused_only_as_the_space_policy_says() {
             let checkpoint = format!("copy{round}");
             let has_checkpoint = rng.below(3) == 0;
             if has_checkpoint {
-                life.db.checkpoint(&checkpoint).unwrap();
+                life.db().checkpoint(&checkpoint).unwrap();
             }
-            let rows = (rng.below(3) == 0).then(|| life.db.iter(Default::default()).unwrap());
+            let rows = (rng.below(3) == 0).then(|| life.db().iter(Default::default()).unwrap());
             // Another program takes up to all but a little of the free space.
             disk.set_capacity(capacity.min(disk.used() + (MIB << rng.below(4))));
             life.pass_seconds(1).unwrap();
@@ -83,7 +83,7 @@ fn writes_on_a_shared_disk_are_refused_only_as_the_space_policy_says() {
 #[test]
 fn writes_that_a_checkpoint_has_stopped_resume_when_it_is_deleted() {
     let mut life = aged(70);
-    life.db.checkpoint("copy").unwrap();
+    life.db().checkpoint("copy").unwrap();
     assert!((0..2 * PAGES).find_map(|_| life.overwrite().err()).unwrap().is_no_space());
     remove_files(life.fs.inner(), "copy");
     life.pass_seconds(1).unwrap();
@@ -93,7 +93,7 @@ fn writes_that_a_checkpoint_has_stopped_resume_when_it_is_deleted() {
 #[test]
 fn overwrites_beside_a_checkpoint_take_about_their_own_size() {
     let mut life = aged(50);
-    life.db.checkpoint("copy").unwrap();
+    life.db().checkpoint("copy").unwrap();
     let before = free_bytes(&life.fs);
     overwrite(&mut life, before * 2 / 5 / PAGE_BYTES);
     assert!(free_bytes(&life.fs) > before / 2);
@@ -103,7 +103,7 @@ fn overwrites_beside_a_checkpoint_take_about_their_own_size() {
 fn rewriting_one_row_in_20_while_iterating_fits_the_margin() {
     let mut life = aged(70);
     for _ in 0..4 {
-        let rows = life.db.iter(Default::default()).unwrap();
+        let rows = life.db().iter(Default::default()).unwrap();
         overwrite(&mut life, PAGES / 20);
         drop(rows);
         overwrite(&mut life, PAGES / 3);
@@ -117,8 +117,8 @@ fn bad_sectors_on_a_tight_disk_cost_only_their_keys() {
         Rule::new(Op::Read, IoErrorKind::Other).path("bucket-002/00001.vlog").bytes(0..65536).sticky(),
     );
     overwrite(&mut life, 2 * PAGES);
-    assert!(life.db.health().writable && !life.db.engine().gc_refusals().is_empty());
-    assert!((0..PAGES).filter(|n| life.db.get(&key(*n)).is_err()).count() <= 33);
+    assert!(life.db().health().writable && !life.engine().gc_refusals().is_empty());
+    assert!((0..PAGES).filter(|n| life.db().get(&key(*n)).is_err()).count() <= 33);
 }
 
 #[test]
@@ -128,26 +128,26 @@ fn garbage_yields_to_an_ingest() {
     (PAGES..PAGES + 300).for_each(|n| table.put(CfId::DEFAULT, &key(n), &page(n)).unwrap());
     table.finish().unwrap();
     life.fs.inner().set_capacity(life.fs.inner().used() + 2 * MIB);
-    life.db.ingest(&["new.sst"], None).unwrap();
-    assert_eq!(life.db.get(&key(PAGES)).unwrap().unwrap(), page(PAGES));
+    life.db().ingest(&["new.sst"], None).unwrap();
+    assert_eq!(life.db().get(&key(PAGES)).unwrap().unwrap(), page(PAGES));
 }
 
 #[test]
 fn garbage_yields_to_a_checkpoint() {
     let life = aged(40);
     life.fs.inner().set_capacity(life.fs.inner().used() + 3 * MIB / 2);
-    life.db.checkpoint("copy").unwrap();
+    life.db().checkpoint("copy").unwrap();
 }
 
 #[test]
 fn garbage_yields_to_a_copy_but_the_reserve_does_not() {
     let mut life = aged(60);
     let free = free_bytes(&life.fs);
-    let admit = |bytes| life.db.admit_copy(bytes, &|| free_bytes(&life.fs), &|| false);
+    let admit = |bytes| life.db().admit_copy(bytes, &|| free_bytes(&life.fs), &|| false);
     admit(free).unwrap();
     assert!(free_bytes(&life.fs) > free + MIB / 2);
     assert!(admit(DATA_BYTES * 40 / 60).unwrap_err().is_no_space());
-    assert!(life.db.health().writable);
+    assert!(life.db().health().writable);
     overwrite(&mut life, 100);
 }
 
@@ -155,19 +155,19 @@ fn garbage_yields_to_a_copy_but_the_reserve_does_not() {
 fn a_copy_that_stops_waiting_for_space_leaves_the_database_writable() {
     let mut life = aged(60);
     let free = free_bytes(&life.fs);
-    assert!(matches!(life.db.engine().admit_copy(free, 2 * free), Err(nokv_db::Error::Busy(_))));
+    assert!(matches!(life.engine().admit_copy(free, 2 * free), Err(nokv_db::Error::Busy(_))));
     overwrite(&mut life, PAGES / 4);
-    assert!(!life.db.engine().is_short_of_space());
+    assert!(!life.engine().is_short_of_space());
 }
 
 #[test]
 fn a_stalled_backup_keeps_at_most_its_limit_of_log_and_values() {
     const LIMIT: u64 = 8 * MIB;
     let mut life = Life::loaded(Plan::new(Mix::Pages, MIB));
-    let since = life.db.published_seq();
-    life.db.engine().retain_changes(since, LIMIT);
+    let since = life.db().published_seq();
+    life.engine().retain_changes(since, LIMIT);
     overwrite(&mut life, 200);
-    let changes = life.db.engine().read_changes(since, life.db.published_seq(), usize::MAX).unwrap();
+    let changes = life.engine().read_changes(since, life.db().published_seq(), usize::MAX).unwrap();
     assert_eq!(changes.len(), 200);
     overwrite(&mut life, 4 * LIMIT / PAGE_BYTES);
     assert!(life.fs.inner().used() < LIMIT + 3 * MIB);
@@ -177,7 +177,9 @@ fn page(n: u64) -> Vec<u8> {
     Rng::new(n).bytes(PAGE_BYTES as usize)
 }
 
-/// All values are in one segment of 16 MiB, as a release up to 0.6 left them. Every third is dead if `has_garbage`.
+const SEGMENT_PAGES: u64 = 1000;
+
+/// All values are in one segment of nearly 8 MiB, which was sized for a larger disk. Every third is dead if `has_garbage`.
 fn with_one_segment(has_garbage: bool, free_bytes: u64) -> (MemFs, TestDb) {
     let options = Options {
         background_threads: false,
@@ -188,13 +190,13 @@ fn with_one_segment(has_garbage: bool, free_bytes: u64) -> (MemFs, TestDb) {
     };
     let fs = MemFs::new();
     let db = open_db(fs.clone(), options.clone()).unwrap();
-    (0..PAGES).for_each(|n| db.set(&key(n), &page(n)).unwrap());
+    (0..SEGMENT_PAGES).for_each(|n| db.set(&key(n), &page(n)).unwrap());
     if has_garbage {
-        (0..PAGES).step_by(3).for_each(|n| db.del(&key(n)).unwrap());
+        (0..SEGMENT_PAGES).step_by(3).for_each(|n| db.del(&key(n)).unwrap());
     }
     db.compact_range(CfId::DEFAULT, None, None).unwrap();
     let fs = fs.kill_clone();
-    assert!(largest_segment(&fs) > DATA_BYTES);
+    assert!(largest_segment(&fs) > SEGMENT_PAGES * PAGE_BYTES);
     fs.set_capacity(fs.used() + free_bytes);
     (fs.clone(), open_db(fs, options).unwrap())
 }
@@ -205,23 +207,23 @@ fn largest_segment(fs: &MemFs) -> u64 {
 
 #[test]
 fn a_large_segment_is_split_while_it_still_fits() {
-    let (fs, db) = with_one_segment(false, 24 * MIB);
+    let (fs, db) = with_one_segment(false, 12 * MIB);
     for _ in 0..3 {
         db.engine().gc_tick().unwrap();
         db.run_background_work().unwrap();
     }
     assert!(largest_segment(&fs) < MIB);
-    assert_eq!(db.engine().gc_stats().moved_bytes, PAGES * PAGE_BYTES);
+    assert_eq!(db.engine().gc_stats().moved_bytes, SEGMENT_PAGES * PAGE_BYTES);
 }
 
 #[test]
 fn a_refusal_for_a_segment_that_does_not_fit_says_how_many_bytes_to_free() {
-    let (fs, db) = with_one_segment(true, 6 * MIB);
-    let set = |n| db.set(&key(PAGES + n), &page(n));
-    let refusal = (0..PAGES).find_map(|n| set(n).err()).unwrap().to_string();
+    let (fs, db) = with_one_segment(true, 3 * MIB);
+    let set = |n| db.set(&key(SEGMENT_PAGES + n), &page(n));
+    let refusal = (0..SEGMENT_PAGES).find_map(|n| set(n).err()).unwrap().to_string();
     let missing: u64 = refusal.split(' ').find_map(|word| word.parse().ok()).expect(&refusal);
-    assert!(missing < 12 * MIB, "{refusal}");
+    assert!(missing < 6 * MIB, "{refusal}");
     fs.set_capacity(fs.used() + free_bytes(&fs) + missing);
-    (0..3 * PAGES).for_each(|n| set(n % 800).unwrap());
+    (0..3 * SEGMENT_PAGES).for_each(|n| set(n % 400).unwrap());
     assert!(largest_segment(&fs) < MIB);
 }

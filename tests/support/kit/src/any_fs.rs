@@ -69,6 +69,7 @@ erase! {
     fn sync_dir(dir: &str) -> IoResult<()>;
     fn lock(path: &str) -> IoResult<AnyLock> => |lock| Box::new(lock) as AnyLock;
     fn free_space(dir: &str) -> IoResult<u64>;
+    fn total_space(dir: &str) -> IoResult<u64>;
     fn allocation_bytes() -> u64;
     fn anchor(dir: &str) -> IoResult<(AnyFs, Anchor)> => |(fs, anchor)| (AnyFs::new(fs), anchor);
 }
@@ -85,6 +86,7 @@ impl VfsFile for AnyFile {
         fn write_at(bytes: &[u8], offset: u64) -> IoResult<()>;
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
+        fn preallocate(offset: u64, len: u64) -> IoResult<()>;
         fn write_back() -> IoResult<()>;
         fn is_exclusive() -> bool;
         fn is_last_reference() -> bool;

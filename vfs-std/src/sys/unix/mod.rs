@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use nokv_core::vfs::IoResult;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 
 use super::Lock;
 
@@ -25,6 +26,11 @@ use portable as kernel;
 
 pub(crate) use self::kernel::{reserve, sync_data};
 pub(crate) use self::names::*;
+
+/// The largest file that this process may write.
+pub(crate) fn file_bytes_max() -> u64 {
+    getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX)
+}
 
 #[inline]
 pub(crate) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {

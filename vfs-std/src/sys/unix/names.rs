@@ -11,7 +11,7 @@ use rustix::io::{Errno, retry_on_intr};
 
 use super::error::is_unsupported;
 use super::{from_errno, kernel};
-use crate::sys::Open;
+use crate::sys::{DiskSpace, Open};
 
 /// An open directory.
 #[derive(Debug, Clone)]
@@ -188,13 +188,19 @@ pub(crate) fn sync_dir(dir: &Name) -> IoResult<()> {
     }
 }
 
-pub(crate) fn free_space(name: &Name) -> IoResult<u64> {
+pub(crate) fn disk_space(name: &Name) -> IoResult<DiskSpace> {
     let stat = match &name.dir {
         None => fs::statvfs(&name.path),
         Some(_) if name.path == "." => fs::fstatvfs(name.dir()),
         Some(_) => fs::fstatvfs(open_dir(name)?),
     };
-    stat.map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize)).map_err(from_errno)
+    let stat = stat.map_err(from_errno)?;
+    // As in `df`, the blocks that only root may use count for neither.
+    let total_blocks = stat.f_blocks.saturating_sub(stat.f_bfree.saturating_sub(stat.f_bavail));
+    Ok(DiskSpace {
+        free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+        total_bytes: total_blocks.saturating_mul(stat.f_frsize),
+    })
 }
 
 /// Returns whether `name` leads to `file`.

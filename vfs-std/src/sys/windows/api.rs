@@ -17,7 +17,7 @@ use windows_sys::Win32::Storage::FileSystem::{
 use windows_sys::Win32::System::IO::OVERLAPPED;
 use windows_sys::core::BOOL;
 
-use crate::sys::Lock;
+use crate::sys::{DiskSpace, Lock};
 
 fn check(result: BOOL) -> io::Result<()> {
     if result == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
@@ -95,12 +95,15 @@ pub(super) fn rename_noreplace(from: &Path, to: &Path) -> io::Result<()> {
     check(unsafe { MoveFileExW(from.as_ptr(), to.as_ptr(), 0) })
 }
 
-/// The bytes that this user can still write below `dir`.
-pub(super) fn free_space(dir: &Path) -> io::Result<u64> {
+/// The space of the disk of `dir`, within this user's quota.
+pub(super) fn disk_space(dir: &Path) -> io::Result<DiskSpace> {
     // The empty name adds the closing backslash that a network path needs.
     let dir = wide(&dir.join(""))?;
-    let mut bytes = 0;
-    // SAFETY: the string ends in a zero, `bytes` is writable, and the other results are optional.
-    check(unsafe { GetDiskFreeSpaceExW(dir.as_ptr(), &raw mut bytes, null_mut(), null_mut()) })?;
-    Ok(bytes)
+    let mut free_bytes = 0;
+    let mut total_bytes = 0;
+    // SAFETY: the string ends in a zero, both counts are writable, and the last result is optional.
+    check(unsafe {
+        GetDiskFreeSpaceExW(dir.as_ptr(), &raw mut free_bytes, &raw mut total_bytes, null_mut())
+    })?;
+    Ok(DiskSpace { free_bytes, total_bytes })
 }

@@ -22,7 +22,7 @@ use windows_sys::Win32::Storage::FileSystem::{
     FILE_FLAG_BACKUP_SEMANTICS, FILE_GENERIC_WRITE,
 };
 
-use super::{Lock, Open};
+use super::{DiskSpace, Lock, Open};
 
 mod api;
 mod error;
@@ -246,9 +246,14 @@ pub(crate) fn sync_dir(dir: &str) -> IoResult<()> {
     Ok(())
 }
 
-pub(crate) fn free_space(dir: &str) -> IoResult<u64> {
+pub(crate) fn disk_space(dir: &str) -> IoResult<DiskSpace> {
     let dir = native(dir);
-    api::free_space(&dir).map_err(at(&dir))
+    api::disk_space(&dir).map_err(at(&dir))
+}
+
+/// The largest file that this process may write.
+pub(crate) const fn file_bytes_max() -> u64 {
+    u64::MAX
 }
 
 /// Locks without waiting. Returns false if another handle holds a conflicting lock.

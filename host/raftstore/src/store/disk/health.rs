@@ -248,7 +248,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.reports.send_soon();
         }
         self.contacts.connectivity.update(self.ticks, |store| health.of(store).is_some());
-        health.free_bytes = engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX);
+        health.free_bytes = engine.free_bytes();
         health.recovering.take_if(|(_, until_ms)| now.mono_ms >= *until_ms);
         health.is_unreadable &= health.recovering.is_some();
         let reads_hang = health.reads.is_faulty_at(self.ticks) && !planted::is(Bug::HangingReadsGoUnseen);

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nokv_core::engine::EngineOptions;
 use nokv_core::vfs::Capabilities;
 use nokv_db::MemTableEngine;
-use nokv_testkit::open_engine;
+use nokv_testkit::{AnyFs, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 pub mod drive;
@@ -48,6 +48,8 @@ pub struct Workload {
     pub name: &'static str,
     /// What the disk can do.
     pub capabilities: Capabilities,
+    /// How the engine reaches it.
+    pub port: fn(MemFs) -> AnyFs,
     /// How far the disk may go.
     pub mode: CrashMode,
     /// Options of the engine.
@@ -130,6 +132,7 @@ impl Checker<'_> {
         let before = job.fs.kill_clone();
         let question = Question {
             options: &self.workload.options,
+            port: self.workload.port,
             track: &self.track,
             mark: &job.mark,
             origin: if job.kind == Kind::Kill { Origin::Killed } else { Origin::PowerCut },
@@ -170,8 +173,10 @@ impl Checker<'_> {
 
     /// Crashes during the recovery of `before`.
     fn deeper(&self, job: &Job, before: &MemFs, found: Recovered, depth: usize) {
-        let open =
-            |fs: &MemFs| open_engine(fs.clone(), DIR, self.workload.options.clone(), environment()).map(drop);
+        let open = |fs: &MemFs| {
+            open_engine((self.workload.port)(fs.clone()), DIR, self.workload.options.clone(), environment())
+                .map(drop)
+        };
         let counted = before.kill_clone();
         if open(&counted).is_err() {
             return self.fail(job, "the second recovery of the same image fails");
@@ -307,7 +312,7 @@ pub fn run(workload: &Workload, scale: Scale) -> u64 {
         };
         fs.set_call_hook(Box::new(hook));
         let drive = catch_unwind(AssertUnwindSafe(|| {
-            (workload.run)(Drive::new(fs.clone(), workload.options.clone(), track.clone()));
+            (workload.run)(Drive::new((workload.port)(fs.clone()), workload.options.clone(), track.clone()));
         }));
         // Drops the sender: the checkers come to an end.
         fs.clear_call_hook();

@@ -238,6 +238,7 @@ impl Checker {
     fn image(&self, image: &MemFs, mark: &Mark, records: &Records, origin: Origin, seed: u64) -> Verdict<()> {
         let question = Question {
             options: &self.kind.options,
+            port: nokv_testkit::AnyFs::new,
             track: &self.track,
             mark,
             origin,

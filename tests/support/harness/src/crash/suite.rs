@@ -3,11 +3,13 @@
 use nokv_core::engine::EngineOptions;
 use nokv_core::vfs::Capabilities;
 use nokv_db::MemTableEngine;
+use nokv_testkit::AnyFs;
 use nokv_vfs_mem::CrashMode;
 
 use super::drive::{Drive, tiny};
 use super::{USUAL, Workload, run, workloads};
 use crate::campaign::Scale;
+use crate::foreign::SmallestPort;
 
 /// How a host without maps, links and atomic renames looks.
 pub(super) const PLAIN: Capabilities =
@@ -21,6 +23,7 @@ fn usual(name: &'static str, f: fn(Drive)) -> Workload {
     Workload {
         name,
         capabilities: USUAL,
+        port: AnyFs::new,
         mode: CrashMode::Posix,
         options: tiny(MemTableEngine::Skiplist),
         run: f,
@@ -33,6 +36,10 @@ fn hostile(name: &'static str, f: fn(Drive)) -> Workload {
 
 fn hostile_with_maps(name: &'static str, f: fn(Drive)) -> Workload {
     Workload { capabilities: HOSTILE_WITH_MAPS, ..hostile(name, f) }
+}
+
+fn on_smallest_port(name: &'static str, f: fn(Drive)) -> Workload {
+    Workload { port: |fs| AnyFs::new(SmallestPort(fs)), ..hostile(name, f) }
 }
 
 /// With compressed values, and a block cache of a few blocks.
@@ -75,6 +82,9 @@ pub fn all() -> Vec<Workload> {
         usual("ingest", workloads::ingest),
         usual("unlogged", workloads::unlogged),
         hostile_with_maps("unlogged-hostile-maps", workloads::unlogged),
+        on_smallest_port("writes-smallest-port", workloads::writes),
+        on_smallest_port("collection-smallest-port", workloads::collection),
+        on_smallest_port("checkpoint-smallest-port", workloads::checkpoint),
     ]
 }
 

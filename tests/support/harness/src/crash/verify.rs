@@ -10,7 +10,7 @@ use nokv_core::table::CursorOptions;
 use nokv_core::vfs::{IoErrorKind, Vfs, join};
 use nokv_core::{Error, Result};
 use nokv_db::MemTableEngine;
-use nokv_testkit::{TestEngine, open_engine};
+use nokv_testkit::{AnyFs, TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::drive::{DIR, environment, write};
@@ -129,6 +129,8 @@ fn live_families(engine: &TestEngine) -> BTreeSet<u32> {
 pub struct Question<'a> {
     /// Options to open with.
     pub options: &'a EngineOptions<MemTableEngine>,
+    /// How the engine reaches the disk.
+    pub port: fn(MemFs) -> AnyFs,
     /// The oracle.
     pub track: &'a Track,
     /// Where the workload was.
@@ -143,7 +145,7 @@ pub struct Question<'a> {
 
 impl Question<'_> {
     fn open(&self, fs: &MemFs, dir: &str) -> Result<Arc<TestEngine>> {
-        open_engine(fs.clone(), dir, self.options.clone(), environment())
+        open_engine((self.port)(fs.clone()), dir, self.options.clone(), environment())
     }
 
     /// Opens the image and compares what is there with the oracle.
@@ -272,7 +274,8 @@ impl Question<'_> {
     fn verify_read_only(&self, fs: &MemFs) -> Verdict<()> {
         let calls = fs.calls();
         let options = EngineOptions { read_only: true, ..self.options.clone() };
-        let engine: Arc<TestEngine> = context("open", open_engine(fs.clone(), DIR, options, environment()))?;
+        let engine: Arc<TestEngine> =
+            context("open", open_engine((self.port)(fs.clone()), DIR, options, environment()))?;
         self.check_contents(&engine)?;
         context("close", engine.close())?;
         if fs.calls() == calls { Ok(()) } else { Err("it wrote".to_owned()) }
@@ -281,7 +284,8 @@ impl Question<'_> {
     /// A copy is whole, or it is no database.
     fn verify_copy(&self, fs: &MemFs, copy: &Copy) -> Verdict<()> {
         let options = EngineOptions { create_if_missing: false, ..self.options.clone() };
-        let opened: Result<Arc<TestEngine>> = open_engine(fs.clone(), &copy.dir, options, environment());
+        let opened: Result<Arc<TestEngine>> =
+            open_engine((self.port)(fs.clone()), &copy.dir, options, environment());
         let engine = match opened {
             Ok(engine) => engine,
             Err(error) if copy.done => return Err(format!("open: {error}")),
@@ -337,7 +341,7 @@ pub fn strangers<V: Vfs>(fs: &V, dir: &str, engine: &Engine<impl Vfs, impl MemIn
     let mut manifests = 0;
     for entry in list(dir)? {
         match entry.name.as_str() {
-            "LOCK" | "wal" | "tables" | "vlog" => {}
+            "LOCK" | "RESERVE" | "wal" | "tables" | "vlog" => {}
             "CURRENT" if fs.capabilities().atomic_rename => {}
             "CURRENT-A" | "CURRENT-B" if !fs.capabilities().atomic_rename => {}
             name if name.starts_with("MANIFEST-") && !name.ends_with(".tmp") => manifests += 1,

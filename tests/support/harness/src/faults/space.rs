@@ -97,11 +97,13 @@ fn fill(case: &Case) {
 /// No more space than is used, from call `from` on, up to call `to`.
 fn full_between(fs: &MemFs, from: u64, to: u64) {
     let (disk, start) = (fs.clone(), fs.calls());
-    fs.set_call_hook(Box::new(move |call, _, _| {
+    fs.set_call_hook(Box::new(move |call, _, path| {
         let call = call - start;
+        // A poll of the problems may probe the disk. It must find the fault that the last write has met.
+        let is_probe = path.ends_with("RESERVE");
         if call == from {
             disk.set_capacity(disk.used());
-        } else if call == to {
+        } else if call >= to && !is_probe {
             disk.set_capacity(u64::MAX);
         }
     }));
