@@ -1,87 +1,101 @@
-//! The NoKV storage engine as a library of explicit steps.
+//! The NoKV storage engine: a whole database without `std`.
 //!
-//! It starts no thread, reads no clock, draws no random number and opens no file by itself: the host passes a
-//! [`Vfs`], a [`Clock`] and a [`MemIndex`], calls the steps, and runs the background work that the engine
-//! hands out as values.
+//! It starts no thread, reads no clock, draws no random number and opens no file by itself. The host passes a [`Vfs`],
+//! a [`Clock`] and a [`MemIndex`], and runs the background work that the engine hands out.
 //!
-//! On a microcontroller, start with [`Store`]: it needs only a [`Vfs`]. Targets without atomic compare-and-swap have
-//! nothing else.
+//! ```
+//! use nokv_core::engine::{Engine, EngineOptions, Environment};
+//! use nokv_core::formats::{CfId, KeyRef, Version};
+//! use nokv_core::sync::Arc;
+//! use nokv_core::write::WriteBatch;
+//! use nokv_core::{Clock, MemIndex, Result, Vfs};
+//!
+//! /// `I` is, for example, `nokv_index_skiplist::Skiplist`.
+//! fn hello<I: MemIndex<Config = ()>>(fs: impl Vfs, clock: Arc<dyn Clock>, random_id: u64) -> Result<()> {
+//!     let options = EngineOptions::new((), random_id);
+//!     let engine = Engine::<_, I>::open(fs, "db", options, Environment::new(clock))?;
+//!
+//!     let mut batch = WriteBatch::new();
+//!     batch.put(CfId::DEFAULT, b"hello", b"world")?;
+//!     engine.write(&batch)?;
+//!     let hit = engine.get(KeyRef::new(CfId::DEFAULT, b"hello"), Version::MAX)?;
+//!     assert!(hit.is_some_and(|hit| *hit.value == *b"world"));
+//!
+//!     // After writes, and again after `engine.time_until_work()`.
+//!     while let Some(work) = engine.next_work(false) {
+//!         engine.run_work(work)?;
+//!     }
+//!     engine.close()
+//! }
+//! ```
+//!
+//! That takes about a MiB of heap. With less, use [`Store`], which needs only a [`Vfs`]. Targets without atomic
+//! compare-and-swap have nothing else. `docs/porting.md` has a complete port.
+//!
+//! # Modules
+//!
+//! | part | modules |
+//! |---|---|
+//! | the two databases | [`engine`], [`store`] |
+//! | what a host supplies | [`vfs`], [`clock`], [`index`] with [`cursor`] and [`arena`]; optionally [`heat`], for which [`hotring`] counts keys |
+//! | a write | is a batch of [`mod@write`], which goes to the [`wal`] and a [`memtable`]; its large values go to the [`vlog`] |
+//! | a flush | makes a [`table`], which the [`manifest`] records in a [`level`] |
+//! | a compaction | is chosen and run by [`compact`] |
+//! | a read | is merged from all of these by [`read`] |
+//! | for all | [`error`], [`limits`], [`sync`], [`prefetch`], and the stored bytes in [`formats`] |
 #![cfg_attr(not(feature = "std"), no_std)]
 #![deny(unsafe_code)]
 
 extern crate alloc;
 
-#[cfg(target_has_atomic = "ptr")]
-pub mod arena;
-#[cfg(target_has_atomic = "ptr")]
-mod buffer;
-#[cfg(target_has_atomic = "ptr")]
-pub mod clock;
-#[cfg(target_has_atomic = "ptr")]
-pub mod compact;
-#[cfg(target_has_atomic = "ptr")]
-mod compat;
-#[cfg(target_has_atomic = "ptr")]
-pub mod cursor;
-#[cfg(target_has_atomic = "ptr")]
-pub mod engine;
 pub mod error;
-#[cfg(target_has_atomic = "ptr")]
-mod frames;
-#[cfg(target_has_atomic = "ptr")]
-pub mod heat;
-#[doc(hidden)]
-#[cfg(target_has_atomic = "ptr")]
-pub mod histogram;
-#[cfg(target_has_atomic = "ptr")]
-pub mod hotring;
-#[cfg(target_has_atomic = "ptr")]
-pub mod index;
-#[cfg(target_has_atomic = "ptr")]
-pub mod level;
-#[cfg(target_has_atomic = "ptr")]
-pub mod limits;
-#[cfg(target_has_atomic = "ptr")]
-pub mod manifest;
-#[cfg(target_has_atomic = "ptr")]
-pub mod memtable;
-#[doc(hidden)]
-#[cfg(target_has_atomic = "ptr")]
-pub mod pace;
-#[cfg_attr(not(feature = "planted"), doc(hidden))]
-#[cfg(target_has_atomic = "ptr")]
-pub mod planted;
-#[cfg(target_has_atomic = "ptr")]
-pub mod prefetch;
-#[cfg(target_has_atomic = "ptr")]
-pub mod read;
-#[cfg(target_has_atomic = "ptr")]
-mod rewrite;
 #[doc(hidden)]
 pub mod splitmix;
 pub mod store;
-#[cfg(target_has_atomic = "ptr")]
-pub mod sync;
-#[cfg(target_has_atomic = "ptr")]
-pub mod table;
 pub mod vfs;
-#[cfg(target_has_atomic = "ptr")]
-pub mod vlog;
-#[cfg(target_has_atomic = "ptr")]
-pub mod wal;
-#[cfg(target_has_atomic = "ptr")]
-pub mod write;
-#[doc(hidden)]
-#[cfg(target_has_atomic = "ptr")]
-pub mod write_back;
 
-#[cfg(target_has_atomic = "ptr")]
-pub use clock::Clock;
-#[cfg(target_has_atomic = "ptr")]
-pub use cursor::Cursor;
 pub use error::{Error, ErrorKind, Result};
-#[cfg(target_has_atomic = "ptr")]
-pub use index::MemIndex;
 pub use nokv_formats as formats;
 pub use store::Store;
 pub use vfs::{Vfs, VfsFile};
+
+// The engine needs compare-and-swap.
+cfg_if::cfg_if! {
+    if #[cfg(target_has_atomic = "ptr")] {
+        pub mod arena;
+        mod buffer;
+        pub mod clock;
+        pub mod compact;
+        mod compat;
+        pub mod cursor;
+        pub mod engine;
+        mod frames;
+        pub mod heat;
+        #[doc(hidden)]
+        pub mod histogram;
+        pub mod hotring;
+        pub mod index;
+        pub mod level;
+        pub mod limits;
+        pub mod manifest;
+        pub mod memtable;
+        #[doc(hidden)]
+        pub mod pace;
+        #[cfg_attr(not(feature = "planted"), doc(hidden))]
+        pub mod planted;
+        pub mod prefetch;
+        pub mod read;
+        mod rewrite;
+        pub mod sync;
+        pub mod table;
+        pub mod vlog;
+        pub mod wal;
+        pub mod write;
+        #[doc(hidden)]
+        pub mod write_back;
+
+        pub use clock::Clock;
+        pub use cursor::Cursor;
+        pub use index::MemIndex;
+    }
+}
