@@ -45,6 +45,13 @@ fn every_rust_example_of_the_porting_page_runs() {
     run_examples(|name| name.starts_with("porting"));
 }
 
+#[test]
+fn the_porting_page_shows_the_example_that_the_firmware_links() {
+    let (_header, example) =
+        include_str!("../../../../docs/examples/archive.rs").split_once("\n\n").expect("code");
+    assert!(include_str!("../../../../docs/porting.md").contains(example));
+}
+
 fn run_examples(is_wanted: fn(&str) -> bool) {
     assert!(PROGRAMS.iter().any(|(name, _)| is_wanted(name)));
     let mut failed = Vec::new();
