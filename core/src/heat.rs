@@ -6,7 +6,7 @@ use nokv_formats::{KeyBuf, KeyRef};
 
 use crate::engine::ValueLogStep;
 use crate::engine::watchdog::Decision;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::pace::{Backlog, Priority};
 use crate::sync::Arc;
 
@@ -66,6 +66,10 @@ pub trait Signals: Send + Sync + 'static {
     /// Writers have appended large values. Only `Lane::WriteBack` has new work.
     #[doc(hidden)]
     fn write_back_due(&self) {}
+
+    /// A call on the reserve file has failed. The database goes on without its protection.
+    #[doc(hidden)]
+    fn reserve_failed(&self, _error: &Error) {}
 
     /// Reports a periodic pass of the WAL watchdog.
     #[doc(hidden)]

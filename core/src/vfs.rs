@@ -317,8 +317,10 @@ pub trait VfsFile: Send + Sync + 'static {
         Err(IoError::new(IoErrorKind::Unsupported))
     }
 
-    /// As [`VfsFile::allocate`], but [`IoErrorKind::Unsupported`] if that would have to write the bytes.
-    #[doc(hidden)]
+    /// As [`VfsFile::allocate`], but [`IoErrorKind::Unsupported`] if that would have to write the bytes. The engine probes
+    /// the free space with it.
+    ///
+    /// The default calls `allocate`. A wrapper should forward the call.
     fn preallocate(&self, offset: u64, len: u64) -> IoResult<()> {
         self.allocate(offset, len)
     }

@@ -103,6 +103,9 @@ impl<F: VfsFile> VfsFile for Metered<F> {
     fn allocate(&self, offset: u64, len: u64) -> IoResult<()> {
         self.inner.allocate(offset, len)
     }
+    fn preallocate(&self, offset: u64, len: u64) -> IoResult<()> {
+        self.inner.preallocate(offset, len)
+    }
     fn write_back(&self) -> IoResult<()> {
         self.inner.write_back()
     }

@@ -101,7 +101,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
         // Nothing is retried any more, so the next open can have all the reserve that fits.
         self.note_step_fitted();
-        self.refill_reserve(When::Closed)?;
+        self.refill_reserve(When::Closed);
         flushed
     }
 

@@ -51,9 +51,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Err(closed) = self.health.check_open() {
             return Vec::from([Problem::Failed(self.failure().unwrap_or(closed))]);
         }
-        if let Err(error) = self.recheck_full_disk() {
-            self.health.poison_if_fatal(&error);
-        }
+        self.recheck_full_disk();
         let reads = self.read_errors();
         let free_bytes = self.free_bytes().unwrap_or(u64::MAX);
         let refusal = self.write_refusal();

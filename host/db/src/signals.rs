@@ -46,6 +46,7 @@ pub(crate) struct HostSignals {
     listener: Option<Arc<dyn EventListener>>,
     /// The watchdog's warning has been logged, and its condition still holds.
     has_watchdog_warned: AtomicBool,
+    has_reserve_warned: AtomicBool,
     /// Without background threads, how often in a row a caller has timed out waiting for another thread's step.
     pub(crate) idle_waits: AtomicU64,
 }
@@ -190,6 +191,12 @@ impl Signals for HostSignals {
     // No new epoch, which would cut the delay of a throttled writer short.
     fn write_back_due(&self) {
         self.jobs.get().inspect(|jobs| jobs.wake_role(Role::Periodic));
+    }
+
+    fn reserve_failed(&self, error: &nokv_core::Error) {
+        if !self.has_reserve_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%error, "the reserve file failed; a full disk or quota may stop writes until space is freed");
+        }
     }
 
     fn watchdog_passed(&self, decision: &Decision, took: Duration) {

@@ -86,10 +86,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if start.segment != end.segment || start == Position::start_of(start.segment) {
             self.note_new_segment();
         }
-        if start.offset / PREALLOCATE_CHECK_BYTES != end.offset / PREALLOCATE_CHECK_BYTES
-            && (self.schedule_populate(log) || log.wants_next())
-        {
-            self.signals.work_ready();
+        if start.offset / PREALLOCATE_CHECK_BYTES != end.offset / PREALLOCATE_CHECK_BYTES {
+            self.note_log_grew(end.offset.saturating_sub(start.offset).max(PREALLOCATE_CHECK_BYTES));
+            if self.schedule_populate(log) || log.wants_next() {
+                self.signals.work_ready();
+            }
         }
     }
 
@@ -103,9 +104,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let _watch = self.health.panics.watch();
         match work {
             Work::Flush(memtable) => self.run_flush(memtable),
-            Work::Compact(claim) => {
-                self.finish_work(self.schedule.merging(|| self.run_compaction(claim, &|| false)))
-            }
+            Work::Compact(claim) => self.finish_work(self.run_compaction(claim, &|| false)),
             Work::Collect(upkeep) => self.run_upkeep(upkeep),
             Work::RemoveRetired => self.run_removal(),
             Work::PrepareLog => self.run_preallocation(),
@@ -125,24 +124,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
         // ORDER: the probe first, because the size of the segment depends on what it finds.
         let mut wants_segment = self.schedule.segment_due.load(Ordering::Acquire);
-        let tends_reserve = self.is_reserve_due();
-        let mut result = Ok(());
-        if tends_reserve {
-            result = self.tend_reserve();
-            wants_segment = wants_segment && result.is_ok() && self.wants_log_segment();
+        if self.is_reserve_due() {
+            self.tend_reserve();
+            wants_segment = wants_segment && self.wants_log_segment();
+        }
+        if !wants_segment {
+            self.schedule.preallocating.clear();
+            // Nothing was written, so a recorded transient error stands.
+            return Ok(());
         }
 
         let stamp = self.reserve_stamp();
-        if let Some(log) = self.wal.log()
-            && wants_segment
-        {
-            result = log.prepare_next_if_wanted().map(drop);
-        }
+        let result = self.wal.log().map_or(Ok(()), |log| log.prepare_next_if_wanted().map(drop));
         self.schedule.preallocating.clear();
-
-        // Only a new segment shows that a full disk has room again.
-        let is_news = result.is_err() || wants_segment || (tends_reserve && !self.health.is_out_of_space());
-        if is_news { self.finish_step(stamp, result) } else { Ok(()) }
+        self.finish_step(stamp, result)
     }
 
     /// As [`Engine::finish_work`], for a step that began at `stamp` and is handed out again if it fails. If it has run out

@@ -14,6 +14,11 @@ pub(super) const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DELETION_PAUSE: Duration = Duration::from_millis(20);
 /// A flush or compaction moves hot keys to uncached blocks. They are warmed again, but at most this often.
 const WARMING_PAUSE: Duration = Duration::from_millis(100);
+/// Shorter intervals, and checks that outlast theirs, would keep a loop over all due work from ending. So a check is followed
+/// by a rest of [`REST_FACTOR`] times its duration, up to [`REST_MAX`].
+const INTERVAL_MIN: Duration = Duration::from_millis(1);
+const REST_FACTOR: u64 = 4;
+const REST_MAX: Duration = Duration::from_millis(500);
 
 /// The host's settings for background work.
 #[doc(hidden)]
@@ -71,7 +76,7 @@ struct Timer {
 
 impl Timer {
     fn start(interval: Duration, now_ns: u64) -> Self {
-        let interval_ns = nanos(interval).max(1);
+        let interval_ns = nanos(interval.max(INTERVAL_MIN));
         Self { interval_ns, due_ns: now_ns.saturating_add(interval_ns) }
     }
 
@@ -114,21 +119,24 @@ impl State {
     }
 
     fn note_claimed(&mut self, check: Check, triggers: Triggers, now_ns: u64) {
-        let timer = match check {
-            Check::Deletion => {
-                self.deletes_from_ns = now_ns.saturating_add(nanos(DELETION_PAUSE));
-                None
-            }
-            Check::Watchdog => {
-                self.is_watchdog_behind = false;
-                self.watchdog.as_mut()
-            }
-            Check::Gc => self.gc.as_mut(),
+        match check {
+            Check::Deletion => self.deletes_from_ns = now_ns.saturating_add(nanos(DELETION_PAUSE)),
+            Check::Watchdog => self.is_watchdog_behind = false,
             Check::Heat => {
                 self.warmed_view_id = triggers.view_id;
                 self.warms_from_ns = now_ns.saturating_add(nanos(WARMING_PAUSE));
-                self.heat.as_mut()
             }
+            Check::Gc | Check::Idle => {}
+        }
+        self.advance(check, now_ns);
+    }
+
+    fn advance(&mut self, check: Check, now_ns: u64) {
+        let timer = match check {
+            Check::Deletion => None,
+            Check::Watchdog => self.watchdog.as_mut(),
+            Check::Gc => self.gc.as_mut(),
+            Check::Heat => self.heat.as_mut(),
             Check::Idle => Some(&mut self.idle),
         };
         if let Some(timer) = timer {
@@ -171,6 +179,16 @@ impl Timers {
         }
         state.note_claimed(check, triggers, now_ns);
         Some(check)
+    }
+
+    /// Runs a claimed check, and gives it its rest.
+    pub(super) fn time<T>(&self, check: Check, run: impl FnOnce() -> T) -> T {
+        let started_ns = self.clock.monotonic_ns();
+        let result = run();
+        let now_ns = self.clock.monotonic_ns();
+        let rest_ns = now_ns.saturating_sub(started_ns).saturating_mul(REST_FACTOR).min(nanos(REST_MAX));
+        self.state.lock().advance(check, now_ns.saturating_add(rest_ns));
+        result
     }
 
     pub(super) fn time_until_next(&self, triggers: Triggers) -> Duration {
@@ -227,6 +245,17 @@ mod tests {
         let timers = Timers::start(&cadence, None, 1);
         clock.advance_ms(86_400_000);
         assert_eq!(due(&timers, CALM), [Check::Idle, Check::Gc]);
+    }
+
+    #[test]
+    fn checks_that_outlast_their_intervals_are_not_due_again_at_once() {
+        let clock = Arc::new(ManualClock::new(0));
+        let tiny = Some(Duration::from_nanos(1));
+        let cadence = Cadence { gc_interval: tiny, watchdog_interval: tiny, ..Cadence::new(clock.clone()) };
+        let timers = Timers::start(&cadence, None, 1);
+        clock.advance_ms(1);
+        let checks = core::iter::from_fn(|| timers.claim(CALM)).take(10);
+        assert_eq!(checks.inspect(|check| timers.time(*check, || clock.advance_ms(3))).count(), 2);
     }
 
     #[test]

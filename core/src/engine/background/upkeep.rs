@@ -87,7 +87,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 tick.map(drop)
             }
             Task::WriteBack => self.write_back_values(),
-            Task::Periodic(check) => self.run_periodic_check(check),
+            Task::Periodic(check) => self.timers.time(check, || self.run_periodic_check(check)),
         };
         result.inspect_err(|_| self.counters.background_error())
     }
@@ -141,25 +141,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return self.signals.work_ready();
         }
 
+        self.recheck_disk_when_idle();
         self.poll_free_space();
         if self.is_short_of_space() {
             self.gc.request_pick();
         }
-        let checked = self
-            .recheck_disk_when_idle()
-            .and_then(|()| self.review_unclaimed_backup(false))
-            .and_then(|()| self.trim_log_if_quiet());
-        if let Err(error) = checked {
+        if let Err(error) = self.review_unclaimed_backup(false).and_then(|()| self.trim_log_if_quiet()) {
             self.health.poison_if_fatal(&error);
         }
         self.seal_if_idle();
 
         if self.has_unclaimed_work() {
             self.signals.work_ready();
-        } else if self.is_at_rest()
-            && let Err(error) = self.refill_reserve(When::AtRest)
-        {
-            self.health.poison_if_fatal(&error);
+        } else if self.is_at_rest() {
+            self.refill_reserve(When::AtRest);
         }
     }
 

@@ -222,6 +222,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     #[inline(never)]
     pub(crate) fn run_compaction(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+        self.schedule.merging(|| self.run_claim(claim, is_cancelled))
+    }
+
+    fn run_claim(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
         let stamp = self.reserve_stamp();
         let mut result = match claim.task {
             Task::Compact => self.compact(&claim.choice, is_cancelled),
@@ -297,7 +301,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         relocate: &mut impl Relocate,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
-        self.yield_reserve_to_step()?;
+        self.yield_reserve_to_step();
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let taken = inputs.iter().map(|input| find(&view.tables, input.id)).collect::<Result<Vec<_>>>()?;

@@ -112,7 +112,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn flush_memtable(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
-        self.yield_reserve_to_step()?;
+        self.yield_reserve_to_step();
         let appends = self.reserve_appends(memtable)?;
         let result = self.write_and_install(memtable, &appends);
         for Append { ticket, .. } in appends {

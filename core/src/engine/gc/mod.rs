@@ -197,7 +197,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn gc_step_inner(&self, job: &mut Job, is_cancelled: &dyn Fn() -> bool) -> Result<GcStep> {
         self.health.check_writable()?;
         let Some(action) = self.gc_next_action(job)? else { return Ok(GcStep::Wait) };
-        self.gc_run_action(job, action, is_cancelled)?;
+        self.schedule.merging(|| self.gc_run_action(job, action, is_cancelled))?;
         if !job.victims.is_empty() {
             return Ok(GcStep::Again);
         }

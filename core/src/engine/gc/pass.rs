@@ -67,7 +67,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.gc.clear_pick_request();
         let mut picked = self.pick_sweep()?;
-        if picked.is_empty() && self.yield_reserve_to_gc()? {
+        if picked.is_empty() && self.yield_reserve_to_gc() {
             picked = self.pick_sweep()?;
         }
         if picked.is_empty() {

@@ -205,7 +205,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !options.read_only {
             backed_up.inspect(|stored| engine.await_backup(*stored));
             engine.check_tree();
-            engine.open_reserve()?;
+            engine.open_reserve();
             engine.measure_space();
             if attempt.is_disk_full() {
                 engine.learn_from_no_space(engine.reserve_stamp());

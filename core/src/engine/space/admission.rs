@@ -17,6 +17,8 @@ const BUDGET_SHARE: u64 = 64;
 const SAME_DISK_SHARE: u64 = 32;
 
 pub(super) const RECLAIMING: Error = Error::Busy("background work is about to free space");
+/// A write has run out of space, and its next attempt is decided by a better plan.
+pub(in crate::engine) const FULLER_THAN_IT_SEEMED: Error = Error::Busy("the disk was fuller than it seemed");
 
 #[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -68,7 +70,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return free >= bytes;
         }
         let needed = plan.reserve_bytes.saturating_add(plan.bytes_for_copy(bytes));
-        reading.capacity.reported_free(free).is_none_or(|free| free >= needed)
+        reading.reported_bytes() == u64::MAX || free >= needed
     }
 }
 
@@ -120,7 +122,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn refresh_free_space(&self, bytes: u64) -> Result<()> {
         let left = self.left_after(bytes);
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
-        let budget_bytes = (left.unwrap_or(0) / BUDGET_SHARE).min(self.bytes_until_probe(&self.space.plan()));
+        let budget_bytes = (left.unwrap_or(0) / BUDGET_SHARE).min(self.space.reserve.budget_bytes());
         self.space.budget_bytes.store(budget_bytes, Ordering::Relaxed);
         left.map(drop).ok_or_else(|| self.refusal())
     }
@@ -131,9 +133,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Some(left);
         }
         self.drop_spare_segments();
-        if let Err(error) = self.recheck_capacity() {
-            self.health.poison_if_fatal(&error);
-        }
+        self.recheck_for_refusal();
         self.measure_space().left_after(bytes)
     }
 

@@ -1,7 +1,7 @@
 //! Disk space. A delete frees space only through flush, compaction and GC, which all write before they delete.
 //!
-//! `policy` has the rule, and this file measures its inputs. The free space among them comes from `capacity`, which `probe`
-//! feeds by means of the `reserve_file`. The others apply the resulting [`Plan`]:
+//! `policy` has the rule, and this file measures its inputs. The free space among them comes from `reserve`, which checks
+//! the file system's report. The others apply the resulting [`Plan`]:
 //!
 //! | file | applies it to |
 //! |---|---|
@@ -16,22 +16,20 @@ use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::Vfs;
 
 mod admission;
-mod capacity;
 mod log;
 mod merges;
 mod policy;
-mod probe;
-mod reserve_file;
+mod reserve;
 mod review;
 #[cfg(test)]
 mod tests;
 
-pub(super) use admission::frees_space;
+pub(super) use admission::{FULLER_THAN_IT_SEEMED, frees_space};
 pub(super) use policy::{Plan, Room};
 use policy::{Sizes, Usage};
-use probe::{Prober, Reading};
-pub(super) use probe::{ReserveStamp, When};
-pub(crate) use reserve_file::RESERVE_FILE;
+pub(crate) use reserve::RESERVE_FILE;
+use reserve::{Reading, Reserve};
+pub(super) use reserve::{ReserveStamp, When};
 use review::Review;
 
 /// The plan of the last measurement, and the inputs that cannot be measured.
@@ -63,7 +61,7 @@ pub(crate) struct Space {
     retry_from_bytes: AtomicU64,
     review: Review,
 
-    prober: Prober,
+    reserve: Reserve,
     /// The size of the tables that are being written, and of the manifest.
     pub(super) unfinished_table_bytes: AtomicU64,
     pub(super) manifest_bytes: AtomicU64,
@@ -94,7 +92,7 @@ impl Space {
             is_crowded: AtomicBool::new(false),
             retry_from_bytes: AtomicU64::new(0),
             review: Review::default(),
-            prober: Prober::new(dir),
+            reserve: Reserve::new(dir),
             unfinished_table_bytes: AtomicU64::new(0),
             manifest_bytes: AtomicU64::new(manifest_bytes),
         }
@@ -125,7 +123,7 @@ impl Space {
     /// Whether writers are to wait for the background work that frees space, or that looks for it.
     #[inline]
     fn lacks_room_for_writers(&self) -> bool {
-        self.spare_bytes() == 0 || self.prober.is_overdue()
+        self.spare_bytes() == 0 || self.reserve.is_overdue()
     }
 
     /// [`Plan::slowdown`] as a fraction.
@@ -165,7 +163,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Takes no lock that is held across I/O.
     #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<u64> {
-        let occupied_bytes = self.space.prober.capacity().occupied_bytes;
+        let occupied_bytes = self.space.reserve.capacity().occupied_bytes;
         Some(self.read_disk_with(occupied_bytes).free_bytes).filter(|bytes| *bytes != u64::MAX)
     }
 
@@ -240,7 +238,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             garbage: value_log.saturating_sub(kept),
             memtables: self.memtables_bytes(),
             wal_segment: log.map_or(0, |log| log.size_limit().min(space.sizes.wal_segment)),
-            next_wal_segment: log.map_or(0, |log| log.next_bytes()),
+            next_wal_segment: log.map_or(0, |log| log.unallocated_next_bytes()),
             held,
             unmoved,
             ahead_of_gc: if is_gc_behind { self.gc.growth.appended() } else { 0 },

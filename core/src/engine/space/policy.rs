@@ -50,7 +50,7 @@ const SMALL_RESERVE_FILE_SHARE: u64 = 4;
 const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;
 const RESERVE_FILE_WORKING_SHARE: u64 = 8;
 /// With less data than this, nothing is probed.
-const PROBED_BYTES_MIN: u64 = 128 << 10;
+pub(super) const PROBED_BYTES_MIN: u64 = 128 << 10;
 
 /// The file sizes that the options ask for, in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -74,6 +74,7 @@ pub(super) struct Usage {
     pub memtables: u64,
     /// The size of a WAL segment, at most.
     pub wal_segment: u64,
+    /// The size of the next one, unless it is preallocated already.
     pub next_wal_segment: u64,
     /// Obsolete files that readers and backups keep.
     pub held: u64,
@@ -268,9 +269,7 @@ fn look_ahead_bytes(usage: &Usage, table_step: u64, value_step: u64) -> u64 {
         return 0;
     }
     let merge = table_step.min(usage.tables + usage.memtables);
-    // The memtables grow with the WAL, which is looked at only twice in a segment.
-    let log = 2 * usage.next_wal_segment;
-    usage.memtables + merge + value_step.min(usage.value_log) + log
+    usage.memtables + merge + value_step.min(usage.value_log) + usage.next_wal_segment
 }
 
 /// The free space that neither flushes nor the host need. Sweeps enter the host's reserve only if they would be too small.

@@ -75,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !review.is_enabled() {
             return false;
         }
-        if self.space.prober.is_overdue() {
+        if self.space.reserve.is_overdue() {
             return true;
         }
         let may_poll = || review.polls.fetch_add(1, Ordering::Relaxed) < POLLS_MAX;

@@ -106,7 +106,7 @@ impl<V: Vfs> Directory<V> {
 
     /// The size of the whole disk, if the file system says.
     pub(crate) fn disk_bytes(&self) -> Option<u64> {
-        self.fs.total_space(&self.dir).ok().filter(|bytes| *bytes != u64::MAX)
+        self.fs.total_space(&self.dir).ok().filter(|bytes| (1..u64::MAX).contains(bytes))
     }
 
     /// The free space that the file system reports; `u64::MAX` if it is unknown.

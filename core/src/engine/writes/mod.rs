@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, KeyRef, Kind, Seq, Version};
 
-use crate::engine::space::frees_space;
+use crate::engine::space::{FULLER_THAN_IT_SEEMED, frees_space};
 use crate::engine::state::is_transient;
 use crate::engine::writes::separate::Separator;
 use crate::engine::{Commit, Engine, ReadMode};
@@ -236,7 +236,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 // The next attempt decides by the real free space who may use it.
                 Err(error) if error.is_no_space() && self.learn_from_no_space(stamp) => {
                     self.note_new_segment();
-                    return Err(Error::Busy("the disk was fuller than it seemed"));
+                    return Err(FULLER_THAN_IT_SEEMED);
                 }
                 result => Some(result.inspect_err(|error| self.note_write_error(error, 0))?),
             };
@@ -288,13 +288,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 &members.iter().map(|m| m.batch.encoded()).collect::<Vec<_>>()
             };
             let section = Section { kind: envelope::SECTION_BATCH, group: 0, parts };
-            let appended = match extra {
+            let append = || match extra {
                 [] => batch_log.append(first.first, &[section]),
                 extra => {
                     let sections: Vec<_> = extra.iter().copied().chain([section]).collect();
                     batch_log.append(first.first, &sections)
                 }
             };
+            // Once a record of the group is logged, a full disk would be fatal.
+            let appended = if last.is_some() { self.retry_with_reserve(append) } else { append() };
             match appended {
                 Ok(appended) => {
                     last = Some(appended);

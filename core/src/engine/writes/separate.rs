@@ -7,6 +7,7 @@ use nokv_formats::value_ptr::VALUE_PTR_BYTES;
 use nokv_formats::vlog::record_len;
 use nokv_formats::{KeyRef, Kind, ValuePtr, Version, varint};
 
+use crate::engine::space::FULLER_THAN_IT_SEEMED;
 use crate::engine::{Engine, Separated};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -18,7 +19,7 @@ use crate::write::WriteBatch;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Adds `ops`, which are encoded in `bytes`, to `batch`. Their large values go straight to the value log. Keep the
-    /// guard until the batch is published or given up.
+    /// guard until the batch is published or given up. After [`Error::Busy`], wait for space and start with a fresh batch.
     #[doc(hidden)]
     pub fn push_separated<'a>(
         &self,
@@ -33,7 +34,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let stamp = self.reserve_stamp();
         let pushed = ops.try_for_each(|op| separator.pass(&op, |op| batch.push(op))?);
         separator.finish();
-        self.learn_if_no_space(stamp, &pushed);
+        if pushed.as_ref().is_err_and(Error::is_no_space) && self.learn_from_no_space(stamp) {
+            return Err(FULLER_THAN_IT_SEEMED);
+        }
         pushed.inspect_err(|error| self.note_write_error(error, bytes))?;
         self.counters.shared.separated_bytes.add(bytes.saturating_sub(batch.bytes()) as u64);
         Ok(guard)

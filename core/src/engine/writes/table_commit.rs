@@ -15,10 +15,11 @@ use nokv_formats::batch::Op;
 use nokv_formats::{EntryRef, Seq};
 
 use crate::compact::run::Outputs;
+use crate::engine::space::FULLER_THAN_IT_SEEMED;
 use crate::engine::tree::outputs::NewTables;
 use crate::engine::writes::separate::Separator;
 use crate::engine::{Engine, WritePause};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
 use crate::write::WriteBatch;
@@ -38,7 +39,7 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
     /// and deletes in key order, encoded in `bytes`. A put may be followed by the delete of its key that preceded it.
     ///
     /// # Errors
-    /// [`crate::Error::Busy`] while another thread flushes; [`crate::Error::Conflict`]; an I/O error. A full
+    /// [`Error::Busy`] while another thread flushes; [`Error::Conflict`]; an I/O error. A full
     /// disk commits nothing.
     pub fn commit_as_tables<'a>(
         &self,
@@ -68,7 +69,10 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         let written =
             self.write_tables(ops.inspect(|op| tally.op(op.key.cf)), first, &mut separator, &mut outputs);
         separator.finish();
-        engine.learn_if_no_space(stamp, &written);
+        if written.as_ref().is_err_and(Error::is_no_space) {
+            drop(outputs);
+            return if engine.learn_from_no_space(stamp) { Err(FULLER_THAN_IT_SEEMED) } else { written };
+        }
         let last = written?;
         // ORDER: values are durable before the edit that adds their pointers.
         let segments = engine.sync_values()?;

@@ -403,6 +403,11 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.bytes_after(self.tail.state().active.segment.capacity)
     }
 
+    /// As [`BatchLog::next_bytes`], but 0 if that segment exists already.
+    pub(crate) fn unallocated_next_bytes(&self) -> u64 {
+        if self.tail.has_next() { 0 } else { self.next_bytes() }
+    }
+
     /// The largest segment that the disk has space for.
     #[inline]
     pub(crate) fn size_limit(&self) -> u64 {

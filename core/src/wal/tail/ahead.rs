@@ -109,6 +109,11 @@ impl<V: Vfs> Tail<V> {
         used + ahead + self.spares.lock().len() as u64 * self.bytes_after(u64::MAX)
     }
 
+    /// Whether a segment is preallocated. One that is being made does not count, as in [`Tail::file_bytes`].
+    pub fn has_next(&self) -> bool {
+        self.next.try_lock().is_some_and(|next| !next.is_empty())
+    }
+
     /// Whether the active segment is half full and no segment is preallocated.
     pub fn wants_next(&self) -> bool {
         let half_full = {

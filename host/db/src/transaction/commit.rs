@@ -47,7 +47,7 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         rows.sort_unstable_by_key(|row| row.stamp());
         if bytes > self.db.options().mem_table_bytes {
             self.db.check_families(&state.writes)?;
-            return self.db.commit_separated(batch, &rows, bytes, options);
+            return self.db.commit_separated(&batch, &rows, bytes, options);
         }
         for op in rows.into_iter().flat_map(Row::ops) {
             batch.push(&op)?;
@@ -85,22 +85,27 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// time for writing them does not count against the deadline.
     fn commit_separated(
         &self,
-        mut batch: WriteBatch,
+        conditions: &WriteBatch,
         rows: &[&Row],
         bytes: usize,
         options: &WriteOptions,
     ) -> Result<Seq> {
         let engine = &self.inner.engine;
-        let (started, _separated) = {
+        let (started, batch, _separated) = {
             let _admitted = self.inner.admission.admit(options.deadline)?;
             let _entered = self.enter()?;
-            self.retry_while_busy(options.deadline, || match engine.stall() {
-                Stall::Stop => Err(Error::Busy("level 0 is full")),
-                _ if engine.is_paused() => Err(Error::Busy("an ingest is in progress")),
-                _ => engine.poll_space_for(bytes),
-            })?;
-            let started = options.deadline.map(|_| Instant::now());
-            (started, engine.push_separated(&mut batch, rows.iter().flat_map(|row| row.ops()), bytes)?)
+            self.retry_while_busy(options.deadline, || {
+                match engine.stall() {
+                    Stall::Stop => return Err(Error::Busy("level 0 is full")),
+                    _ if engine.is_paused() => return Err(Error::Busy("an ingest is in progress")),
+                    _ => engine.poll_space_for(bytes)?,
+                }
+                let started = options.deadline.map(|_| Instant::now());
+                let mut batch = conditions.clone();
+                let separated =
+                    engine.push_separated(&mut batch, rows.iter().flat_map(|row| row.ops()), bytes)?;
+                Ok((started, batch, separated))
+            })?
         };
         let deadline =
             options.deadline.zip(started).and_then(|(end, start)| end.checked_add(start.elapsed()));

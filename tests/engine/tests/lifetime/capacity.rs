@@ -1,13 +1,15 @@
 //! The engine learns the real size of its disk, and keeps a way out of a full one.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use nokv_core::engine::{EngineOptions, Environment, Member};
-use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_db::{CfId, Compression, ManualClock, MemTableEngine, Options, Result, WriteBatch};
 use nokv_harness::foreign::{Misreporting, Report, SmallestPort};
 use nokv_testkit::{AnyFs, Rng, open_db, open_engine, sampled};
-use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
+use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule};
 
 use crate::hosts::{HOSTS, Handle, Host};
 use crate::life::key;
@@ -105,14 +107,14 @@ fn a_disk_that_another_program_has_filled_opens_deletes_and_collects() {
 }
 
 #[test]
-fn a_quota_that_is_raised_takes_writes_at_once_or_after_a_bounded_number_of_refusals() {
+fn a_quota_that_is_raised_takes_writes_after_a_bounded_number_of_refusals() {
     for (name, port) in PORTS {
         let fs = disk(4 * MIB);
         let handle = open(Host::Bare, port(&fs), "db");
         let keys = fill(&handle, 0);
         fs.set_capacity(12 * MIB);
         let refusals = (0..).take_while(|_| put(&handle, keys).is_err()).take(1000).count();
-        assert!(refusals <= if name == "smallest" { 64 } else { 0 }, "{name}: {refusals}");
+        assert!(refusals <= 256, "{name}: {refusals}");
         assert!(fill(&handle, keys) * PAGE_BYTES > 9 * MIB, "{name}");
     }
 }
@@ -195,6 +197,52 @@ fn a_reserve_file_in_any_state_does_no_harm() {
             let bytes = fs.size(RESERVE).unwrap();
             assert!((MIB / 2..=2 * MIB).contains(&bytes), "state {number}, open: {is_open}: {bytes}");
         }
+    }
+}
+
+#[test]
+fn errors_of_the_reserve_file_fail_no_open_write_or_close() {
+    for op in [Op::Open, Op::Create, Op::Read, Op::Write, Op::Allocate, Op::SetLen] {
+        let fs = FaultFs::new(MemFs::new());
+        for run in 0..2 {
+            if run == 1 || op == Op::Create {
+                fs.add_rule(Rule::new(op, IoErrorKind::Other).path("RESERVE").sticky());
+            }
+            let handle = open(Host::Inline, AnyFs::new(fs.clone()), "db");
+            (0..100 + 400 * run).for_each(|n| put(&handle, n).and(handle.maintain()).unwrap());
+            let errors = handle.engine().stats().counters.background_errors;
+            assert!(run == 0 || (1..4).contains(&errors), "{op:?}: {errors}");
+            handle.close().unwrap();
+        }
+    }
+}
+
+#[test]
+fn an_idle_database_probes_a_full_quota_ever_more_rarely_and_never_with_filler() {
+    for (name, port) in [("too large", Some(Report::TooLarge)), ("smallest", None)] {
+        let port = |fs: &FaultFs<MemFs>| match port {
+            Some(report) => AnyFs::new(Misreporting(fs.clone(), report)),
+            None => AnyFs::new(SmallestPort(fs.clone())),
+        };
+        let fs = FaultFs::new(disk(4 * MIB));
+        let handle = open(Host::Bare, port(&fs), "db");
+        fill(&handle, 0);
+        handle.close().unwrap();
+
+        let clock = Arc::new(ManualClock::new(1_000_000));
+        let handle = Host::Bare.open(port(&fs), "db", &clock, true);
+        let probes = Arc::new(AtomicU64::new(0));
+        let count = probes.clone();
+        fs.observe(move |op, path| {
+            _ = count.fetch_add(u64::from(op == Op::Open && path.ends_with("RESERVE")), Relaxed)
+        });
+        let written = fs.bytes_written();
+        for _ in 0..1000 {
+            clock.advance_ms(1000);
+            handle.maintain().unwrap();
+        }
+        assert!(probes.load(Relaxed) < 50, "{name}: {probes:?}");
+        assert!(fs.bytes_written() - written < 100 << 10, "{name}: {}", fs.bytes_written() - written);
     }
 }
 

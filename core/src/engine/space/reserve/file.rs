@@ -70,6 +70,9 @@ pub(super) enum Fallback {
 /// What [`ReserveFile::grow`] did.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Growth {
+    /// The length of the file before and after.
+    pub from_bytes: u64,
+    pub to_bytes: u64,
     /// The part of the new length that is sure to take space.
     pub added_bytes: u64,
     /// The part of that which had to be written.
@@ -117,24 +120,49 @@ impl ReserveFile {
         self.len
     }
 
-    /// Grows the file to `len`, or as far as the disk allows. A full disk is a result, and no error.
+    /// Whether the file can grow without being written. False also if that cannot be found out.
+    pub fn can_preallocate<V: Vfs>(&mut self, fs: &V) -> bool {
+        let is_supported = |result: IoResult<()>| result.err().is_none_or(|e| e.kind == IoErrorKind::NoSpace);
+        is_supported(self.handle(fs).and_then(|file| file.preallocate(0, RECORD_BYTES)))
+    }
+
+    /// Grows the file to `len`, or as far as the disk allows. A full disk is a result, and no error. After an error, the
+    /// file is as long as before if possible.
     pub fn grow<V: Vfs>(&mut self, fs: &V, len: u64, fallback: Fallback) -> Result<Growth> {
-        let mut growth = Growth::default();
         let file = match self.handle(fs) {
             Err(error) if error.kind == IoErrorKind::NoSpace => {
-                return Ok(Growth { refused_bytes: Some(0), ..growth });
+                return Ok(Growth { refused_bytes: Some(0), ..Growth::default() });
             }
             file => file.at(IoOp::Open.name(), &self.path)?,
         };
+        let mut growth = Growth { from_bytes: self.len, ..Growth::default() };
+        let grown = self.grow_open(&file, len, fallback, &mut growth);
+        growth.to_bytes = self.len;
+        drop(file);
 
-        // Halving the request after each failure finds the end of the disk.
+        let Err(error) = grown else { return Ok(growth) };
+        // A failed request may have added a part.
+        self.cut(fs, growth.from_bytes.max(RECORD_BYTES))?;
+        if error.kind == IoErrorKind::NoSpace {
+            return Ok(Growth { refused_bytes: Some(PIECE_BYTES), ..growth });
+        }
+        Err(error).at(IoOp::Allocate.name(), &self.path)
+    }
+
+    /// Halving the request after each failure finds the end of the disk.
+    fn grow_open(
+        &mut self,
+        file: &impl VfsFile,
+        len: u64,
+        fallback: Fallback,
+        growth: &mut Growth,
+    ) -> IoResult<()> {
         let precision = (len.saturating_sub(self.len) / PRECISION_SHARE).max(PIECE_BYTES);
         let mut request = u64::MAX;
         while self.len < len {
             request = request.min(len - self.len);
-            let Err(error) = self.append(&file, request, fallback, &mut growth) else { continue };
-            // A failed request may have added a part.
-            file.set_len(self.len).at("set length", &self.path)?;
+            let Err(error) = self.append(file, request, fallback, growth) else { continue };
+            file.set_len(self.len)?;
             match error.kind {
                 IoErrorKind::NoSpace if request > precision && growth.written_bytes == 0 => request /= 2,
                 IoErrorKind::NoSpace => {
@@ -143,10 +171,10 @@ impl ReserveFile {
                 }
                 // The largest file that is allowed says nothing about the disk.
                 IoErrorKind::InvalidInput | IoErrorKind::Unsupported => break,
-                _ => return Err(error).at(IoOp::Allocate.name(), &self.path),
+                _ => return Err(error),
             }
         }
-        Ok(growth)
+        Ok(())
     }
 
     /// Adds `bytes` to the file. Filler that was written before an error stays.
@@ -191,9 +219,10 @@ impl ReserveFile {
     /// Cuts the file to `len`, but never into the record.
     pub fn shrink<V: Vfs>(&mut self, fs: &V, len: u64) -> Result<()> {
         let len = len.max(RECORD_BYTES);
-        if len >= self.len {
-            return Ok(());
-        }
+        if len < self.len { self.cut(fs, len) } else { Ok(()) }
+    }
+
+    fn cut<V: Vfs>(&mut self, fs: &V, len: u64) -> Result<()> {
         let file = self.handle(fs).at(IoOp::Open.name(), &self.path)?;
         match file.set_len(len.min(self.len)) {
             Ok(()) => self.len = len.min(self.len),
@@ -225,16 +254,18 @@ impl ReserveFile {
         Ok(())
     }
 
-    /// An operator who needs the space may delete the file at any time.
+    /// Opens or creates the file, and reads its length: an operator may have deleted it at any time.
     fn handle<V: Vfs>(&mut self, fs: &V) -> IoResult<V::File> {
-        match fs.open(&self.path, OpenMode::ReadWrite) {
+        let file = match fs.open(&self.path, OpenMode::ReadWrite) {
             Err(error) if error.kind == IoErrorKind::NotFound => {
                 self.len = 0;
                 self.stored = None;
-                fs.create(&self.path)
+                fs.create(&self.path)?
             }
-            opened => opened,
-        }
+            opened => opened?,
+        };
+        self.len = file.size()?;
+        Ok(file)
     }
 }
 

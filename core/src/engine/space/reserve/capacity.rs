@@ -4,9 +4,9 @@
 //! constant on some network file systems. An allocation that succeeds or fails is a measurement, and outranks it.
 //!
 //! Sizes here are those of the database's own files. A *limit* is their total at which an allocation has failed although
-//! the report showed room. Other programs can move it in either direction, so it is measured again: see `probe`.
+//! the report showed room. Other programs can move it in either direction, so it is measured again: see `recheck`.
 
-use super::reserve_file::Record;
+use super::file::Record;
 
 /// A disk that reports less than this beyond a failed request is as full as it says. It covers the file system's metadata.
 const REPORT_ERROR_BYTES: u64 = 256 << 10;
@@ -35,8 +35,8 @@ pub(super) struct Measurement {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Capacity {
-    pub record: Record,
+pub(in crate::engine::space) struct Capacity {
+    pub(super) record: Record,
     /// The size of the reserve file between two probes.
     pub reserve_bytes: u64,
     /// The size of the other files at the last measurement.
@@ -49,7 +49,7 @@ pub(super) struct Capacity {
 }
 
 impl Capacity {
-    pub fn new(record: Record, reserve_bytes: u64, report: u64) -> Self {
+    pub(super) fn new(record: Record, reserve_bytes: u64, report: u64) -> Self {
         Self {
             record,
             reserve_bytes,
@@ -94,16 +94,17 @@ impl Capacity {
         if is_reported { self.disk_bytes.unwrap_or(self.largest_share) } else { 0 }
     }
 
-    /// Whether the report may be a constant.
+    /// Whether the report may be a constant. A file system that knows its size is believed: ext4 reports no free space
+    /// while root can still write, but those blocks are not for a database.
     pub const fn is_report_untested(&self) -> bool {
-        matches!(self.report, Report::Unchanged(value) if value != u64::MAX)
+        self.disk_bytes.is_none() && matches!(self.report, Report::Unchanged(value) if value != u64::MAX)
     }
 
-    pub fn learn(&mut self, measurement: Measurement) {
+    pub(super) fn learn(&mut self, measurement: Measurement) {
         let Measurement { total_bytes, added_bytes, refused_bytes, report } = measurement;
         self.report = match self.report {
             Report::Unchanged(value) | Report::Stuck(value) if value != report => Report::Moving,
-            Report::Unchanged(value) if added_bytes > 0 => Report::Stuck(value),
+            Report::Unchanged(value) if added_bytes > 0 && self.is_report_untested() => Report::Stuck(value),
             other => other,
         };
 

@@ -1,0 +1,95 @@
+//! The size of the reserve file between probes. It grows with the data, and yields to a step that needs its space.
+
+use super::Probing;
+use super::file::{Fallback, Growth, RECORD_BYTES};
+use crate::engine::Engine;
+use crate::engine::space::policy::Plan;
+use crate::index::MemIndex;
+use crate::sync::Ordering;
+use crate::vfs::Vfs;
+
+/// What else may need the space that the reserve file could take.
+#[derive(Clone, Copy)]
+pub(in crate::engine) enum When {
+    Busy,
+    AtRest,
+    Closed,
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    pub(in crate::engine) fn refill_reserve(&self, when: When) {
+        if let Some(mut probing) = self.space.reserve.probing.try_lock() {
+            self.fit_reserve(&mut probing, &self.measure_space(), when);
+        }
+    }
+
+    /// Called before a flush or merge. On a tight disk, the space is worth more to garbage, which then costs fewer rewrites.
+    pub(in crate::engine) fn yield_reserve_to_step(&self) {
+        let plan = self.space.plan();
+        if plan.left_after(self.gc.unmoved_bytes()).is_none() {
+            self.shrink_reserve(0);
+        } else if self.space.reserve.capacity().reserve_bytes / 2 > plan.reserve_file_bytes_max {
+            self.shrink_reserve(plan.reserve_file_bytes_max);
+        }
+    }
+
+    /// Called when GC has found no victim that fits. Returns whether one may now.
+    pub(in crate::engine) fn yield_reserve_to_gc(&self) -> bool {
+        let needed = self.space.needed_for_gc_bytes.load(Ordering::Relaxed);
+        let missing = needed.saturating_sub(self.space.last_free_bytes());
+        let held = self.space.reserve.capacity().reserve_bytes.saturating_sub(RECORD_BYTES);
+        let is_enough = (1..=held).contains(&missing);
+        if is_enough {
+            self.shrink_reserve(0);
+        }
+        is_enough
+    }
+
+    fn shrink_reserve(&self, bytes: u64) {
+        let reserve = &self.space.reserve;
+        if reserve.capacity().reserve_bytes > bytes.max(RECORD_BYTES) {
+            self.resize_reserve(&mut reserve.probing.lock(), |file| file.shrink(self.fs(), bytes));
+            self.measure_space();
+        }
+    }
+
+    /// The size that the reserve file is to get, if that is worth a change.
+    pub(super) fn next_reserve_bytes(&self, plan: &Plan, when: When) -> Option<u64> {
+        let reserve = &self.space.reserve;
+        let current = reserve.capacity().reserve_bytes.max(RECORD_BYTES);
+        let wanted = plan.reserve_file_bytes;
+        if !reserve.may_grow() {
+            return None;
+        }
+        if current / 2 > wanted {
+            return Some(wanted);
+        }
+
+        let room = match when {
+            // No writer can use the rest of the disk, but other programs could.
+            When::AtRest if plan.spare_bytes == 0 => plan.free_bytes.saturating_add(current) / 2,
+            When::Closed => plan.free_bytes.saturating_add(current) / 2,
+            When::AtRest | When::Busy => plan.reserve_file_bytes_max.min(current + plan.spare_bytes / 2),
+        };
+        // The room changes with every sweep, and following it closely would cost a port its filler each time.
+        let is_worthwhile = if wanted <= room { current < wanted / 4 * 3 } else { current < room / 2 };
+        (is_worthwhile && !reserve.has_run_out()).then_some(wanted.min(room))
+    }
+
+    pub(super) fn fit_reserve(&self, probing: &mut Probing, plan: &Plan, when: When) {
+        let Some(bytes) = self.next_reserve_bytes(plan, when) else { return };
+        if bytes < probing.file.len() {
+            self.resize_reserve(probing, |file| file.shrink(self.fs(), bytes));
+        } else {
+            // Keeping a part would leave the disk full.
+            let kept_bytes =
+                |growth: &Growth| if growth.refused_bytes.is_none() { bytes } else { growth.from_bytes };
+            self.grow_reserve(probing, bytes, Fallback::Filler, kept_bytes);
+            if probing.file.len() < bytes {
+                // Whatever kept it from growing would do so again.
+                self.space.reserve.has_run_out.store(true, Ordering::Relaxed);
+            }
+        }
+        self.measure_space();
+    }
+}
