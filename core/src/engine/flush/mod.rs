@@ -82,7 +82,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.schedule.flushing.set();
         // While flushes follow each other and compactions hold the other threads, no other step gets to this.
         self.retired.free_memtables();
-        let mut result = self.flush_with_reserve(&memtable);
+        let mut result =
+            self.check_flush_may_fit(&memtable).and_then(|()| self.flush_with_reserve(&memtable));
+        self.note_flush_ended(&result);
         if planted::is(Bug::FailedFlushForgotten) && result.is_err() {
             result = planted::wrong::failed_flush_forgotten(self, &memtable);
         }

@@ -120,7 +120,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     #[cold]
     pub(super) fn refresh_free_space(&self, bytes: u64) -> Result<()> {
-        let left = self.left_after(bytes);
+        self.admit_if_left(self.left_after(bytes))
+    }
+
+    /// As [`Engine::refresh_free_space`], for a request that no caller waits for, and that is thus worth no probe.
+    pub(super) fn admit_in_background(&self, bytes: u64) -> Result<()> {
+        self.admit_if_left(self.left_without_spares(bytes))
+    }
+
+    fn admit_if_left(&self, left: Option<u64>) -> Result<()> {
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
         let budget_bytes = (left.unwrap_or(0) / BUDGET_SHARE).min(self.space.reserve.budget_bytes());
         self.space.budget_bytes.store(budget_bytes, Ordering::Relaxed);
@@ -129,12 +137,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// If the free space is unknown, all fits, and the write itself fails.
     fn left_after(&self, bytes: u64) -> Option<u64> {
-        if let Some(left) = self.measure_space().left_after(bytes) {
-            return Some(left);
-        }
-        self.drop_spare_segments();
-        self.recheck_for_refusal();
-        self.measure_space().left_after(bytes)
+        self.left_without_spares(bytes).or_else(|| {
+            self.recheck_for_refusal();
+            self.space.plan().left_after(bytes)
+        })
+    }
+
+    fn left_without_spares(&self, bytes: u64) -> Option<u64> {
+        self.measure_space().left_after(bytes).or_else(|| {
+            self.drop_spare_segments();
+            self.measure_space().left_after(bytes)
+        })
     }
 
     fn refusal(&self) -> Error {

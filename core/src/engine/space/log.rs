@@ -89,10 +89,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Is the next log segment to be made now?
     pub(in crate::engine) fn wants_log_segment(&self) -> bool {
         let Some(log) = self.wal.log().filter(|log| log.wants_next()) else { return false };
-        self.measure_space();
         let flush_waits =
             self.has_flush_work() && (self.health.is_out_of_space() || self.space.reserve.has_run_out());
-        let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
+        let is_short = flush_waits || self.admit_in_background(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
         !is_short
     }

@@ -8,6 +8,7 @@
 //! | `admission` | writes, ingests and copies that ask for space |
 //! | `review` | the question whether waiting for space can help |
 //! | `log` | the WAL and the memtables |
+//! | `flushes` | flushes that have failed |
 //! | `merges` | compactions |
 
 use crate::engine::{Engine, EngineOptions};
@@ -16,6 +17,7 @@ use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::Vfs;
 
 mod admission;
+mod flushes;
 mod log;
 mod merges;
 mod policy;
@@ -59,6 +61,7 @@ pub(crate) struct Space {
     is_crowded: AtomicBool,
     /// If the last merge ran out of space, the free bytes from which it is worth another try; otherwise 0.
     retry_from_bytes: AtomicU64,
+    failed_flush: flushes::FailedFlush,
     review: Review,
 
     reserve: Reserve,
@@ -74,6 +77,7 @@ impl Space {
             table: options.table_bytes,
             value_segment: options.value_log_segment_bytes,
             wal_segment: options.wal_segment_bytes,
+            memtable: options.memtable_bytes as u64,
         };
         let plan = Plan::new(&Usage { free: u64::MAX, ..Usage::default() }, &sizes);
         Self {
@@ -91,6 +95,7 @@ impl Space {
             log_is_short: AtomicBool::new(false),
             is_crowded: AtomicBool::new(false),
             retry_from_bytes: AtomicU64::new(0),
+            failed_flush: flushes::FailedFlush::default(),
             review: Review::default(),
             reserve: Reserve::new(dir),
             unfinished_table_bytes: AtomicU64::new(0),

@@ -48,6 +48,9 @@ const RESERVE_FILE_SHARE: u64 = SEGMENT_SHARE;
 const SMALL_RESERVE_FILE_SHARE: u64 = 4;
 /// Enough to open with the smallest WAL segment, and to flush some deletes.
 const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;
+/// It also covers one flush, unless the disk is known to have room for this many memtables.
+const WARNING_MEMTABLES: u64 = 64;
+/// It takes at most this fraction of the working space.
 const RESERVE_FILE_WORKING_SHARE: u64 = 8;
 /// With less data than this, nothing is probed.
 pub(super) const PROBED_BYTES_MIN: u64 = 128 << 10;
@@ -58,6 +61,7 @@ pub(super) struct Sizes {
     pub table: u64,
     pub value_segment: u64,
     pub wal_segment: u64,
+    pub memtable: u64,
 }
 
 /// What was measured, in bytes.
@@ -193,6 +197,10 @@ impl Plan {
             .min(step)
             .max((stored / SMALL_RESERVE_FILE_SHARE).min(OPEN_BYTES))
             .max(RESERVE_FILE_BYTES_MIN);
+        // While others fill a large disk, its report shrinks the memtables in time.
+        let gives_warning = free != u64::MAX && free / WARNING_MEMTABLES >= sizes.memtable;
+        let is_worth_covering = !gives_warning && usage.memtables >= PROBED_BYTES_MIN;
+        let flush = if is_worth_covering { usage.memtables.min(sizes.memtable) } else { 0 };
 
         Self {
             room: Room::of(usable, stored),
@@ -216,7 +224,7 @@ impl Plan {
             file_bytes_max: file_max,
             segment_bytes: segment,
             look_ahead_bytes: look_ahead_bytes(usage, table_step, segment * STEP_SEGMENTS),
-            reserve_file_bytes: reserve_file,
+            reserve_file_bytes: reserve_file + flush,
             reserve_file_bytes_max: (working / RESERVE_FILE_WORKING_SHARE).max(RESERVE_FILE_BYTES_MIN),
         }
     }

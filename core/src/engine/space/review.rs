@@ -7,6 +7,7 @@
 use crate::engine::{Engine, GcTick};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
+use crate::splitmix;
 use crate::sync::{AtomicBool, AtomicU64, Ordering};
 use crate::vfs::Vfs;
 
@@ -57,10 +58,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.review.is_due.swap(false, Ordering::AcqRel)
     }
 
-    /// Names the state that a review is about: the tree, the oldest snapshot in it, and whether the headroom is used up.
+    /// Names the state that a review is about: the tree, the oldest snapshot in it, the memtable's deletes, and whether the
+    /// headroom is used up.
     pub(in crate::engine) fn review_stamp(&self) -> u64 {
+        let view = self.view.load();
         let oldest = self.snapshots.oldest().0.min(self.flushed_seq());
-        2 * (self.view.load().id + oldest.0) + 1 + u64::from(self.is_short_of_space())
+        // Only the leading bits count, or a steady stream of deletes would keep other writers waiting for ever.
+        let deletes = view.active.deletes() + view.active.range_fragments() as u64;
+        let ignored_bits = deletes.checked_ilog2().unwrap_or(0).saturating_sub(3);
+        let parts =
+            [view.id, oldest.0, deletes >> ignored_bits << ignored_bits, u64::from(self.is_short_of_space())];
+        parts.into_iter().fold(0, splitmix::nth) | 1
     }
 
     /// Whether a writer that lacks space is to wait. Asks for a review if that is unknown.
@@ -109,7 +117,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Starts whatever else frees space, since no compaction was left at `stamp`.
     pub(in crate::engine) fn review_space(&self, stamp: u64) -> Result<()> {
-        if self.is_flush_worthwhile() {
+        // A few deletes can hide large values, and the idle check that would notice them may be far away.
+        // After a read error, the survey of the flushed table repeats the lookups and reports it.
+        let hides_much = || {
+            let view = self.view();
+            view.sealed.is_empty()
+                && !view.active.is_empty()
+                && self.memtable_hides_much(&view).unwrap_or(true)
+        };
+        if self.is_flush_worthwhile() || hides_much() {
             return match self.rotate_memtable() {
                 Err(Error::Busy(_)) => Ok(()),
                 rotated => rotated,

@@ -2,7 +2,8 @@ use super::policy::{Plan, Room, SLOWDOWN_MAX, Sizes, Usage};
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
-const SIZES: Sizes = Sizes { table: 64 * MIB, value_segment: 256 * MIB, wal_segment: 64 * MIB };
+const SIZES: Sizes =
+    Sizes { table: 64 * MIB, value_segment: 256 * MIB, wal_segment: 64 * MIB, memtable: 64 * MIB };
 
 /// A disk of 1,000 GiB with only values on it.
 fn disk(live_gib: u64, garbage_gib: u64) -> Usage {

@@ -5,6 +5,7 @@
 use nokv_formats::Seq;
 
 use super::{Member, Prepared, Ticket};
+use crate::engine::space::frees_space;
 use crate::engine::{Engine, Lane, Stall};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -25,7 +26,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// After [`Error::OutcomeUnknown`], the batch may or may not be there at the next open. After any other error,
     /// nothing was written:
-    /// - [`Error::is_no_space`]: the storage is full of live data. Deletes are still accepted.
+    /// - [`Error::is_no_space`]: the storage is full of live data. Deletes are accepted as long as the WAL has room.
     /// - [`Error::Busy`]: the write needs a step that another thread is running. Try again later.
     /// - [`Error::BatchTooLarge`], [`Error::Conflict`] and [`Error::ReadOnly`].
     pub fn write(&self, batch: &WriteBatch) -> Result<Seq> {
@@ -52,11 +53,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.enable_space_reviews();
         self.work_off_stall()?;
         let (batch, _in_flight) = self.retry_after_work(|| self.prepare_within_space(batch))?;
-        let ticket = self.retry_after_work(|| {
+        let log = || {
             let mut group = [Member { batch: &batch, disable_wal: false, outcome: None }];
             self.log(&mut group);
             group[0].outcome.take().unwrap_or(Err(Error::Busy("the write was not accepted")))
-        })?;
+        };
+        let ticket = match self.retry_after_work(log) {
+            // A delete never waits for space, but the flushes of earlier ones may release the WAL that it needs.
+            Err(error) if error.is_no_space() && frees_space(&batch) => {
+                while self.run_backlog_step()? {}
+                self.retry_after_work(log)
+            }
+            logged => logged,
+        }?;
 
         // Batches become visible in commit order, so another thread may first have to finish its insert.
         self.apply(&batch, &ticket);
@@ -69,7 +78,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Takes the place of a writer's delay.
     fn work_off_stall(&self) -> Result<()> {
-        if let Stall::Slow { .. } = self.stall() {
+        if self.is_reserve_due() || matches!(self.stall(), Stall::Slow { .. }) {
             // The write does not depend on this step, and may be the delete that ends its failure. The error stays recorded.
             let _ = self.run_backlog_step();
         }

@@ -231,19 +231,93 @@ fn an_idle_database_probes_a_full_quota_ever_more_rarely_and_never_with_filler()
 
         let clock = Arc::new(ManualClock::new(1_000_000));
         let handle = Host::Bare.open(port(&fs), "db", &clock, true);
-        let probes = Arc::new(AtomicU64::new(0));
-        let count = probes.clone();
+        let calls = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
+        let counts = calls.clone();
         fs.observe(move |op, path| {
-            _ = count.fetch_add(u64::from(op == Op::Open && path.ends_with("RESERVE")), Relaxed)
+            if path.ends_with("RESERVE") {
+                counts[0].fetch_add(u64::from(op == Op::Open), Relaxed);
+                counts[1].fetch_add(u64::from(op == Op::Write), Relaxed);
+            }
         });
-        let written = fs.bytes_written();
         for _ in 0..1000 {
             clock.advance_ms(1000);
             handle.maintain().unwrap();
         }
-        assert!(probes.load(Relaxed) < 50, "{name}: {probes:?}");
-        assert!(fs.bytes_written() - written < 100 << 10, "{name}: {}", fs.bytes_written() - written);
+        // The file is refilled once, in pieces of 16 KiB.
+        assert!(calls[0].load(Relaxed) < 60 && calls[1].load(Relaxed) < 40, "{name}: {calls:?}");
     }
+}
+
+fn open_with_defaults(fs: AnyFs) -> Handle {
+    let mut options = EngineOptions::new(MemTableEngine::default(), 1);
+    options.table.compression = Compression::None;
+    let environment = Environment::new(Arc::new(ManualClock::new(1_000_000)));
+    Handle::Bare(open_engine(fs, "db", options, environment).unwrap())
+}
+
+fn put_bytes(handle: &Handle, n: u64, len: u64) -> Result<()> {
+    let mut batch = WriteBatch::new();
+    batch.put(CfId::DEFAULT, &key(n), &vec![7; len as usize])?;
+    handle.write(batch)
+}
+
+#[test]
+fn a_few_deletes_of_large_values_make_room_although_the_clock_stands_still() {
+    for (name, port) in PORTS {
+        let handle = open_with_defaults(port(&disk(40 * MIB)));
+        let keys = (0..).take_while(|n| put_bytes(&handle, *n, MIB).is_ok()).count() as u64;
+        (0..keys).step_by(2).for_each(|n| delete(&handle, n).unwrap());
+        for n in 0..keys / 4 {
+            assert_eq!(put_bytes(&handle, keys + n, MIB), Ok(()), "{name}: write {n}");
+        }
+    }
+}
+
+#[test]
+fn deleting_all_rows_frees_a_quota_that_was_lowered_while_memtables_were_full() {
+    const KEYS: u64 = 9000;
+    // Under a report of a large disk, the reserve file covers no flush.
+    for (name, port) in PORTS.into_iter().filter(|(name, _)| *name != "too large") {
+        for is_killed in [false, true] {
+            let mut fs = disk(100 * MIB);
+            let mut handle = open_with_defaults(port(&fs));
+            (0..KEYS).for_each(|n| put_bytes(&handle, n, 1000).unwrap());
+            if is_killed {
+                fs = fs.kill_clone();
+            }
+            fs.set_capacity(fs.used());
+            if is_killed {
+                handle = open_with_defaults(port(&fs));
+            }
+
+            for n in 0..KEYS {
+                assert_eq!(delete(&handle, n), Ok(()), "{name}, killed: {is_killed}, key {n}");
+            }
+            for n in 0..KEYS / 3 {
+                assert_eq!(
+                    put_bytes(&handle, KEYS + n, 1000),
+                    Ok(()),
+                    "{name}, killed: {is_killed}, key {n}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_flush_that_does_not_fit_is_written_again_only_rarely_or_when_space_returns() {
+    let fs = FaultFs::new(disk(1 << 40));
+    let handle = open_with_defaults(AnyFs::new(fs.clone()));
+    (0..2400).for_each(|n| put_bytes(&handle, n, 1000).unwrap());
+    handle.maintain().unwrap();
+    fs.inner().set_capacity(fs.inner().used() + MIB / 4);
+    handle.engine().rotate_memtable().unwrap();
+
+    let written = fs.bytes_written();
+    (0..500).for_each(|_| assert!(handle.maintain().unwrap_err().is_no_space()));
+    assert!(fs.bytes_written() - written < 30 * MIB, "{}", fs.bytes_written() - written);
+    fs.inner().set_capacity(1 << 40);
+    assert_eq!(handle.maintain(), Ok(()));
 }
 
 #[test]

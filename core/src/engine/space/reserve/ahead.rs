@@ -36,13 +36,16 @@ impl Reading {
     pub(super) fn look_ahead(&self, plan: &Plan) -> LookAhead {
         let record = self.capacity.record;
         let proven_bytes = record.proven_bytes.saturating_sub(self.occupied_bytes);
+        // The reserve file must keep up with the memtables.
+        let budget_bytes_max = (plan.reserve_file_bytes / 4).max(PROBED_BYTES_MIN);
         if record.limit_bytes.is_some() {
-            return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: u64::MAX };
+            return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: budget_bytes_max };
         }
 
         // A report that shows no room for a second copy limits the plan already, and a probe would set off alerts.
         let needed_bytes = plan.look_ahead_bytes.min(plan.spare_bytes.saturating_sub(plan.stored_bytes) / 3);
         let budget_bytes = (proven_bytes.saturating_sub(needed_bytes) / NEEDED_PER_WRITTEN_BYTE)
+            .min(budget_bytes_max)
             .max(plan.look_ahead_bytes / BUDGET_SHARE_MIN)
             .max(PROBED_BYTES_MIN);
         LookAhead { needed_bytes, proven_bytes, budget_bytes }

@@ -51,7 +51,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.recheck_if(|probing| probing.rechecks.refuse(self.clock.monotonic_ns()));
     }
 
-    /// For the refusals of a host that has a reserve of its own, which never reach the engine.
+    /// For refusals that do not ask the plan: those of a host with a reserve of its own, or behind a failed flush.
     pub(in crate::engine) fn recheck_full_disk(&self) {
         if self.space.plan().room == Room::Full {
             self.recheck_if(|probing| {
@@ -67,7 +67,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.read_disk_size();
 
         let plan = self.measure_space();
-        if plan.room == Room::Full && self.space.host_reserve_bytes.load(Ordering::Relaxed) > 0 {
+        let hides_refusals =
+            self.space.host_reserve_bytes.load(Ordering::Relaxed) > 0 || self.health.is_out_of_space();
+        if plan.room == Room::Full && hides_refusals {
             self.recheck_full_disk();
         } else if plan.room == Room::Full || reserve.capacity().record.limit_bytes.is_some() {
             self.recheck_if(|probing| {

@@ -61,7 +61,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !reserve.may_grow() {
             return None;
         }
-        if current / 2 > wanted {
+        // What a flush has just made needless is wanted again soon.
+        let kept = if matches!(when, When::Busy) { self.space.sizes.memtable } else { 0 };
+        if current / 2 > wanted.saturating_add(kept) {
             return Some(wanted);
         }
 
@@ -79,6 +81,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn fit_reserve(&self, probing: &mut Probing, plan: &Plan, when: When) {
         let Some(bytes) = self.next_reserve_bytes(plan, when) else { return };
         if bytes < probing.file.len() {
+            // A port that has to write the file would pay for that after each pause.
+            let is_modest = probing.file.len() / 2 <= bytes.saturating_add(self.space.sizes.memtable);
+            if matches!(when, When::AtRest) && is_modest && !probing.file.can_preallocate(self.fs()) {
+                return;
+            }
             self.resize_reserve(probing, |file| file.shrink(self.fs(), bytes));
         } else {
             // Keeping a part would leave the disk full.
