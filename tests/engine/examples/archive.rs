@@ -12,7 +12,7 @@ fn main() -> ExitCode {
     };
     let job = || -> Result<bool, Box<dyn std::error::Error>> {
         let text = std::fs::read(&path)?;
-        let is_equal = archive_job::import_eleven_times(&text)? == text;
+        let is_equal = archive_job::import_eleven_times(&text, text.len() / 2 * 5)? == text;
         println!("{} bytes were imported eleven times; the export is equal: {is_equal}", text.len());
         Ok(is_equal)
     };

@@ -1,4 +1,4 @@
-//! The example of the manual at work, on storage of 2.5 times its data that reports no free space.
+//! The example of the manual at work, on storage that reports no free space.
 
 extern crate alloc;
 
@@ -17,8 +17,8 @@ use archive::Archive;
 use ram_fs::RamFs;
 
 /// Imports `text` and overwrites it ten times. Returns the export after a restart.
-pub fn import_eleven_times(text: &[u8]) -> Result<Vec<u8>> {
-    let fs = RamFs::new(text.len() / 2 * 5);
+pub fn import_eleven_times(text: &[u8], storage_bytes: usize) -> Result<Vec<u8>> {
+    let fs = RamFs::new(storage_bytes);
     let clock = Arc::new(ManualClock::new(0));
     let archive = Archive::open(fs.clone(), clock.clone(), 1)?;
     for _ in 0..11 {

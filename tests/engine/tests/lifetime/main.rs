@@ -84,7 +84,7 @@ fn the_example_overwrites_a_file_ten_times_in_two_and_a_half_times_its_size() {
         let len = if rng.below(50) == 0 { rng.below(20_000) } else { rng.below(1500) };
         text.extend(rng.bytes(len as usize).iter().chain(b"\n\n"));
     }
-    assert!(archive_job::import_eleven_times(&text).unwrap() == text);
+    assert!(archive_job::import_eleven_times(&text, text.len() / 2 * 5).unwrap() == text);
 }
 
 macro_rules! lives {
