@@ -196,7 +196,8 @@ impl ReserveFile {
     }
 
     fn append_filler(&mut self, file: &impl VfsFile, bytes: u64, growth: &mut Growth) -> IoResult<()> {
-        let (start, added_before) = (self.len, growth.added_bytes);
+        let start = self.len;
+        let added_before = growth.added_bytes;
         let mut piece = Vec::with_capacity(PIECE_BYTES as usize);
         while self.len < start + bytes {
             let words = (0..PIECE_BYTES / 8).map(|n| splitmix::nth(self.len, n));
