@@ -107,7 +107,7 @@ impl Collector {
         self.state.lock().picked.clone()
     }
 
-    /// Reserves buckets for one manual job. Drops the segments of `picked` whose bucket already has a job.
+    /// Reserves buckets for one manual job. Drops the segments of `picked` whose bucket has a manual job or a running step.
     pub(super) fn reserve_manual(&self, picked: &mut Vec<SegmentUse>) -> Result<()> {
         let mut gc = self.state.lock();
         if picked.is_empty() {
@@ -115,6 +115,16 @@ impl Collector {
             let running = gc.manual > 0;
             return Err(if running { self.reject() } else { Error::NothingToCollect });
         }
+
+        // An automatic job between two steps gives way: without threads, nobody else would ever finish it.
+        let is_in_the_way = |job: &Job| picked.iter().any(|s| job.buckets.contains(&s.bucket));
+        let (displaced, kept): (Vec<Job>, _) =
+            core::mem::take(&mut gc.queue).into_iter().partition(is_in_the_way);
+        gc.queue = kept;
+        for job in &displaced {
+            self.end_locked(&mut gc, job);
+        }
+
         picked.retain(|s| !gc.buckets.contains(&s.bucket));
         if picked.is_empty() {
             return Err(self.reject());

@@ -112,10 +112,10 @@ pub struct Collection {
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Starts collecting all segments whose garbage ratio is at least `discard_ratio`, except in buckets that
-    /// already have a job.
+    /// another caller or thread is collecting. It replaces automatic jobs that wait for their next step.
     ///
     /// # Errors
-    /// [`Error::GcRejected`] if all of those buckets have one; [`Error::NothingToCollect`];
+    /// [`Error::GcRejected`] if that leaves no bucket; [`Error::NothingToCollect`];
     /// [`Error::InvalidArgument`] for a ratio that is not between 0 and 1.
     pub fn gc_start(&self, discard_ratio: f64) -> Result<Collection> {
         self.health.check_writable()?;
@@ -127,7 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.gc_start_with(pick_victims(&self.collectable_segments(), discard_ratio))
     }
 
-    /// Starts a manual collection of those segments whose buckets have no job.
+    /// Starts a manual collection of those segments whose buckets can be reserved.
     pub(super) fn gc_start_with(&self, mut picked: Vec<SegmentUse>) -> Result<Collection> {
         self.gc.reserve_manual(&mut picked)?;
         let job = self.gc_job(&picked, false);

@@ -372,3 +372,17 @@ fn after_a_full_disk_at_any_call_of_a_collection_health_says_whether_large_value
         assert_eq!(db.health().writable, db.set(b"later", &value(0)).is_ok(), "call {call}: {result:?}");
     }
 }
+
+#[test]
+fn a_manual_collection_without_threads_replaces_queued_automatic_jobs() {
+    let db = mostly_dead(&MemFs::new(), Options { background_threads: false, ..options() });
+    assert!(matches!(db.engine().gc_tick().unwrap(), GcTick::Started(4)));
+    let step = db.engine().next_collection().unwrap();
+    db.engine().run_work(step).unwrap();
+
+    let report = db.run_value_log_gc(0.3).unwrap();
+    assert!(report.segments > 4, "{report:?}");
+    assert!(!db.engine().has_collections());
+    assert_eq!(db.engine().gc_stats().gc_rejected, 0);
+    verify(&db);
+}
