@@ -95,7 +95,7 @@ pub struct ValueLog<V: Vfs> {
     pub(super) dir: String,
     db_id: u64,
     opts: ValueLogOptions,
-    read_only: bool,
+    pub(super) read_only: bool,
     pub(super) buckets: Vec<Mutex<Bucket<V>>>,
     /// For each bucket, the number of the first segment that this process creates.
     first_new: Vec<u32>,

@@ -114,6 +114,16 @@ impl<V: Vfs> ValueLog<V> {
         is_readable(0) || file.size().is_ok_and(|size| is_readable(size.saturating_sub(1)))
     }
 
+    /// Whether the segment has at least `end` bytes.
+    fn reaches(&self, reader: &Source<V>, end: u64) -> Result<bool> {
+        let (file, path, known_size) = reader.parts();
+        if end <= known_size {
+            return Ok(true);
+        }
+        // Beside a writer, a segment can have grown since it was opened.
+        Ok(self.read_only && end <= file.size().at("get size of", path)?)
+    }
+
     /// Fills `buf` with the unverified record.
     fn read_record(
         &self,
@@ -123,7 +133,7 @@ impl<V: Vfs> ValueLog<V> {
         buf: &mut Vec<u8>,
         tier: ReadTier,
     ) -> Result<()> {
-        let (file, path, size) = reader.parts();
+        let (file, path, _) = reader.parts();
         let len = record_len(key.user_key.len(), ptr.stored_len());
         let corrupt = |what: &'static str| Error::corrupt(path, ptr.position(), what);
         // Checked before anything of that length is allocated.
@@ -131,7 +141,7 @@ impl<V: Vfs> ValueLog<V> {
             .position()
             .checked_add(len)
             .ok_or_else(|| corrupt("the value pointer is outside its segment"))?;
-        if ptr.position() < SEGMENT_HEADER_BYTES || end > size {
+        if ptr.position() < SEGMENT_HEADER_BYTES || !self.reaches(reader, end)? {
             return Err(corrupt("the value pointer is outside its segment"));
         }
         buf.clear();

@@ -18,7 +18,7 @@ type SegmentId = (u16, u32);
 pub(super) struct Reader<V: Vfs> {
     pub file: V::File,
     pub path: String,
-    /// Final: a segment is read through this only after its last append.
+    /// Final, unless another process is the writer: a segment is read through this only after its last append.
     pub size: u64,
     /// The [`Open::tick`] at its last use.
     used: AtomicU64,

@@ -48,6 +48,7 @@ mod panics;
 mod parent_sync;
 mod priority;
 mod read_modes;
+mod read_only;
 mod reference_api;
 mod repair;
 mod repair_order;
