@@ -198,6 +198,11 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             .filter_map(move |(score, level_set)| self.pick_for_level(level_set, score, pressure))
     }
 
+    /// Takes the oldest tables of level 0 down, whatever its score.
+    pub(crate) fn drain_level0(&self) -> Option<Choice> {
+        self.drain(LevelSet { level: 0, ingest: false }, Reason::LevelZero, |_| true)
+    }
+
     fn set(&self, level_set: LevelSet) -> Vec<&'a TableMeta> {
         let level = &self.version.levels()[usize::from(level_set.level)];
         let set = if level_set.ingest { &level.ingest } else { &level.tables };

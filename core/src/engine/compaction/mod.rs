@@ -37,6 +37,7 @@ use crate::vfs::Vfs;
 
 pub(super) mod full;
 pub(super) mod maintenance;
+mod quiet;
 
 /// A claimed compaction. Its tables stay reserved until it has run.
 #[derive(Debug)]
@@ -118,9 +119,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if urgent.is_none() && !has_run_out {
             urgent = picker.most_urgent(&pressure);
         }
+        let quiet_merge = || {
+            // After the flush, so that one merge is enough.
+            let is_due = self.wants_quiet_merge(view) && view.memtables().all(|memtable| memtable.is_empty());
+            if is_due && busy.running() == 0 { picker.drain_level0() } else { None }
+        };
         let optional = || match picker.for_scans(&pressure) {
             Some(choice) => Some((choice, Task::CompactForScans)),
-            None => Some((picker.join_small(self.table_bytes())?, Task::Compact)),
+            None => Some((quiet_merge().or_else(|| picker.join_small(self.table_bytes()))?, Task::Compact)),
         };
         let urgent = urgent.map(|choice| (choice, Task::Compact));
         if let Some((choice, task)) = urgent.or_else(|| optional().filter(|(choice, _)| fits(choice))) {

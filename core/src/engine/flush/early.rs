@@ -10,6 +10,7 @@
 //! | scans often switch between it and the tables | a switch for each entry that the merge would rewrite |
 //! | range tombstones are numerous enough to slow inserts | [`RANGE_FRAGMENTS_MAX`] fragments per flush |
 //! | writes paused after a burst of deletes | one flush per burst |
+//! | a quiet database is about to merge level 0 | see `compaction::quiet` |
 //! | its writes hide much data in tables, and will not fill it soon | the gain that a compaction needs |
 //! | it references many large values, all of which a recovery reads | [`VALUES_PER_MEMTABLE`] times its limit; half of it in a pause |
 //!
@@ -132,7 +133,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let table_entries = || view.tables.tables().map(|table| table.meta().props.entries()).sum();
         let uses_pause = self.schedule.check_idle(last)
             && (view.active.value_bytes() >= self.memtable_value_bytes_max() / (2 * VALUES_PER_MEMTABLE)
-                || triggers_of(&view.active, last + 1).wants_idle_flush(table_entries()));
+                || triggers_of(&view.active, last + 1).wants_idle_flush(table_entries())
+                || (self.wants_quiet_merge(&view) && !view.active.is_empty()));
         // After a read error, the survey of the flushed table repeats the lookups and reports it.
         if view.sealed.is_empty() && (uses_pause || self.memtable_hides_much(&view).unwrap_or(true)) {
             drop(view);

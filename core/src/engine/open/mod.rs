@@ -437,7 +437,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             watchdog: watchdog::Counters::default(),
             retired,
             in_flight: InFlight::default(),
-            schedule: Schedule::new(),
+            schedule: Schedule::new(last),
             timers,
             debts: Default::default(),
             deleted_files: DeletedFiles::new(cadence.deletes_gradually),

@@ -53,6 +53,7 @@ pub(crate) struct Schedule {
     pub(crate) flushing: RunFlag,
     /// The seq that must be published before the next flush can start; 0 if none waits.
     flush_waits_for: AtomicU64,
+    opened_at: Seq,
     /// The published seq at the last idle check.
     idle_at: AtomicU64,
     /// The checks in a row that have found that seq.
@@ -67,7 +68,8 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn new() -> Self {
+    /// `opened_at` is the published seq.
+    pub(crate) fn new(opened_at: Seq) -> Self {
         Self {
             removing: RunFlag::new(),
             dropping_tables: RunFlag::new(),
@@ -80,7 +82,8 @@ impl Schedule {
             flush_waits_for: AtomicU64::new(0),
             idle_checks: AtomicU64::new(0),
             quiet_checks: AtomicU64::new(QUIET_CHECKS),
-            idle_at: AtomicU64::new(0),
+            opened_at,
+            idle_at: AtomicU64::new(opened_at.0),
             written_at_check: AtomicU64::new(0),
             busy_checks: AtomicU64::new(0),
             reads_at_flush: AtomicU64::new(0),
@@ -134,13 +137,18 @@ impl Schedule {
 
     /// Whether the published seq is the same as at the previous call.
     pub(crate) fn check_idle(&self, published: u64) -> bool {
-        let is_idle = self.idle_at.swap(published, Ordering::Relaxed) == published;
-        if is_idle {
+        let previous = self.idle_at.swap(published, Ordering::Relaxed);
+        if previous == published {
             self.idle_checks.fetch_add(1, Ordering::Relaxed);
-        } else if let pause @ QUIET_CHECKS.. = self.idle_checks.swap(0, Ordering::Relaxed) {
+            return true;
+        }
+
+        // The time before the first write says nothing about the pauses between writes.
+        let pause = self.idle_checks.swap(0, Ordering::Relaxed);
+        if pause >= QUIET_CHECKS && previous != self.opened_at.0 {
             self.quiet_checks.store((2 * pause).min(QUIET_CHECKS_MAX), Ordering::Relaxed);
         }
-        is_idle
+        false
     }
 
     /// Whether the last idle check has found no new write.

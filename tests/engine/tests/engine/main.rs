@@ -47,6 +47,7 @@ mod options_writes;
 mod panics;
 mod parent_sync;
 mod priority;
+mod quiet_merge;
 mod read_modes;
 mod read_only;
 mod reference_api;

@@ -80,6 +80,8 @@ fn scans_merge_runs_sooner_after_a_pause_in_writes_but_not_between_bursts() {
         (900, 601, false, true),
     ] {
         let db = open();
+        // The time before the first write is no pause.
+        (0..100).for_each(|_| db.engine().look_when_idle());
         write(&db, 0);
         db.compact_range(CfId::DEFAULT, None, None).unwrap();
         (0..earlier_pause).for_each(|_| db.engine().look_when_idle());

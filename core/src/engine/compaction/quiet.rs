@@ -1,0 +1,30 @@
+//! Merges a large level 0 while nothing is written. Writes would need that merge sooner or later, and until then each scan
+//! seeks in each of its tables.
+//!
+//! Level 0 holds only what was written since its last merge. So these merges read at most [`TREE_SHARE`] times the flushed
+//! bytes, however often the writes pause. Afterwards level 0 is small, and the database is silent.
+
+use crate::compact::garbage::sum;
+use crate::engine::Engine;
+use crate::index::MemIndex;
+use crate::read::view::View;
+use crate::vfs::Vfs;
+
+/// A large level 0 has more than this fraction of the bytes of all tables.
+const TREE_SHARE: u64 = 9;
+/// It also has this fraction of a memtable, so that a small database does not flush and merge at each pause.
+const MEMTABLE_SHARE: u64 = 4;
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Whether to flush the memtable, and then to merge level 0 with what lies below it.
+    pub(in crate::engine) fn wants_quiet_merge(&self, view: &View<V, I>) -> bool {
+        if !self.schedule.is_quiet(self.publisher.published().0) {
+            return false;
+        }
+        let levels = view.tables.levels();
+        let level0_bytes = levels[0].file_bytes();
+        level0_bytes >= self.options.memtable_bytes as u64 / MEMTABLE_SHARE
+            && level0_bytes > sum(levels.iter().map(|level| level.file_bytes())) / TREE_SHARE
+            && self.is_disk_roomy()
+    }
+}
