@@ -58,7 +58,7 @@ pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_
         });
     }
     for (slot, _) in blocks.iter().flatten() {
-        slot.prefetch(Part::End);
+        slot.hint().prefetch(Part::End);
     }
     for (slot, hash) in blocks.iter().flatten() {
         slot.prefetch_entry(*hash);

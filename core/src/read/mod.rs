@@ -13,6 +13,7 @@ pub mod merge;
 pub mod point;
 pub mod range_set;
 pub mod resolve;
+mod run;
 pub mod scan;
 pub mod view;
 

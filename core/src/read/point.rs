@@ -42,21 +42,29 @@ const LENT_BLOCK_BYTES_MAX: usize = 16 << 10;
 pub struct Lender {
     loan: Option<Arc<Loan>>,
     copied_bytes: usize,
+    /// The address of the previous value's block.
+    last_block: usize,
 }
 
 impl Lender {
     #[inline(always)]
     pub(crate) fn value(&mut self, value: &[u8], block: &Arc<Block>) -> Value {
+        let last_block = core::mem::replace(&mut self.last_block, Arc::as_ptr(block).addr());
         if let Some(loan) = &self.loan
             && let Some(range) = loan.0.range_of(value)
         {
             return Value(Repr::Lent(loan.clone(), range));
         }
-        self.value_of_other_block(value, block)
+        self.copied_bytes = self.copied_bytes.saturating_add(value.len());
+        // Changing the block costs as much as a copy, which does not pay while the rows alternate between runs.
+        if last_block == self.last_block {
+            self.lend_next_values_of(value, block);
+        }
+        Value::of_block(value, block)
     }
 
-    fn value_of_other_block(&mut self, value: &[u8], block: &Arc<Block>) -> Value {
-        self.copied_bytes = self.copied_bytes.saturating_add(value.len());
+    #[inline(never)]
+    fn lend_next_values_of(&mut self, value: &[u8], block: &Arc<Block>) {
         if self.copied_bytes >= PINNED_BYTES_MIN
             && value.len() < PINNED_BYTES_MIN
             && block.len() <= LENT_BLOCK_BYTES_MAX
@@ -71,12 +79,12 @@ impl Lender {
                 Some(_) => {}
             }
         }
-        Value::of_block(value, block)
     }
 }
 
 impl Value {
     /// Wraps an owned buffer.
+    #[inline]
     pub const fn owned(bytes: Vec<u8>) -> Self {
         Self(Repr::Owned(bytes, 0))
     }
@@ -87,7 +95,7 @@ impl Value {
     }
 
     /// From an entry of `block`: pinned if it is large, else copied.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of_block(value: &[u8], block: &Arc<Block>) -> Self {
         if value.len() >= PINNED_BYTES_MIN
             && let Some(range) = block.range_of(value)

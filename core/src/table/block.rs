@@ -25,7 +25,7 @@ pub struct Block {
 const USES_MAX: u8 = 3;
 
 /// Typical distance from an entry's start to the end of its key.
-const KEY_END_BYTES: usize = 32;
+pub(super) const KEY_END_BYTES: usize = 32;
 
 /// Where a stored block comes from.
 #[derive(Clone, Copy)]
@@ -137,24 +137,26 @@ impl Block {
         self.view().find_with_prefetch(key, hash, |runs| self.prefetch_runs(runs))
     }
 
-    /// [`BlockRef::seek_restart`] with prefetching.
-    pub(super) fn seek_restart(&self, key: KeyRef<'_>) -> core::result::Result<usize, Malformed> {
-        self.prefetch_runs(0..self.layout.restarts());
-        self.view().seek_restart(key)
-    }
-
     /// Prefetches one restart interval, or the first keys of several.
     #[inline]
     pub(super) fn prefetch_runs(&self, runs: Range<usize>) {
         if runs.len() == 1 {
-            return prefetch::bytes(self.view().run(runs.start));
+            prefetch::bytes(self.view().run(runs.start));
+        } else if !runs.is_empty() {
+            self.prefetch_restart_keys();
         }
-        if runs.len() <= prefetch::KEYS_MAX {
-            for at in runs.filter_map(|run| self.view().restart(run).ok()) {
-                let start = self.bytes.as_ptr().addr() + at;
-                prefetch::line(start);
-                prefetch::line(start + KEY_END_BYTES);
-            }
+    }
+
+    /// Prefetches what [`BlockRef::seek_restart`] reads, unless that is a small part of many keys.
+    #[inline]
+    pub(super) fn prefetch_restart_keys(&self) {
+        if self.layout.restarts() > prefetch::KEYS_MAX {
+            return;
+        }
+        for at in (0..self.layout.restarts()).filter_map(|run| self.view().restart(run).ok()) {
+            let start = self.bytes.as_ptr().addr() + at;
+            prefetch::line(start);
+            prefetch::line(start + KEY_END_BYTES);
         }
     }
 

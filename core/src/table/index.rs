@@ -13,7 +13,7 @@ use super::TableShared;
 use super::lookups::Lookups;
 use super::open::Table;
 use super::ring::{Cached, Slots};
-use super::slots::{BlockSlot, BlockSlots, Part};
+use super::slots::{BlockHint, BlockSlot, BlockSlots};
 use crate::error::{Error, Result};
 use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
@@ -49,6 +49,14 @@ impl Partition {
         self.first + self.index.find_with_prefetch(key, |near| self.cached.prefetch(near))
     }
 
+    /// Prefetches what [`Partition::find`] reads last.
+    #[inline]
+    pub(super) fn prefetch_search(&self, key: KeyRef<'_>) {
+        if let Some(words) = self.index.words_near(key) {
+            crate::prefetch::start_of(words);
+        }
+    }
+
     /// The offset and stored length of block `i`.
     #[inline]
     pub(super) fn extent(&self, i: usize) -> Option<(u64, u64)> {
@@ -71,12 +79,10 @@ impl Partition {
         self.cached.of(i.wrapping_sub(self.first))
     }
 
-    /// Prefetches part of block `i`, if it is cached.
+    /// Where block `i` lies in memory, if it is one of this partition's, and cached.
     #[inline]
-    pub(super) fn prefetch(&self, i: usize, part: Part) {
-        if let Some(slot) = self.slot(i) {
-            slot.prefetch(part);
-        }
+    pub(super) fn hint(&self, i: usize) -> BlockHint {
+        self.slot(i).map_or(BlockHint::NONE, BlockSlot::hint)
     }
 
     fn memory_bytes(&self) -> usize {
@@ -194,6 +200,12 @@ impl IndexReader {
     #[inline]
     pub(super) const fn new(tier: ReadTier, fills_cache: bool) -> Self {
         Self { tier, fills_cache, last: None }
+    }
+
+    /// Lets go of the table.
+    #[inline]
+    pub(super) fn reset(&mut self) {
+        self.last = None;
     }
 
     /// The partition that lists block `i`.

@@ -110,7 +110,7 @@ impl<V: Vfs> Table<V> {
         if i >= partition.blocks().end {
             return Ok(());
         }
-        partition.prefetch(i, Part::End);
+        partition.hint(i).prefetch(Part::End);
         let mut block = self.block(&partition, i, tier)?;
         let Some(mut entry) = block.find(key, key_hash).map_err(|m| self.damaged(&partition, i, m))? else {
             probe.note_wasted_search();

@@ -10,10 +10,10 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use core::ops::Range;
 
-use super::block::Block;
+use super::block::{Block, KEY_END_BYTES};
 use super::cache::Shards;
 use crate::prefetch::{self, LINE_BYTES};
-use crate::sync::{ArcSlot, AtomicU32, AtomicUsize, Held, Ordering};
+use crate::sync::{ArcSlot, AtomicU16, AtomicU32, AtomicUsize, Held, Ordering};
 
 /// The cached blocks of one index partition, each in the slot of its number.
 pub(super) struct BlockSlots {
@@ -31,9 +31,12 @@ pub(crate) struct BlockSlot {
     block: ArcSlot<Block>,
     /// Address of the [`Block`]; 0 while there is none.
     head: AtomicUsize,
-    /// Address and length of its bytes.
+    /// Address of its bytes.
     start: AtomicUsize,
-    len: AtomicU32,
+    /// Their length, and the offset of the restart that a search reads first. For a block above 64 KiB, both are
+    /// truncated, which only makes the prefetch useless.
+    len: AtomicU16,
+    middle_restart: AtomicU16,
     /// The shard's rejection count when this block was last refused admission; 0 = never.
     pub(super) refused_at: AtomicU32,
 }
@@ -61,30 +64,22 @@ impl BlockSlot {
         self.head.store(block.as_ref().map_or(0, |block| Arc::as_ptr(block).addr()), Ordering::Relaxed);
         if let Some(block) = &block {
             self.start.store(block.as_ptr().addr(), Ordering::Relaxed);
-            // A block is below 4 GiB.
-            self.len.store(block.len() as u32, Ordering::Relaxed);
+            self.len.store(block.len() as u16, Ordering::Relaxed);
+            let middle = block.view().restart(block.layout().restarts() / 2);
+            self.middle_restart.store(middle.unwrap_or(0) as u16, Ordering::Relaxed);
         }
         self.block.replace(block)
     }
 
-    /// Prefetches the block's struct and `part` of its bytes. Does not count as a hit.
+    /// Where the block lies at this moment. Does not count as a hit.
     #[inline]
-    pub(crate) fn prefetch(&self, part: Part) {
-        let head = self.head.load(Ordering::Relaxed);
-        if head == 0 {
-            return;
+    pub(crate) fn hint(&self) -> BlockHint {
+        BlockHint {
+            head: self.head.load(Ordering::Relaxed),
+            start: self.start.load(Ordering::Relaxed),
+            len: self.len.load(Ordering::Relaxed),
+            middle_restart: self.middle_restart.load(Ordering::Relaxed),
         }
-        // The `Arc` reference counts precede the struct.
-        prefetch::line(head - 2 * size_of::<usize>());
-        prefetch::line(head + size_of::<Block>() - 1);
-        let start = self.start.load(Ordering::Relaxed);
-        let len = self.len.load(Ordering::Relaxed) as usize;
-        let (from, bytes) = match part {
-            Part::Start => (0, len.min(START_BYTES)),
-            Part::All if len <= ALL_BYTES_MAX => (0, len),
-            Part::End | Part::All => (len.saturating_sub(END_BYTES), len.min(END_BYTES)),
-        };
-        prefetch::lines(start.wrapping_add(from), bytes);
     }
 
     /// Prefetches the entries that a lookup of this hash reads after [`Part::End`].
@@ -96,6 +91,44 @@ impl BlockSlot {
     }
 }
 
+/// The addresses of a cached block, only for prefetching. The block may be gone.
+#[derive(Clone, Copy)]
+pub(crate) struct BlockHint {
+    /// 0 if there is no block.
+    head: usize,
+    start: usize,
+    len: u16,
+    middle_restart: u16,
+}
+
+impl BlockHint {
+    pub(super) const NONE: Self = Self { head: 0, start: 0, len: 0, middle_restart: 0 };
+
+    /// Prefetches the block's struct and `part` of its bytes.
+    #[inline]
+    pub(crate) fn prefetch(self, part: Part) {
+        if self.head == 0 {
+            return;
+        }
+        // The `Arc` reference counts precede the struct.
+        prefetch::line(self.head - 2 * size_of::<usize>());
+        prefetch::line(self.head + size_of::<Block>() - 1);
+
+        let len = usize::from(self.len);
+        let prefetch_at = |from: usize, bytes| prefetch::lines(self.start.wrapping_add(from), bytes);
+        match part {
+            Part::Start => prefetch_at(0, len.min(START_BYTES)),
+            Part::End => prefetch_at(len.saturating_sub(END_BYTES), END_BYTES),
+            Part::Restarts => {
+                prefetch_at(len.saturating_sub(END_BYTES), END_BYTES);
+                prefetch_at(self.middle_restart.into(), KEY_END_BYTES);
+                // A block usually spans two pages, and this starts the translation of the first one's address.
+                prefetch_at(0, 1);
+            }
+        }
+    }
+}
+
 /// The part of a block to prefetch.
 #[derive(Clone, Copy)]
 pub(crate) enum Part {
@@ -103,13 +136,12 @@ pub(crate) enum Part {
     Start,
     /// Restarts and hash table, where a search begins.
     End,
-    /// The whole block, for a scan. For an unusually large block, only the end.
-    All,
+    /// The end, and the key that a seek compares first.
+    Restarts,
 }
 
-const START_BYTES: usize = 12 * LINE_BYTES;
+const START_BYTES: usize = 6 * LINE_BYTES;
 const END_BYTES: usize = LINE_BYTES + 1;
-const ALL_BYTES_MAX: usize = 4 << 10;
 
 impl BlockSlots {
     /// For a table of `blocks` blocks, none of them cached.

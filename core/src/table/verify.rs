@@ -7,8 +7,8 @@ use nokv_formats::filter::Filter;
 use nokv_formats::key::key_hash;
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, TableProps, ValuePtr, Version};
 
+use super::cursor::{CursorOptions, TableCursor};
 use super::index::{IndexReader, Open};
-use super::iter::{CursorOptions, TableCursor};
 use super::open::{Loaded, Table, checksum};
 use crate::cursor::Cursor;
 use crate::error::{Error, Result};

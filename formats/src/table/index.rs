@@ -400,6 +400,17 @@ impl Index {
         self.find_in(run, key.user_key, near)
     }
 
+    /// The part of the index that a search for `key` will probably miss in the CPU cache, for prefetching. For a key of
+    /// another family or prefix, it is merely useless.
+    #[doc(hidden)]
+    #[inline]
+    pub fn words_near(&self, key: KeyRef<'_>) -> Option<&[u64]> {
+        let family = (key.cf.0, 4);
+        let run = self.runs.get(self.runs.partition_point(|run| run.family < family))?;
+        let (_, words) = run.words.lowest_group(word(key.user_key.get(run.common.len()..)?))?;
+        Some(words)
+    }
+
     #[inline(never)]
     fn find_nested(&self, run: &Run, key: &[u8]) -> usize {
         self.find_in(run, key, |_| ())

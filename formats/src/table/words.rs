@@ -62,13 +62,24 @@ impl Words {
     /// several levels, it passes the group's start index to `near`, for prefetching.
     #[inline]
     pub(super) fn lower_bound(&self, target: u64, near: impl FnOnce(usize)) -> usize {
-        // If all words are below the target, the group index runs past the end of a level.
-        let step =
-            |at: usize, row: &[Group]| row.get(at).map(|group| at * GROUP + count_below(&group.0, target));
-        let at = count_below(&self.top, target);
-        let Some((lowest, above)) = self.rows.split_first() else { return at };
-        let group = above.iter().rev().try_fold(at, |at, row| step(at, row));
-        group.inspect(|group| near(group * GROUP)).and_then(|group| step(group, lowest)).unwrap_or(self.len)
+        if self.rows.is_empty() {
+            return count_below(&self.top, target);
+        }
+        let Some((first, group)) = self.lowest_group(target) else { return self.len };
+        near(first);
+        first + count_below(group, target)
+    }
+
+    /// The group that [`Words::lower_bound`] reads last, and the index of its first word. It reads only the levels above.
+    /// `None` if there is only the top, or all words are below `target`.
+    #[inline]
+    pub(super) fn lowest_group(&self, target: u64) -> Option<(usize, &[u64; GROUP])> {
+        let (lowest, above) = self.rows.split_first()?;
+        let mut at = count_below(&self.top, target);
+        for row in above.iter().rev() {
+            at = at * GROUP + count_below(&row.get(at)?.0, target);
+        }
+        Some((at * GROUP, &lowest.get(at)?.0))
     }
 
     /// The index of the first word `> target`, or the length if there is none.

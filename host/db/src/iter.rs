@@ -139,13 +139,15 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         self.read_row().entry().map_or(0, |entry| entry.expires_at)
     }
 
-    #[inline]
+    #[inline(always)]
     fn step(&mut self, step: fn(&mut Scan<V, I>) -> Result<()>) -> Result<()> {
         let is_timed = self.steps.is_multiple_of(SAMPLED_ONE_IN);
         self.steps = self.steps.wrapping_add(1);
-        if !is_timed {
-            return step(&mut self.scan);
-        }
+        if is_timed { self.timed_step(step) } else { step(&mut self.scan) }
+    }
+
+    #[inline(never)]
+    fn timed_step(&mut self, step: fn(&mut Scan<V, I>) -> Result<()>) -> Result<()> {
         let started = self.engine.monotonic_ns();
         let result = step(&mut self.scan);
         self.engine.note_scan_step_time(self.engine.monotonic_ns().saturating_sub(started));
@@ -304,25 +306,9 @@ impl<V: Vfs, I: MemIndex> Iterator for Iter<V, I> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let is_timed = self.steps.is_multiple_of(SAMPLED_ONE_IN);
-        if !(self.fresh | self.reverse | self.key_only | *self.is_unread.get_mut() | is_timed) {
-            self.steps += 1;
-            match self.scan.next_row(&mut self.lender) {
-                Ok(Some(row)) => return Some(Ok(row)),
-                Ok(None) => *self.is_unread.get_mut() = true,
-                Err(error) => return Some(Err(error)),
-            }
-        }
-        self.next_of_any_kind()
-    }
-}
-
-impl<V: Vfs, I: MemIndex> Iter<V, I> {
-    fn next_of_any_kind(&mut self) -> Option<Result<(Vec<u8>, Value)>> {
-        let is_unread = *self.is_unread.get_mut();
         let moved = match (self.fresh, self.reverse) {
             (true, _) => self.rewind(),
-            _ if is_unread => Ok(()),
+            _ if *self.is_unread.get_mut() => Ok(()),
             (false, false) => self.step(Scan::next),
             (false, true) => self.step(Scan::prev),
         };
@@ -330,11 +316,19 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         if let Err(error) = moved {
             return Some(Err(error));
         }
+
         if !self.key_only
-            && let Some(row) = self.scan.plain_row()
+            && let Some(row) = self.scan.plain_row(&mut self.lender)
         {
-            return Some(row);
+            return Some(Ok(row));
         }
+        self.row_of_any_kind()
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Iter<V, I> {
+    #[inline(never)]
+    fn row_of_any_kind(&self) -> Option<Result<(Vec<u8>, Value)>> {
         let key = self.key()?.to_vec();
         match self.value() {
             Ok(value) => value.map(|value| Ok((key, value))),

@@ -1,12 +1,12 @@
 //! How a scan skips deleted and expired keys, and records long runs of them for later scans.
 
-use nokv_formats::{KeyBuf, Kind, Version};
+use nokv_formats::{EntryRef, KeyBuf, Kind, Version};
 
-use super::{Scan, SourceCursor};
-use crate::cursor::Cursor;
+use super::Scan;
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::read::dead_spans::DeadSpan;
+use crate::read::merge::Direction;
 use crate::read::resolve::Bounds;
 use crate::vfs::Vfs;
 
@@ -32,41 +32,39 @@ struct DeadRun {
 impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// Moves from a dead key to the next visible one. Not inlined, to keep the path of visible keys short.
     #[inline(never)]
-    pub(super) fn skip_dead_keys<const FORWARD: bool>(&mut self) -> Result<()> {
+    pub(super) fn skip_dead_keys(&mut self, direction: Direction) -> Result<()> {
         let mut run = DeadRun::default();
-        let found = self.skip_dead_run::<FORWARD>(&mut run);
+        let found = self.skip_dead_run(direction, &mut run);
         // Also after an error: the next non-blocking scan gets further.
         self.record(run);
         found
     }
 
     /// Steps over the merge's key, which is dead, and over the dead ones that follow.
-    fn skip_dead_run<const FORWARD: bool>(&mut self, run: &mut DeadRun) -> Result<()> {
+    fn skip_dead_run(&mut self, direction: Direction, run: &mut DeadRun) -> Result<()> {
         loop {
             self.skip();
             run.keys += 1;
-            if let Some(end) = self.end_of_dead_span::<FORWARD>(run) {
+            if let Some(end) = self.end_of_dead_span(direction, run) {
                 self.merge.skip_older_to(end.as_ref())?;
+            } else if run.keys > TOMBSTONES_BEFORE_SEEK && self.is_deleted_in_memtable() {
+                let limit = match direction {
+                    Direction::Forward => self.range.upper.as_ref().map(KeyBuf::as_ref),
+                    Direction::Backward => Some(self.range.lower.as_ref()),
+                };
+                self.merge.step_living(direction, self.bounds.seq, limit)?;
             } else {
-                let seq = self.bounds.seq;
-                match (FORWARD, run.keys > TOMBSTONES_BEFORE_SEEK && self.is_deleted_in_memtable()) {
-                    (true, true) => {
-                        self.merge.next_living(seq, self.range.upper.as_ref().map(KeyBuf::as_ref))?
-                    }
-                    (true, false) => self.merge.next_key()?,
-                    (false, true) => self.merge.prev_living(seq, Some(self.range.lower.as_ref()))?,
-                    (false, false) => self.merge.prev_key()?,
-                }
+                self.merge.step(direction)?;
             }
-            if self.stops_at_key::<FORWARD>()? {
+            if self.stops_at_key(direction)? {
                 return Ok(());
             }
         }
     }
 
     /// Adds the merge's key to `run`. Now and then looks for a span around it, and gives its far end if that lies ahead.
-    fn end_of_dead_span<const FORWARD: bool>(&self, run: &mut DeadRun) -> Option<KeyBuf> {
-        let (oldest, _) = self.merge.source(self.merge.width() - 1);
+    fn end_of_dead_span(&self, direction: Direction, run: &mut DeadRun) -> Option<KeyBuf> {
+        let oldest = self.merge.holder(self.merge.width() - 1);
         if oldest == 0 {
             return None;
         }
@@ -76,23 +74,23 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
         let key = self.merge.key();
         run.ends.get_or_insert_with(|| (key.to_buf(), KeyBuf::default())).1.set(key);
-        let spans = self.view.active.dead_spans().lock();
-        let span = spans.around(key, self.view.id, self.bounds.seq, self.now_ms)?;
-        let end = if FORWARD { &span.high } else { &span.low };
+        let spans = self.view().active.dead_spans().lock();
+        let span = spans.around(key, self.view().id, self.bounds.seq, self.now_ms)?;
+        let end = if direction == Direction::Forward { &span.high } else { &span.low };
         (end.as_ref() != key).then(|| end.clone())
     }
 
     /// Lets later scans skip `run`, if it is long and this scan sees all entries of the older sources.
     fn record(&self, run: DeadRun) {
         let Bounds { version, seq } = self.bounds;
-        let active = &self.view.active;
+        let active = &self.view().active;
         if run.older_keys >= DEAD_KEYS_TO_RECORD
             && version == Version::MAX
             && seq.0 >= active.first_seq().0.saturating_sub(1)
             && let Some((first, last)) = run.ends
         {
             let (low, high) = if first <= last { (first, last) } else { (last, first) };
-            let span = DeadSpan { low, high, view_id: self.view.id, seq, now_ms: self.now_ms };
+            let span = DeadSpan { low, high, view_id: self.view().id, seq, now_ms: self.now_ms };
             active.dead_spans().lock().add(span);
         }
     }
@@ -111,27 +109,23 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     fn count_skipped(&self) {
         self.covers.add_skipped(self.merge.key(), COUNTED_ONE_IN);
         for i in 0..self.merge.width() {
-            match self.merge.source(i) {
-                (n, SourceCursor::Mem(_)) => {
-                    if let Some(m) = self.view.memtables().nth(n) {
-                        m.add_skipped(COUNTED_ONE_IN);
-                    }
-                }
-                (_, SourceCursor::Table(cursor)) => cursor.table().add_skipped(COUNTED_ONE_IN),
-                (_, SourceCursor::Level(cursor)) => {
-                    if let Some(table) = cursor.table() {
-                        table.add_skipped(COUNTED_ONE_IN);
-                    }
-                }
+            let n = self.merge.holder(i);
+            if let Some(table) = self.merge.sources.table(n) {
+                table.add_skipped(COUNTED_ONE_IN);
+            } else if let Some(memtable) = self.view().memtables().nth(n) {
+                memtable.add_skipped(COUNTED_ONE_IN);
             }
         }
     }
 
     /// Whether the current key exists only in one unversioned memtable, as a tombstone.
-    fn is_deleted_in_memtable(&self) -> bool {
-        let (n, source) = self.merge.source(0);
+    #[inline]
+    pub(super) fn is_deleted_in_memtable(&self) -> bool {
+        let n = self.merge.holder(0);
+        let is_visible_delete =
+            |entry: EntryRef<'_>| entry.kind == Kind::Delete && entry.seq <= self.bounds.seq;
         self.merge.width() == 1
             && self.is_plain(n)
-            && source.entry().is_some_and(|entry| entry.kind == Kind::Delete && entry.seq <= self.bounds.seq)
+            && self.merge.sources.row(n).is_some_and(|row| is_visible_delete(row.entry))
     }
 }

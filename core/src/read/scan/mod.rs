@@ -1,41 +1,36 @@
 //! Bounded, bidirectional iterators over the entries visible at a fixed seq and time.
 //!
 //! A scan holds a view, which pins its data without blocking writes or compactions.
+//!
+//! Each move has a fast path, for a key whose newest entry is plainly the visible one. Any other key takes the general path:
+//! the [`Resolver`] reads its entries, and `dead_keys` steps over it if none is visible.
 
 use alloc::vec::Vec;
 
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, Version};
 
-use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::read::budget::{ReadBudget, ReadTier, spend_rows, spend_value};
 use crate::read::covers::Covers;
-use crate::read::merge::{MergeBuffers, MergeCursor};
+use crate::read::merge::Direction::{self, Backward, Forward};
+use crate::read::merge::{FlatMerge, MergeBuffers};
 use crate::read::point::{Lender, Value};
 use crate::read::resolve::{Bounds, Next, Resolver};
 use crate::read::view::View;
 use crate::sync::Arc;
-use crate::table::{Block, CursorOptions, TableCursor};
+use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 
+mod charges;
 mod dead_keys;
 mod source;
+mod view_sources;
 
-use source::sources_in;
+use charges::Switches;
 pub use source::{SourceCursor, sources};
-
-/// A seek in a table costs about as much as this many switches between tables.
-const SWITCHES_PER_SEEK: u64 = 4;
-
-/// Whether a key's first entry is what a read returns, if no other source and no range delete has the key.
-#[inline(always)]
-fn is_visible_value(entry: &EntryRef<'_>, bounds: Bounds, now_ms: u64) -> bool {
-    entry.kind.has_value()
-        && entry.version <= bounds.version
-        && entry.seq <= bounds.seq
-        && !entry.is_expired(now_ms)
-}
+pub(crate) use view_sources::ViewRun;
+use view_sources::{Row, ViewSources};
 
 /// What a scan covers.
 #[derive(Debug, Clone)]
@@ -48,7 +43,7 @@ pub struct ScanRange {
 
 /// An iterator over the visible entries of a view.
 pub struct Scan<V: Vfs, I: MemIndex> {
-    merge: MergeCursor<SourceCursor<V, I>>,
+    merge: FlatMerge<ViewSources<V, I>>,
     covers: Covers<V, I>,
     range: ScanRange,
     bounds: Bounds,
@@ -56,17 +51,13 @@ pub struct Scan<V: Vfs, I: MemIndex> {
     resolver: Resolver,
     /// Bit n: source n is a memtable whose entries are all of version MAX.
     plain: u64,
-    /// Index of the source with the visible entry, among those that hold the current key; `None` if invalid.
+    /// The source of the current entry; `None` if the scan is invalid.
     visible_source: Option<usize>,
     /// Number of invisible keys skipped.
     skipped: u64,
-    /// Forward steps from a key of an older source to a key of the active memtable.
-    switches: u64,
-    /// Those to another newer source.
-    table_switches: u64,
+    switches: Switches,
     /// Set if the scan is non-blocking.
     budget: Option<Arc<ReadBudget>>,
-    view: Arc<View<V, I>>,
 }
 
 impl<V: Vfs, I: MemIndex> Scan<V, I> {
@@ -97,9 +88,10 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         let bounds = Bounds { version: Version::MAX, seq };
         let plain = view.memtables().take(64).enumerate();
         let plain = plain.fold(0, |bits, (n, memtable)| bits | u64::from(memtable.is_plain()) << n);
+        let covers = Covers::new(&view, &range, seq, budget.as_deref())?;
         Ok(Self {
-            merge: MergeCursor::new(sources_in(&view, &range, options, ReadTier::of(budget.as_deref()))),
-            covers: Covers::new(&view, &range, seq, budget.as_deref())?,
+            merge: FlatMerge::new(ViewSources::new(view, options, ReadTier::of(budget.as_deref()))),
+            covers,
             range,
             bounds,
             now_ms,
@@ -107,10 +99,8 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             plain,
             visible_source: None,
             skipped: 0,
-            switches: 0,
-            table_switches: 0,
+            switches: Switches::default(),
             budget,
-            view,
         })
     }
 
@@ -129,19 +119,21 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     #[must_use]
     pub fn with_buffers(mut self, buffers: MergeBuffers) -> Self {
         self.visible_source = None;
-        self.merge.use_buffers(buffers);
+        let runs = buffers.lend_to(&mut self.merge);
+        self.merge.sources.replace_runs(runs);
         self
     }
 
     /// Takes the buffers for reuse. The scan is invalid until the next seek.
     pub fn take_buffers(&mut self) -> MergeBuffers {
         self.visible_source = None;
-        self.merge.take_buffers()
+        let runs = self.merge.sources.replace_runs(Vec::new());
+        MergeBuffers::take_from(&mut self.merge, runs)
     }
 
     /// The view it holds.
     pub const fn view(&self) -> &Arc<View<V, I>> {
-        &self.view
+        &self.merge.sources.view
     }
 
     #[inline]
@@ -178,61 +170,52 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// The current entry. For a [`Kind::Pointer`], the value is the encoded pointer.
     #[inline(always)]
     pub fn entry(&self) -> Option<EntryRef<'_>> {
-        self.merge.source(self.visible_source?).1.entry()
+        self.merge.sources.row(self.visible_source?).map(|row| row.entry)
     }
 
-    /// The current row, if its value is stored inline with the metadata byte 0. A large value shares its block.
-    /// A small one is copied, because a kept row would otherwise hold many times its size.
-    ///
-    /// # Errors
-    /// [`crate::Error::WouldBlock`] if the value exceeds the budget.
+    /// The current row, if its value is stored inline with the metadata byte 0, and need not be charged to a budget.
     #[doc(hidden)]
-    #[inline]
-    pub fn plain_row(&self) -> Option<Result<(Vec<u8>, Value)>> {
-        let (_, source) = self.merge.source(self.visible_source?);
-        let entry = source.entry().filter(|entry| entry.kind == Kind::Put && entry.meta == 0)?;
-        let block = match source {
-            SourceCursor::Mem(_) => None,
-            SourceCursor::Table(cursor) => cursor.block(),
-            SourceCursor::Level(level) => level.cursor().and_then(TableCursor::block),
+    #[inline(always)]
+    pub fn plain_row(&self, lender: &mut Lender) -> Option<(Vec<u8>, Value)> {
+        let Row { key, entry, block } = self.merge.sources.row(self.visible_source?)?;
+        if entry.kind != Kind::Put || entry.meta != 0 || self.budget.is_some() {
+            return None;
+        }
+        let key = key.user_key.to_vec();
+        let value = match block {
+            Some(block) => lender.value(entry.value, block),
+            None => Value::owned(entry.value.to_vec()),
         };
-        let row = |()| {
-            let copied = || Value::owned(entry.value.to_vec());
-            (
-                source.key().user_key.to_vec(),
-                block.map_or_else(copied, |block| Value::of_block(entry.value, block)),
-            )
-        };
-        Some(self.spend_value(entry.value.len()).map(row))
+        Some((key, value))
     }
 
     /// Seeks to the first entry.
     pub fn seek_first(&mut self) -> Result<()> {
-        self.clear();
-        self.merge.seek(self.range.lower.as_ref())?;
-        self.find_forward()
+        self.begin_seek();
+        self.merge.seek(Forward, self.range.lower.as_ref())?;
+        self.find(Forward)
     }
 
     /// Seeks to the last entry.
     pub fn seek_last(&mut self) -> Result<()> {
-        self.clear();
+        self.begin_seek();
         match &self.range.upper {
-            None => self.merge.seek_last()?,
+            None => self.merge.seek_start(Backward)?,
             Some(upper) => {
-                self.merge.seek_for_prev(upper.as_ref())?;
-                if self.merge.valid() && self.merge.key() == upper.as_ref() {
-                    self.merge.prev_key()?;
+                self.merge.seek(Backward, upper.as_ref())?;
+                if self.merge.is_valid() && self.merge.key() == upper.as_ref() {
+                    self.merge.step_all(Backward)?;
                 }
             }
         }
-        self.find_backward()
+        self.find(Backward)
     }
 
     /// Seeks to the first entry at or after `key`.
     pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
-        self.clear();
-        self.merge.seek(key.max(self.range.lower.as_ref()))?;
-        self.find_forward()
+        self.begin_seek();
+        self.merge.seek(Forward, key.max(self.range.lower.as_ref()))?;
+        self.find(Forward)
     }
 
     /// Seeks to the last entry at or before `key`.
@@ -240,176 +223,101 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         if self.range.upper.as_ref().is_some_and(|upper| key >= upper.as_ref()) {
             return self.seek_last();
         }
-        self.clear();
-        self.merge.seek_for_prev(key)?;
-        self.find_backward()
+        self.begin_seek();
+        self.merge.seek(Backward, key)?;
+        self.find(Backward)
+    }
+
+    fn begin_seek(&mut self) {
+        self.visible_source = None;
+        self.merge.sources.open(&self.range);
     }
 
     /// Moves to the next entry, becoming invalid after the last. Does nothing if already invalid.
     #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
     pub fn next(&mut self) -> Result<()> {
-        self.next_with(|_, _, _| None::<()>).map(drop)
-    }
-
-    /// As [`Scan::next`]. Also returns the [plain row](Scan::plain_row), if that is at hand.
-    #[doc(hidden)]
-    #[inline(always)]
-    pub fn next_row(&mut self, lender: &mut Lender) -> Result<Option<(Vec<u8>, Value)>> {
-        let is_unlimited = self.budget.is_none();
-        self.next_with(
-            #[inline(always)]
-            |key, entry, block| {
-                if is_unlimited && entry.kind == Kind::Put && entry.meta == 0 {
-                    Some((key.to_vec(), lender.value(entry.value, block)))
-                } else {
-                    None
-                }
-            },
-        )
-    }
-
-    /// While one table is ahead of all other sources, rows come straight from its block, and are passed to `make`.
-    #[inline(always)]
-    fn next_with<T>(
-        &mut self,
-        make: impl FnOnce(&[u8], &EntryRef<'_>, &Arc<Block>) -> Option<T>,
-    ) -> Result<Option<T>> {
-        if self.visible_source.take().is_none() {
-            return Ok(None);
-        }
-        let mut has_moved = false;
-        if let Some((source, nearest)) = self.merge.run()
-            && let Some(cursor) = source.table_cursor()
-            && let Some((key, entry, block)) = cursor.next_in_block()
-        {
-            if nearest.is_after(key)
-                && self.range.upper.as_ref().is_none_or(|upper| key < upper.as_ref())
-                && self.covers.is_empty()
-                && is_visible_value(&entry, self.bounds, self.now_ms)
-            {
-                spend_rows(self.budget.as_deref(), 1)?;
-                self.visible_source = Some(0);
-                return Ok(make(key.user_key, &entry, block));
-            }
-            has_moved = true;
-        }
-        self.next_merged(has_moved)?;
-        Ok(None)
-    }
-
-    /// The general case of [`Scan::next`]. `has_moved` says that the source of the last key has left it.
-    #[inline(never)]
-    fn next_merged(&mut self, has_moved: bool) -> Result<()> {
-        let from = self.merge.source(0).0;
-        if has_moved {
-            self.merge.end_run();
-        } else {
-            self.merge.next_key()?;
-        }
-        if self.merge.valid()
-            && let (to, _) = self.merge.source(0)
-            && to < from
-        {
-            *(if to == 0 { &mut self.switches } else { &mut self.table_switches }) += 1;
-        }
-        self.find_forward()
+        self.step(Forward)
     }
 
     /// Moves to the previous entry.
     pub fn prev(&mut self) -> Result<()> {
-        if self.visible_source.is_none() {
+        self.step(Backward)
+    }
+
+    /// Inlined into both directions, so that each has its own code.
+    #[inline(always)]
+    fn step(&mut self, direction: Direction) -> Result<()> {
+        let Some(from) = self.visible_source.take() else { return Ok(()) };
+        self.merge.step(direction)?;
+        if !self.merge.is_valid() {
             return Ok(());
         }
-        self.clear();
-        self.merge.prev_key()?;
-        self.find_backward()
+        let to = self.merge.holder(0);
+        self.switches.note(from, to);
+
+        if let Some(row) = self.merge.sources.row(to)
+            && self.is_within(direction, row.key)
+            && self.is_plainly_visible(&row.entry)
+        {
+            spend_rows(self.budget(), 1)?;
+            self.visible_source = Some(to);
+            return Ok(());
+        }
+        self.find(direction)
     }
 
-    const fn clear(&mut self) {
-        self.visible_source = None;
+    /// Whether a walk in `direction` has not yet left the range at `key`.
+    #[inline(always)]
+    fn is_within(&self, direction: Direction, key: KeyRef<'_>) -> bool {
+        match (direction, &self.range.upper) {
+            (Forward, None) => true,
+            (Forward, Some(upper)) => key < upper.as_ref(),
+            (Backward, _) => key >= self.range.lower.as_ref(),
+        }
     }
 
-    fn find_forward(&mut self) -> Result<()> {
-        self.find::<true>()
-    }
-
-    fn find_backward(&mut self) -> Result<()> {
-        self.find::<false>()
+    /// Whether `entry`, the first one of the newest source of the merge's key, is the visible one whatever else is stored.
+    #[inline(always)]
+    fn is_plainly_visible(&self, entry: &EntryRef<'_>) -> bool {
+        // An older source can hold a higher version of the key, unless this is the highest that the scan asks for.
+        let is_highest = entry.version == self.bounds.version
+            || (entry.version < self.bounds.version && self.merge.width() == 1);
+        is_highest
+            && entry.kind.has_value()
+            && entry.seq <= self.bounds.seq
+            && !entry.is_expired(self.now_ms)
+            && self.covers.is_empty()
     }
 
     /// Moves on from the merge's key to the first one that is visible.
-    #[inline]
-    fn find<const FORWARD: bool>(&mut self) -> Result<()> {
-        if self.stops_at_key::<FORWARD>()? {
+    #[inline(never)]
+    fn find(&mut self, direction: Direction) -> Result<()> {
+        if self.stops_at_key(direction)? {
             return Ok(());
         }
-        self.skip_dead_keys::<FORWARD>()
+        self.skip_dead_keys(direction)
     }
 
     /// Returns true if the merge is past the range or on a visible key, which then becomes current.
     #[inline(always)]
-    fn stops_at_key<const FORWARD: bool>(&mut self) -> Result<bool> {
-        let is_past = !self.merge.valid()
-            || if FORWARD {
-                matches!(&self.range.upper, Some(upper) if self.merge.key() >= upper.as_ref())
-            } else {
-                self.merge.key() < self.range.lower.as_ref()
-            };
-        if is_past {
+    fn stops_at_key(&mut self, direction: Direction) -> Result<bool> {
+        if !self.merge.is_valid() || !self.is_within(direction, self.merge.key()) {
             return Ok(true);
         }
         spend_rows(self.budget(), 1)?;
-        self.resolve()
-    }
 
-    /// Charges the sources with what this scan paid for merging them, so that a range that is scanned often is flushed
-    /// and compacted into one sorted run. The oldest source would be read in any case.
-    ///
-    /// While nothing is written, one merge removes all upper tables for good, so each is charged with the whole loss.
-    /// Under writes, merging that early costs more than it saves.
-    pub(crate) fn charge_merged_sources(&mut self, is_quiet: bool) {
-        let mut tables = self.merge.sources().iter().rev().filter_map(|source| match source {
-            SourceCursor::Mem(_) => None,
-            SourceCursor::Table(cursor) => cursor.valid().then(|| cursor.table()),
-            SourceCursor::Level(cursor) => cursor.table(),
-        });
-        let switches = core::mem::take(&mut self.switches);
-        if tables.next().is_some() && switches > 0 {
-            self.view.active.add_switches(switches);
+        let newest = self.merge.holder(0);
+        if self.merge.sources.row(newest).is_some_and(|row| self.is_plainly_visible(&row.entry)) {
+            self.visible_source = Some(newest);
+        } else if !self.is_deleted_in_memtable() {
+            self.visible_source = self.resolve()?;
         }
-        let table_switches = core::mem::take(&mut self.table_switches);
-        let seeks =
-            if is_quiet { tables.clone().count() as u64 + table_switches / SWITCHES_PER_SEEK } else { 1 };
-        for table in tables {
-            table.add_extra_seeks(seeks);
-        }
+        Ok(self.visible_source.is_some())
     }
 
     /// Returns and resets the number of invisible keys skipped.
     pub const fn take_skipped(&mut self) -> u64 {
         core::mem::replace(&mut self.skipped, 0)
-    }
-
-    /// Positions the scan on the current key's visible entry. Returns false if there is none.
-    #[inline(always)]
-    fn resolve(&mut self) -> Result<bool> {
-        // The common cases: one source has the key, and its highest version is a value that nothing can hide, or a delete
-        // that hides all else.
-        if self.merge.width() == 1
-            && let (n, source) = self.merge.source(0)
-            && let Some(entry) = source.entry()
-            && entry.version <= self.bounds.version
-            && entry.seq <= self.bounds.seq
-        {
-            if is_visible_value(&entry, self.bounds, self.now_ms) && self.covers.is_empty() {
-                self.visible_source = Some(0);
-                return Ok(true);
-            }
-            if entry.kind == Kind::Delete && self.is_plain(n) {
-                return Ok(false);
-            }
-        }
-        self.resolve_all()
     }
 
     /// Is source `n` a memtable whose entries are all of version MAX?
@@ -418,40 +326,37 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         u32::try_from(n).is_ok_and(|n| self.plain.checked_shr(n).is_some_and(|bits| bits & 1 != 0))
     }
 
-    /// The general case of [`Scan::resolve`].
+    /// Reads the entries of the merge's key, and returns the source of the visible one, which stays on that entry.
     #[inline(never)]
-    fn resolve_all(&mut self) -> Result<bool> {
+    fn resolve(&mut self) -> Result<Option<usize>> {
         self.resolver.reset();
         let mut range_delete = self.covers.newest(self.merge.key());
         let mut best = None;
         let now_ms = self.now_ms;
-        'sources: for i in 0..self.merge.width() {
-            let is_plain = self.is_plain(self.merge.source(i).0);
-            self.resolver.begin_source(range_delete.take(), is_plain);
-            let source = self.merge.source_mut(i);
-            while let Some(entry) = source.entry() {
+
+        for i in 0..self.merge.width() {
+            let n = self.merge.holder(i);
+            self.resolver.begin_source(range_delete.take(), self.is_plain(n));
+            while let Some(Row { entry, .. }) = self.merge.sources.row(n) {
                 let mut is_best = false;
                 let next = self.resolver.push(&entry, || now_ms, &mut is_best);
                 if is_best {
-                    // The source stays on this entry, since its later ones are never requested.
                     debug_assert!(next != Next::Entry, "an older entry of the best one's source");
-                    best = Some(i);
+                    best = Some(n);
                 }
                 match next {
                     Next::Entry => {
                         let (version, seq) = self.resolver.next_wanted(&entry);
-                        source.next_entry()?;
-                        source.skip_entries(version, seq);
+                        self.merge.sources.next_entry(n, version, seq)?;
                     }
                     Next::Source => break,
-                    Next::Done => break 'sources,
+                    Next::Done => return Ok(best),
                 }
             }
             if self.resolver.end_hidden() {
                 break;
             }
         }
-        self.visible_source = best;
-        Ok(best.is_some())
+        Ok(best)
     }
 }

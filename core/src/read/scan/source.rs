@@ -1,23 +1,16 @@
-//! The cursors that a scan merges: one for each memtable, overlapping table and level.
+//! Cursors that own their sources, for compactions and for scans of all stored entries.
 
 use alloc::vec::Vec;
 
-use nokv_formats::{EntryRef, KeyBuf, KeyRef, Seq, Version};
+use nokv_formats::{EntryRef, KeyRef, Seq, Version};
 
-use super::ScanRange;
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::index::MemIndex;
-use crate::planted::{self, Bug};
-use crate::read::budget::ReadTier;
 use crate::read::level_cursor::LevelCursor;
 use crate::read::view::View;
-use crate::sync::Arc;
-use crate::table::{CursorOptions, Table, TableCursor};
+use crate::table::{CursorOptions, TableCursor};
 use crate::vfs::Vfs;
-
-/// Further tables are likely to lie outside the range.
-const RUNS_RESERVED_MAX: usize = 8;
 
 /// A cursor over any source of a view.
 pub enum SourceCursor<V: Vfs, I: MemIndex> {
@@ -37,17 +30,6 @@ macro_rules! each {
             SourceCursor::Level($c) => $e,
         }
     };
-}
-
-impl<V: Vfs, I: MemIndex> SourceCursor<V, I> {
-    #[inline(always)]
-    pub(super) fn table_cursor(&mut self) -> Option<&mut TableCursor<V>> {
-        match self {
-            Self::Mem(_) => None,
-            Self::Table(cursor) => Some(cursor),
-            Self::Level(level) => level.cursor_mut(),
-        }
-    }
 }
 
 impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
@@ -103,37 +85,12 @@ impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
 
 /// Cursors over all sources of `view`, newest first.
 pub fn sources<V: Vfs, I: MemIndex>(view: &View<V, I>, options: CursorOptions) -> Vec<SourceCursor<V, I>> {
-    let all = ScanRange { lower: KeyBuf::default(), upper: None };
-    sources_in(view, &all, options, ReadTier::Disk)
-}
-
-/// Cursors over all memtables, and over the tables and levels that overlap `range`.
-pub(super) fn sources_in<V: Vfs, I: MemIndex>(
-    view: &View<V, I>,
-    range: &ScanRange,
-    options: CursorOptions,
-    tier: ReadTier,
-) -> Vec<SourceCursor<V, I>> {
-    let is_before = |table: &Arc<Table<V>>| table.meta().props.largest < range.lower;
-    let is_after = |table: &Arc<Table<V>>| {
-        range.upper.as_ref().is_some_and(|upper| table.meta().props.smallest >= *upper)
-    };
-    let runs = view
-        .tables
-        .occupied_levels()
-        .map(|(n, level)| if n == 0 { level.tables.len() } else { level.ingest.len() + 1 });
-    let mut sources: Vec<SourceCursor<V, I>> =
-        Vec::with_capacity(1 + view.sealed.len() + runs.sum::<usize>().min(RUNS_RESERVED_MAX));
-    sources.extend(view.memtables().map(|m| SourceCursor::Mem(m.index().cursor())));
-    if planted::is(Bug::IteratorSkipsSealed) {
-        sources.truncate(1);
-    }
+    let mut sources: Vec<_> = view.memtables().map(|m| SourceCursor::Mem(m.index().cursor())).collect();
     for (n, level) in view.tables.occupied_levels() {
         let single = if n == 0 { &level.tables } else { &level.ingest };
-        let overlapping = single.iter().filter(|table| !is_before(table) && !is_after(table));
-        sources.extend(overlapping.map(|table| SourceCursor::Table(table.cursor_from(options, tier))));
-        if n > 0 && level.tables.get(level.tables.partition_point(is_before)).is_some_and(|t| !is_after(t)) {
-            sources.push(SourceCursor::Level(LevelCursor::from_tier(level.tables.clone(), options, tier)));
+        sources.extend(single.iter().map(|table| SourceCursor::Table(table.cursor(options))));
+        if n > 0 && !level.tables.is_empty() {
+            sources.push(SourceCursor::Level(LevelCursor::new(level.tables.clone(), options)));
         }
     }
     sources

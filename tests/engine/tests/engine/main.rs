@@ -54,6 +54,7 @@ mod reference_api;
 mod repair;
 mod repair_order;
 mod scan_compaction;
+mod scan_model;
 mod scan_runs;
 mod serializable;
 mod short_runs;

@@ -101,6 +101,21 @@ fn scans_merge_runs_sooner_after_a_pause_in_writes_but_not_between_bursts() {
 }
 
 #[test]
+fn scans_that_miss_the_cache_merge_runs_sooner() {
+    for (block_cache_bytes, tables) in [(0, 1), (1 << 20, 2)] {
+        let options = Options { background_threads: false, block_cache_bytes, ..Options::new("db") };
+        let db = open_db(MemFs::new(), options).unwrap();
+        write(&db, 0);
+        write(&db, 1);
+        db.compact_range(CfId::DEFAULT, None, None).unwrap();
+        write(&db, 2);
+        db.flush().unwrap();
+        scan(&db, 6000);
+        assert_eq!(shape(&db).1, tables);
+    }
+}
+
+#[test]
 fn kept_rows_pin_one_block_and_dropped_rows_share_theirs() {
     let db = open();
     (0..KEYS).for_each(|n| db.set(&key(n), &[n as u8; 100]).unwrap());
