@@ -3,10 +3,11 @@
 use alloc::vec::Vec;
 use core::ops::{Deref, Range};
 
-use nokv_formats::block::{BlockRef, Entry, Layout, TRAILER_BYTES, split_raw_len, unseal};
+use nokv_formats::block::{BlockRef, Entry, Layout, TRAILER_BYTES, find_in_prefix, split_raw_len, unseal};
 use nokv_formats::{KeyRef, Malformed};
 
 use super::compress::{self, Compression};
+use super::lz4::PartialDecoder;
 use crate::error::{Error, Result};
 use crate::prefetch;
 use crate::sync::{AtomicU8, Ordering};
@@ -20,6 +21,9 @@ pub struct Block {
     /// Saturating hit counter for cache eviction.
     uses: AtomicU8,
 }
+
+/// The struct, and the counts of its `Arc`.
+const BLOCK_OVERHEAD_BYTES: usize = size_of::<Block>() + 2 * size_of::<usize>();
 
 /// Cap on the hit counter.
 const USES_MAX: u8 = 3;
@@ -50,8 +54,70 @@ impl BlockOrigin<'_> {
 /// Reserves `len` bytes, rounded up to a size class so that the allocator can reuse evicted blocks' memory without
 /// searching.
 pub(super) fn reserve_block(bytes: &mut Vec<u8>, len: usize) {
-    let step = (len.next_power_of_two() / 16).clamp(1, 1024);
-    bytes.reserve_exact(len.next_multiple_of(step).saturating_sub(bytes.len()));
+    bytes.reserve_exact(size_class(len).saturating_sub(bytes.len()));
+}
+
+fn size_class(len: usize) -> usize {
+    len.next_multiple_of((len.next_power_of_two() / 16).clamp(1, 1024))
+}
+
+/// A stored block whose checksum is right.
+#[derive(Clone, Copy)]
+pub(super) struct VerifiedBlock<'a> {
+    codec: Compression,
+    /// The payload, compressed with `codec`.
+    body: &'a [u8],
+    raw_len: usize,
+    origin: BlockOrigin<'a>,
+}
+
+impl<'a> VerifiedBlock<'a> {
+    /// `stored` includes the trailer.
+    #[inline]
+    pub(super) fn new(stored: &'a [u8], origin: BlockOrigin<'a>) -> Result<Self> {
+        let (tag, body) = unseal(stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
+        let codec = origin.codec(tag)?;
+        let (raw_len, body) = match codec {
+            Compression::None => (body.len(), body),
+            _ => split_raw_len(body).map_err(|m| origin.malformed(m))?,
+        };
+        // Checked before anything of that length is allocated.
+        if codec == Compression::Lz4 && raw_len / compress::LZ4_RATIO_MAX > body.len() {
+            return Err(origin.malformed(Malformed::new(0, "compressed block")));
+        }
+        Ok(Self { codec, body, raw_len, origin })
+    }
+
+    /// What [`Block::memory_bytes`] will be, in a new buffer.
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_class(self.raw_len) + BLOCK_OVERHEAD_BYTES
+    }
+
+    /// Copies or decompresses the block into `bytes`, overwriting them.
+    pub(super) fn decode(self, mut bytes: Vec<u8>) -> Result<Block> {
+        if self.codec == Compression::None {
+            bytes.clear();
+            reserve_block(&mut bytes, self.raw_len);
+            bytes.extend_from_slice(self.body);
+        } else if !compress::decompress(self.codec, self.body, self.raw_len, &mut bytes) {
+            return Err(self.origin.malformed(Malformed::new(0, "compressed block")));
+        }
+        let layout = Layout::parse(&bytes).map_err(|m| self.origin.malformed(m))?;
+        Ok(Block::new(bytes, layout))
+    }
+
+    /// Whether [`VerifiedBlock::decode_up_to`] can be used.
+    pub(super) fn can_stop_early(&self) -> bool {
+        cfg!(feature = "lz4") && self.codec == Compression::Lz4
+    }
+
+    /// Decompresses the block only as far as it holds `key`, and returns the key's first entry. The block is good only for
+    /// reading that key's entries.
+    pub(super) fn decode_up_to(self, key: KeyRef<'_>) -> Result<(Block, Option<Entry>)> {
+        let mut decoder = PartialDecoder::new(self.body, self.raw_len);
+        let prefix = find_in_prefix(&mut decoder, key).map_err(|m| self.origin.malformed(m))?;
+        Ok((Block::new(decoder.into_output(), prefix.layout), prefix.entry))
+    }
 }
 
 impl Block {
@@ -97,23 +163,8 @@ impl Block {
     }
 
     /// Verifies a stored block and copies or decompresses it into `bytes`, overwriting them.
-    pub(super) fn copy(stored: &[u8], mut bytes: Vec<u8>, origin: BlockOrigin<'_>) -> Result<Self> {
-        let (tag, body) = unseal(stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
-        match origin.codec(tag)? {
-            Compression::None => {
-                bytes.clear();
-                reserve_block(&mut bytes, body.len());
-                bytes.extend_from_slice(body);
-            }
-            codec => {
-                let (raw_len, rest) = split_raw_len(body).map_err(|m| origin.malformed(m))?;
-                if !compress::decompress(codec, rest, raw_len, &mut bytes) {
-                    return Err(origin.malformed(Malformed::new(0, "compressed block")));
-                }
-            }
-        }
-        let layout = Layout::parse(&bytes).map_err(|m| origin.malformed(m))?;
-        Ok(Self::new(bytes, layout))
+    pub(super) fn copy(stored: &[u8], bytes: Vec<u8>, origin: BlockOrigin<'_>) -> Result<Self> {
+        VerifiedBlock::new(stored, origin)?.decode(bytes)
     }
 
     /// Returns the buffer for reuse.
@@ -170,7 +221,7 @@ impl Block {
 
     /// Bytes of memory it holds.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + size_of::<Self>() + 2 * size_of::<usize>()
+        self.bytes.capacity() + BLOCK_OVERHEAD_BYTES
     }
 }
 

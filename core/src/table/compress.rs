@@ -94,9 +94,6 @@ pub(crate) fn compress(codec: Compression, raw: &[u8], out: &mut Vec<u8>) -> boo
 /// Decompresses `bytes` into `out`, which it overwrites, to exactly `raw_len` bytes. False if that is not what
 /// they hold. The codec is available and `raw_len` is capped.
 pub(super) fn decompress(codec: Compression, bytes: &[u8], raw_len: usize, out: &mut Vec<u8>) -> bool {
-    if codec == Compression::Lz4 && raw_len / LZ4_RATIO_MAX > bytes.len() {
-        return false;
-    }
     // What is in `out` already need not be zeroed before it is overwritten.
     super::block::reserve_block(out, raw_len);
     out.resize(raw_len, 0);

@@ -4,10 +4,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use nokv_formats::Malformed;
-use nokv_formats::block::Layout;
+use nokv_formats::block::{Entry, Layout};
+use nokv_formats::{KeyRef, Malformed};
 
-use super::block::{Block, reserve_block};
+use super::block::{Block, VerifiedBlock, reserve_block};
 use super::cache::Eviction;
 use super::index::Partition;
 use super::open::Table;
@@ -30,9 +30,20 @@ pub(super) struct Run {
     stored: Vec<u8>,
 }
 
+enum Decoded {
+    Whole(Arc<Block>),
+    /// See [`VerifiedBlock::decode_up_to`].
+    UpToKey(Arc<Block>, Option<Entry>),
+}
+
 #[inline]
 fn slot_number(partition: &Partition, block: usize) -> usize {
     (block - partition.first) & !usize::from(planted::is(Bug::CacheKeysCollide))
+}
+
+/// Refuses a block's first miss in a partition that will probably be evicted before the block is read again.
+fn is_refused_early(partition: &Partition, i: usize) -> bool {
+    partition.is_contended && partition.slot(i).is_some_and(BlockSlot::note_first_miss)
 }
 
 impl<V: Vfs> Table<V> {
@@ -68,37 +79,96 @@ impl<V: Vfs> Table<V> {
         self.shared.cache.get(&partition.cached, slot_number(partition, i), self.level() == 0)
     }
 
+    /// Offers block `i`, which was missed, to the cache.
     pub(super) fn cache(&self, partition: &Partition, i: usize, block: Arc<Block>) -> Arc<Block> {
-        if partition.is_contended && partition.slot(i).is_some_and(BlockSlot::note_first_miss) {
+        if is_refused_early(partition, i) {
             return block;
         }
         self.shared.cache.offer(&partition.cached, slot_number(partition, i), block)
     }
 
+    /// Block `i`, from the cache or else from the file, and the first entry of `key` in it. A block that the cache refuses
+    /// may hold nothing but that key's entries.
+    #[inline]
+    pub(super) fn find_in_block(
+        &self,
+        partition: &Partition,
+        i: usize,
+        (key, key_hash): (KeyRef<'_>, u64),
+        tier: ReadTier,
+    ) -> Result<(Held<Block>, Option<Entry>)> {
+        let block = match self.cached(partition, i) {
+            Some(block) => block,
+            None => match self.read_block(partition, i, Some(key), tier)? {
+                Decoded::Whole(block) => Held::from(block),
+                Decoded::UpToKey(block, entry) => return Ok((Held::from(block), entry)),
+            },
+        };
+        let entry = block.find(key, key_hash).map_err(|m| self.damaged(partition, i, m))?;
+        Ok((block, entry))
+    }
+
     /// Block `i`, from the cache or else from the file.
     #[inline]
     pub(super) fn block(&self, partition: &Partition, i: usize, tier: ReadTier) -> Result<Held<Block>> {
-        match self.cached(partition, i) {
-            Some(block) => Ok(block),
-            None => self.read_block(partition, i, tier).map(Held::from),
-        }
-    }
-
-    #[cold]
-    fn read_block(&self, partition: &Partition, i: usize, tier: ReadTier) -> Result<Arc<Block>> {
-        if let Some(block) = self.read_with_neighbours(partition, i, tier)? {
+        if let Some(block) = self.cached(partition, i) {
             return Ok(block);
         }
+        let (Decoded::Whole(block) | Decoded::UpToKey(block, _)) =
+            self.read_block(partition, i, None, tier)?;
+        Ok(Held::from(block))
+    }
+
+    /// Reads block `i`, which was missed. It is decoded whole, unless the reader wants `only_key`.
+    #[cold]
+    fn read_block(
+        &self,
+        partition: &Partition,
+        i: usize,
+        only_key: Option<KeyRef<'_>>,
+        tier: ReadTier,
+    ) -> Result<Decoded> {
+        if let Some(block) = self.read_with_neighbours(partition, i, tier)? {
+            return Ok(Decoded::Whole(block));
+        }
         let (offset, len) = self.block_extent(partition, i)?;
-        let block = match [0; STACK_BYTES].get_mut(..len) {
-            Some(stored) => {
-                self.read_at(offset, stored, tier)?;
-                Block::copy(stored, Vec::new(), self.origin(offset))?
-            }
-            None => Block::load(self.read_stored(offset, len, tier)?, self.origin(offset))?,
-        };
+        let origin = self.origin(offset);
+        let decode = |stored: &[u8]| self.decode(partition, i, VerifiedBlock::new(stored, origin)?, only_key);
+
+        if let Some(stored) = [0; STACK_BYTES].get_mut(..len) {
+            self.read_at(offset, stored, tier)?;
+            return decode(stored);
+        }
+
+        // A block of this size is probably not compressed, and then takes the buffer over.
+        let block = Block::load(self.read_stored(offset, len, tier)?, origin)?;
         self.check_continuation(partition, i, offset, block.layout())?;
-        Ok(self.cache(partition, i, Arc::new(block)))
+        Ok(Decoded::Whole(self.cache(partition, i, Arc::new(block))))
+    }
+
+    /// Asks the cache before it decodes block `i`, because the rest of a refused block would be decompressed for nobody.
+    fn decode(
+        &self,
+        partition: &Partition,
+        i: usize,
+        verified: VerifiedBlock<'_>,
+        only_key: Option<KeyRef<'_>>,
+    ) -> Result<Decoded> {
+        let cache = &self.shared.cache;
+        let slot = slot_number(partition, i);
+        let is_admitted =
+            !is_refused_early(partition, i) && cache.admits(&partition.cached, slot, verified.memory_bytes());
+        let (offset, _) = self.block_extent(partition, i)?;
+
+        if let Some(key) = only_key.filter(|_| !is_admitted && verified.can_stop_early()) {
+            let (block, entry) = verified.decode_up_to(key)?;
+            self.check_continuation(partition, i, offset, block.layout())?;
+            return Ok(Decoded::UpToKey(Arc::new(block), entry));
+        }
+
+        let block = Arc::new(verified.decode(Vec::new())?);
+        self.check_continuation(partition, i, offset, block.layout())?;
+        Ok(Decoded::Whole(if is_admitted { cache.offer(&partition.cached, slot, block) } else { block }))
     }
 
     /// Reads block `i` with its neighbours if the cache has space for them. A corrupt neighbour is ignored until a

@@ -25,6 +25,7 @@ mod index;
 mod index_cache;
 mod loan;
 mod lookups;
+mod lz4;
 mod open;
 mod probe;
 mod ring;

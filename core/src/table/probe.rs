@@ -111,8 +111,8 @@ impl<V: Vfs> Table<V> {
             return Ok(());
         }
         partition.hint(i).prefetch(Part::End);
-        let mut block = self.block(&partition, i, tier)?;
-        let Some(mut entry) = block.find(key, key_hash).map_err(|m| self.damaged(&partition, i, m))? else {
+        let (mut block, first) = self.find_in_block(&partition, i, (key, key_hash), tier)?;
+        let Some(mut entry) = first else {
             probe.note_wasted_search();
             return Ok(());
         };

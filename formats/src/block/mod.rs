@@ -27,11 +27,14 @@
 //! At least 12 bytes follow the last entry, so a fixed-size load at its fields stays inside the payload.
 
 mod build;
+mod prefix;
 mod read;
 #[cfg(test)]
 mod tests;
 
 pub use build::BlockBuilder;
+#[doc(hidden)]
+pub use prefix::{LazyPayload, Prefix, find_in_prefix};
 pub use read::{BlockRef, Entry, Layout};
 
 use alloc::vec::Vec;

@@ -32,31 +32,53 @@ impl Layout {
 
     /// Checks header, tail and the flags of the first entry.
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
+        let start = Self::parse_header(payload)?;
         let end = payload.len();
-        if u32::try_from(end).is_err() {
-            return Err(Malformed::new(0, "block below 4 GiB"));
-        }
-        let header = *payload.first_chunk::<8>().ok_or(Malformed::new(0, "block header"))?;
-        let header = u64::from_le_bytes(header);
-        let seq_base = header & Seq::MAX.0;
-        let seq_width = (header >> 56) as u8;
-        if seq_width > 7 {
-            return Err(Malformed::new(7, "width of a seq of at most 7 bytes"));
-        }
         let tail = *payload.last_chunk::<TAIL_BYTES>().ok_or(Malformed::new(end, "block tail"))?;
         let tail = u64::from_le_bytes(tail);
         let restarts = tail as u32;
         let buckets = (tail >> 32) as u32;
+
         let behind = u64::from(restarts) * 4 + u64::from(buckets) + TAIL_BYTES as u64;
         let entries_end = (end as u64).checked_sub(behind).filter(|at| *at > HEADER_BYTES as u64);
         let entries_end =
             entries_end.ok_or(Malformed::new(end - TAIL_BYTES, "block tail within the block"))?;
-        let first = payload.get(HEADER_BYTES).copied().unwrap_or(0);
-        if restarts == 0 || first & RESTART == 0 {
+        if restarts == 0 {
             return Err(Malformed::new(HEADER_BYTES, "restart at the first entry"));
         }
-        let continues = first & SAME_KEY != 0;
-        Ok(Self { entries_end: entries_end as u32, restarts, buckets, seq_width, continues, seq_base })
+        Self { entries_end: entries_end as u32, restarts, buckets, ..start }.with_first_entry(payload)
+    }
+
+    /// As [`Layout::parse`], without reading the tail. The entries end where they would before the shortest tail.
+    pub(super) fn parse_start(payload: &[u8]) -> Result<Self, Malformed> {
+        let start = Self::parse_header(payload)?;
+        start.ending_at(payload.len().saturating_sub(4 + TAIL_BYTES)).with_first_entry(payload)
+    }
+
+    /// `entries_end` must lie within the payload.
+    pub(super) const fn ending_at(self, entries_end: usize) -> Self {
+        Self { entries_end: entries_end as u32, ..self }
+    }
+
+    fn parse_header(payload: &[u8]) -> Result<Self, Malformed> {
+        if u32::try_from(payload.len()).is_err() {
+            return Err(Malformed::new(0, "block below 4 GiB"));
+        }
+        let header = *payload.first_chunk::<8>().ok_or(Malformed::new(0, "block header"))?;
+        let header = u64::from_le_bytes(header);
+        let seq_width = (header >> 56) as u8;
+        if seq_width > 7 {
+            return Err(Malformed::new(7, "width of a seq of at most 7 bytes"));
+        }
+        Ok(Self { seq_width, seq_base: header & Seq::MAX.0, ..Self::NO_ENTRIES })
+    }
+
+    fn with_first_entry(self, payload: &[u8]) -> Result<Self, Malformed> {
+        let flags = payload.get(HEADER_BYTES).copied().unwrap_or(0);
+        if flags & RESTART == 0 {
+            return Err(Malformed::new(HEADER_BYTES, "restart at the first entry"));
+        }
+        Ok(Self { continues: flags & SAME_KEY != 0, ..self })
     }
 
     /// Does the first key continue from the block before?
@@ -139,13 +161,13 @@ impl Entry {
 
 /// An entry's flags and offsets, computed from its lengths alone.
 #[derive(Clone, Copy)]
-struct Head {
-    flags: u8,
-    a: u32,
+pub(super) struct Head {
+    pub(super) flags: u8,
+    pub(super) a: u32,
     fields_at: u32,
     key_at: u32,
-    value_at: u32,
-    next: u32,
+    pub(super) value_at: u32,
+    pub(super) next: u32,
 }
 
 /// A payload with its layout.
@@ -177,7 +199,7 @@ impl<'a> BlockRef<'a> {
     }
 
     #[inline(always)]
-    fn head(&self, at: usize) -> Result<Head, Malformed> {
+    pub(super) fn head(&self, at: usize) -> Result<Head, Malformed> {
         self.head_at(at).ok_or(Malformed::new(at, "entry within its block"))
     }
 
@@ -382,6 +404,7 @@ impl<'a> BlockRef<'a> {
     }
 
     /// Offset of the entry of restart `i`.
+    #[inline]
     pub fn restart(&self, i: usize) -> Result<usize, Malformed> {
         let at = self.layout.entries_end() + 4 * i;
         let stored = self.bytes.get(at..).and_then(|rest| rest.first_chunk::<4>());
@@ -402,7 +425,7 @@ impl<'a> BlockRef<'a> {
     }
 
     #[inline]
-    fn head_key(&self, head: &Head) -> &'a [u8] {
+    pub(super) fn head_key(&self, head: &Head) -> &'a [u8] {
         self.bytes.get(head.key_at as usize..head.value_at as usize).unwrap_or(&[])
     }
 

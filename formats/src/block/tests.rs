@@ -85,7 +85,57 @@ fn walk(block: BlockRef<'_>, end: usize) -> Vec<(CfId, Vec<u8>, EntryRef<'_>)> {
     seen
 }
 
+/// Shows `filler` in place of each byte that was not asked for.
+struct Revealed<'a> {
+    payload: &'a [u8],
+    shown: Vec<u8>,
+    known: usize,
+}
+
+impl<'a> Revealed<'a> {
+    fn new(payload: &'a [u8], filler: u8) -> Self {
+        Self { payload, shown: vec![filler; payload.len()], known: 0 }
+    }
+}
+
+impl LazyPayload for Revealed<'_> {
+    fn known_to(&mut self, len: usize) -> Result<&[u8], Malformed> {
+        self.known = len.clamp(self.known, self.payload.len());
+        self.shown[..self.known].copy_from_slice(&self.payload[..self.known]);
+        Ok(&self.shown)
+    }
+}
+
 proptest! {
+    #[test]
+    fn a_prefix_has_all_entries_of_its_key_and_little_more(model in entries(), interval in 1u32..9, filler: u8) {
+        let all = flat(&model);
+        let bytes = build(&all, interval, false);
+        let layout = Layout::parse(&bytes).unwrap();
+        let last_key = all.last().unwrap().0;
+        let stored = model.keys().cloned();
+        let absent = model.keys().flat_map(|(cf, key)| {
+            [(*cf, [key, &b"a"[..]].concat()), (*cf, key[..key.len() / 2].to_vec()), (cf + 1, key.clone())]
+        });
+
+        for (cf, key) in stored.chain(absent) {
+            let key = KeyRef::new(CfId(cf), &key);
+            let mut payload = Revealed::new(&bytes, filler);
+            let prefix = find_in_prefix(&mut payload, key).unwrap();
+            let block = BlockRef::new(&payload.shown, &prefix.layout);
+            let older = |entry: &Entry| block.is_older(entry.next()).then(|| block.entry(entry.next()).unwrap());
+            let found: Vec<Entry> = core::iter::successors(prefix.entry, older).collect();
+            let wanted = all.iter().filter(|(stored, _)| *stored == key).map(|(_, entry)| *entry);
+            prop_assert!(found.iter().map(|entry| block.view(entry)).eq(wanted));
+
+            if let Some(end) = found.last().map(Entry::next) {
+                prop_assert!(payload.known <= end + 16);
+                prop_assert_eq!(end == prefix.layout.entries_end(), key == last_key);
+                prop_assert_eq!(end == layout.entries_end(), key == last_key);
+            }
+        }
+    }
+
     #[test]
     fn a_built_block_returns_all_its_entries(model in entries(), interval in 1u32..9, continues: bool) {
         let all = flat(&model);
@@ -123,6 +173,9 @@ proptest! {
         let i = at.index(bytes.len());
         bytes[i] = byte;
         for bytes in [&bytes[..], &bytes[..cut.index(bytes.len())]] {
+            for (key, _) in &all {
+                let _ = find_in_prefix(&mut Revealed::new(bytes, byte), *key);
+            }
             let Ok(layout) = Layout::parse(bytes) else { continue };
             let block = BlockRef::new(bytes, &layout);
             for (key, _) in &all {

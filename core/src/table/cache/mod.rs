@@ -205,6 +205,16 @@ impl BlockCache {
         block
     }
 
+    /// Decides about a missed block of `memory_bytes` before it is decoded. If it returns true, it has made space, and the block
+    /// is to be offered.
+    pub(super) fn admits(&self, slots: &BlockSlots, number: usize, memory_bytes: usize) -> bool {
+        let Some(slot) = slots.of(number) else { return false };
+        // Declared first, so that it is dropped after the lock is released.
+        let mut freed = Vec::new();
+        let mut shard = self.shards.of(slots.table, number);
+        shard.admit(slot, memory_bytes + size_of::<Queued>(), &mut freed)
+    }
+
     /// As [`BlockCache::offer`], for a slot that another block may occupy. That one gives way when its hits are used up.
     /// Returns a refused block as the error.
     pub(super) fn offer_shared_slot(
