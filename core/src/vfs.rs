@@ -294,6 +294,14 @@ pub trait VfsFile: Send + Sync + 'static {
     /// The default does nothing. A wrapper should forward the call.
     fn expect_random_reads(&self) {}
 
+    /// The whole file as memory, which stays readable as long as this handle. The file must never change again. With `Some`,
+    /// gets and short scans take a table's blocks from there, without a read call. So they cannot report a disk error.
+    ///
+    /// The default is `None`. A wrapper that leaves the bytes as they are should forward the call.
+    fn map_for_reading(&self) -> Option<&[u8]> {
+        None
+    }
+
     /// Several reads at once; all are filled, or it is the error of [`VfsFile::read_exact_at`].
     fn read_many(&self, requests: &mut [ReadRequest<'_>]) -> IoResult<()> {
         for r in requests {

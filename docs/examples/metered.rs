@@ -94,6 +94,9 @@ impl<F: VfsFile> VfsFile for Metered<F> {
     fn expect_random_reads(&self) {
         self.inner.expect_random_reads();
     }
+    fn map_for_reading(&self) -> Option<&[u8]> {
+        self.inner.map_for_reading()
+    }
     fn read_many(&self, requests: &mut [ReadRequest<'_>]) -> IoResult<()> {
         self.inner.read_many(requests)
     }

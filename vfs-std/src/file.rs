@@ -28,6 +28,8 @@ pub struct StdFile {
     file: Arc<File>,
     writable: bool,
     maps: bool,
+    #[cfg(all(feature = "mmap", target_os = "linux"))]
+    read_map: Option<crate::read_map::ReadMap>,
     nowait: NoWait,
     /// The anchored directory that the file is in.
     root: Option<Arc<Root>>,
@@ -54,7 +56,24 @@ pub(crate) fn write_all(file: &File, mut bytes: &[u8], mut offset: u64) -> IoRes
 
 impl StdFile {
     pub(crate) fn new(file: File, writable: bool, maps: bool, root: Option<Arc<Root>>) -> Self {
-        Self { file: Arc::new(file), writable, maps, nowait: NoWait::default(), root }
+        Self {
+            file: Arc::new(file),
+            writable,
+            maps,
+            #[cfg(all(feature = "mmap", target_os = "linux"))]
+            read_map: None,
+            nowait: NoWait::default(),
+            root,
+        }
+    }
+
+    /// Enables [`VfsFile::map_for_reading`], where the build has it.
+    pub(crate) fn with_read_map(self) -> Self {
+        Self {
+            #[cfg(all(feature = "mmap", target_os = "linux"))]
+            read_map: Some(crate::read_map::ReadMap::default()),
+            ..self
+        }
     }
 
     fn check_writable(&self) -> IoResult<()> {
@@ -132,6 +151,11 @@ impl VfsFile for StdFile {
     fn expect_random_reads(&self) {
         // Without the hint, reads only cost more.
         let _ = rustix::fs::fadvise(&*self.file, 0, None, rustix::fs::Advice::Random);
+    }
+
+    #[cfg(all(feature = "mmap", target_os = "linux"))]
+    fn map_for_reading(&self) -> Option<&[u8]> {
+        self.read_map.as_ref()?.of(&self.file)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {

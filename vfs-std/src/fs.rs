@@ -13,6 +13,7 @@ use crate::sys::{self, Open, from_io};
 #[derive(Debug, Clone, Copy)]
 pub struct StdFs {
     maps: bool,
+    maps_tables: bool,
     root: Option<RootRef>,
     /// New files and directories are for their owner only.
     #[cfg_attr(not(unix), allow(dead_code, reason = "Windows has no modes"))]
@@ -31,12 +32,22 @@ impl StdFs {
     /// Whether they work in a given directory depends on its file system: [`nokv_core::VfsFile::map`] answers
     /// [`IoErrorKind::Unsupported`] where stores to allocated blocks could still run out of space.
     pub const fn new() -> Self {
-        Self { maps: cfg!(all(feature = "mmap", target_os = "linux")), root: None, is_private: false }
+        Self { maps: cfg!(all(feature = "mmap", target_os = "linux")), ..Self::without_maps() }
     }
 
     /// Without maps: everything goes through positional writes.
     pub const fn without_maps() -> Self {
-        Self { maps: false, root: None, is_private: false }
+        Self { maps: false, maps_tables: false, root: None, is_private: false }
+    }
+
+    /// The same, but gets and short scans take table blocks from memory maps. That saves a system call for each block that
+    /// the block cache lacks. A failing disk then ends the process with `SIGBUS`, where a read would return an error. No
+    /// other program may change or truncate a table file.
+    ///
+    /// It needs Linux and the feature `mmap`, and changes nothing elsewhere.
+    #[must_use]
+    pub const fn with_mapped_tables(self) -> Self {
+        Self { maps_tables: true, ..self }
     }
 
     /// Like [`StdFs::new`], but on Unix it creates files with mode 0600 and directories with mode 0700.
@@ -111,7 +122,8 @@ impl Vfs for StdFs {
         if !file.metadata().map_err(from_io)?.is_file() {
             return Err(IoError::new(IoErrorKind::InvalidInput));
         }
-        Ok(StdFile::new(file, writable, self.maps, root))
+        let file = StdFile::new(file, writable, self.maps, root);
+        Ok(if self.maps_tables && !writable { file.with_read_map() } else { file })
     }
 
     fn create_dir_all(&self, path: &str) -> IoResult<()> {

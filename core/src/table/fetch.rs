@@ -135,6 +135,11 @@ impl<V: Vfs> Table<V> {
         let origin = self.origin(offset);
         let decode = |stored: &[u8]| self.decode(partition, i, VerifiedBlock::new(stored, origin)?, only_key);
 
+        if let Some(file) = self.mapped_file(tier)?
+            && let Some(stored) = file.bytes_at(offset, len)
+        {
+            return decode(stored);
+        }
         if let Some(stored) = [0; STACK_BYTES].get_mut(..len) {
             self.read_at(offset, stored, tier)?;
             return decode(stored);

@@ -26,6 +26,7 @@ mod index_cache;
 mod loan;
 mod lookups;
 mod lz4;
+mod mapped;
 mod open;
 mod probe;
 mod ring;

@@ -62,6 +62,8 @@ pub(super) struct Loaded {
     pub(super) filter_at: Range<u64>,
     pub(super) ranges: Arc<[RangeDelete]>,
     range_set: Arc<RangeSet>,
+    /// Whether the file system maps the table.
+    pub(super) is_mapped: bool,
     /// The memory that cannot be evicted.
     pinned_bytes: usize,
 }
@@ -353,7 +355,15 @@ impl<V: Vfs> Table<V> {
             ranges.iter().map(|r| size_of::<RangeDelete>() + r.start.len() + r.end.len()).sum::<usize>();
         let range_set = Arc::new(RangeSet::of(&ranges));
         let pinned_bytes = index.pinned_bytes() + ranges_bytes + range_set.memory_bytes();
-        Ok(Loaded { index, filter_at: footer.filter(), ranges: ranges.into(), range_set, pinned_bytes })
+        let is_mapped = file.map_for_reading().is_some();
+        Ok(Loaded {
+            index,
+            filter_at: footer.filter(),
+            ranges: ranges.into(),
+            range_set,
+            is_mapped,
+            pinned_bytes,
+        })
     }
 
     /// The verified body of the section at `range`, which the footer gave.

@@ -210,6 +210,7 @@ class Db(_nokv.Db, _Mutable):
 
     Keyword arguments are the engine's options, such as `read_only=True` or `block_cache_bytes="64MiB"`. A write
     survives a crash of the process. It survives a power failure after `sync` or `close`, or with `sync_writes=True`.
+    With `mapped_tables=True`, reads beyond the cache are faster, but a failing disk ends the process with SIGBUS.
 
     A read-only database shows the data as of its open. A forked child can use it, and unpickling opens it again.
     It keeps its data files open, up to half of `ulimit -n`; reading a deleted file beyond that raises StorageError. A

@@ -5,12 +5,15 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nokv_db::{Error, Expiry, Options};
+use nokv_db::{Error, Expiry, Options, StdFs};
 use pyo3::exceptions::{PyOverflowError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyByteArray, PyBytes, PyDelta, PyDict, PyFloat, PyInt, PyMemoryView, PyString};
 
 use crate::error::{invalid, raise};
+
+/// The one keyword argument of `Db` that is no option of the engine.
+const MAPPED_TABLES: &str = "mapped_tables";
 
 #[cold]
 fn wrong_type(name: &str, expected: &str, object: &Bound<'_, PyAny>) -> PyErr {
@@ -122,6 +125,9 @@ pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
         if name == "work_dir" {
             return Err(invalid("work_dir is not an option: the first argument is the directory".to_owned()));
         }
+        if name == MAPPED_TABLES {
+            continue;
+        }
         let value = if value.is_instance_of::<PyBool>() {
             toml::Value::Boolean(value.extract()?)
         } else if value.is_instance_of::<PyInt>() {
@@ -147,4 +153,11 @@ pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
         }
         other => raise(other),
     })
+}
+
+/// The file system that the keyword arguments of `Db` ask for.
+pub fn file_system(keywords: &Bound<'_, PyDict>) -> PyResult<StdFs> {
+    let Some(value) = keywords.get_item(MAPPED_TABLES)? else { return Ok(StdFs::new()) };
+    let is_mapped: bool = value.extract().map_err(|_| wrong_type(MAPPED_TABLES, "bool", &value))?;
+    Ok(if is_mapped { StdFs::new().with_mapped_tables() } else { StdFs::new() })
 }

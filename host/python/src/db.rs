@@ -185,7 +185,7 @@ impl Db {
         let path = arguments::path(path)?;
         let parsed = arguments::options(options)?;
         let access = if parsed.read_only { Access::ReadOnly } else { Access::ReadWrite };
-        let engine = open::engine(options.py(), &path, parsed)?;
+        let engine = open::engine(options.py(), arguments::file_system(options)?, &path, parsed)?;
         let opened = Opened {
             engine: ProcessLocal::new(access, Mutex::new(Some(engine))),
             access,

@@ -164,6 +164,10 @@ impl VfsFile for File {
         self.file.expect_random_reads();
     }
 
+    fn map_for_reading(&self) -> Option<&[u8]> {
+        if self.frozen.is_none() { self.file.map_for_reading() } else { None }
+    }
+
     fn size(&self) -> IoResult<u64> {
         self.frozen.as_ref().map_or_else(|| self.file.size(), |frozen| Ok(frozen.size))
     }

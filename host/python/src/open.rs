@@ -14,16 +14,14 @@ const SAME_FAILURES_MAX: usize = 3;
 /// Beside a writer, the message for a damaged WAL varies too.
 const FAILURES_MAX: usize = 50;
 
-pub fn engine(py: Python<'_>, dir: &str, mut options: Options) -> PyResult<Engine> {
+pub fn engine(py: Python<'_>, fs: StdFs, dir: &str, mut options: Options) -> PyResult<Engine> {
     options.work_dir = dir.into();
     if !options.read_only {
-        return py
-            .detach(|| Engine::open_on(Files::new(StdFs::new(), Pins::default()), options))
-            .map_err(raise);
+        return py.detach(|| Engine::open_on(Files::new(fs, Pins::default()), options)).map_err(raise);
     }
     let mut failures = Vec::new();
     loop {
-        match py.detach(|| try_read_only(dir, options.clone())) {
+        match py.detach(|| try_read_only(fs, dir, options.clone())) {
             Ok(Some(engine)) => return Ok(engine),
             Ok(None) => {}
             Err(error) => {
@@ -39,8 +37,7 @@ pub fn engine(py: Python<'_>, dir: &str, mut options: Options) -> PyResult<Engin
     }
 }
 
-fn try_read_only(dir: &str, options: Options) -> Result<Option<Engine>, Error> {
-    let fs = StdFs::new();
+fn try_read_only(fs: StdFs, dir: &str, options: Options) -> Result<Option<Engine>, Error> {
     let Some(pins) = pin::database(&fs, dir)? else { return Ok(None) };
     let files = Files::new(fs, pins);
     let engine = Engine::open_on(files.clone(), options)?;

@@ -11,6 +11,8 @@ use crate::vfs::Vfs;
 
 /// Bytes of the first read ahead: a short scan needs no more.
 const FIRST_AHEAD_BYTES: usize = 8 << 10;
+/// A sequence leaves the table's map after this many bytes, because a page fault reads only one page from the disk.
+const MAPPED_BYTES_MAX: u64 = 32 << 10;
 /// After this many bytes in sequence, a cursor keeps as many more in flight in the background, up to the maximum.
 const BACKGROUND_BYTES_MIN: u64 = 128 << 10;
 const BACKGROUND_BYTES_MAX: u64 = 1 << 20;
@@ -55,12 +57,13 @@ impl Readahead {
         self.buffer.capacity()
     }
 
-    /// Passes the `len` bytes at `offset` to `decode`.
+    /// Passes the `len` bytes at `offset` to `decode`. They may come from the table's map only if `may_map`.
     pub(super) fn read<V: Vfs, T>(
         &mut self,
         table: &Table<V>,
         (offset, len): (u64, usize),
         tier: ReadTier,
+        may_map: bool,
         decode: impl FnOnce(&[u8]) -> Result<T>,
     ) -> Result<T> {
         let end = offset + len as u64;
@@ -73,6 +76,14 @@ impl Readahead {
 
         let is_buffered = self.buffered.start <= offset && end <= self.buffered.end;
         if !is_buffered {
+            if may_map
+                && offset - self.sequence.start < MAPPED_BYTES_MAX
+                && let Some(file) = table.mapped_file(tier)?
+                && let Some(stored) = file.bytes_at(offset, len)
+            {
+                self.sequence.end = end;
+                return decode(stored);
+            }
             self.fill(table, offset, len, tier, is_sequential)?;
         }
 

@@ -279,8 +279,10 @@ impl Walk {
         // Reuse the previous block's buffer unless it is pinned or cached.
         let bytes = old.and_then(Arc::into_inner).map_or_else(Vec::new, Block::into_bytes);
         let extent @ (offset, _) = table.block_extent(partition, i)?;
+        // Compactions and checks leave the map alone, so that a failing disk gives them an error.
+        let may_map = self.fills_cache;
         let decode = |stored: &[u8]| Block::copy(stored, bytes, table.origin(offset));
-        let block = Arc::new(self.readahead.read(table, extent, tier, decode)?);
+        let block = Arc::new(self.readahead.read(table, extent, tier, may_map, decode)?);
         table.check_continuation(partition, i, offset, block.layout())?;
         Ok(if self.fills_cache { table.cache(partition, i, block) } else { block })
     }

@@ -35,6 +35,7 @@ mod linked_tree;
 mod log_ahead;
 mod log_footprint;
 mod many_databases;
+mod mapped_tables;
 mod model;
 mod model_regressions;
 mod one_call_writes;

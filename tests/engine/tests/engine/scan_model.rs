@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nokv_db::{CfId, Expiry, Iter, IterOptions, ManualClock, Options, Version, WriteBatch};
 use nokv_harness::model::{History, Read};
-use nokv_testkit::{AnyFs, Rng, TestDb, open_db, sampled};
+use nokv_testkit::{AnyFs, MappedFs, Rng, TestDb, open_db, sampled};
 use nokv_vfs_mem::MemFs;
 
 const KEYS: usize = 240;
@@ -150,7 +150,7 @@ fn run(seed: u64) {
         level0_compaction_tables: 8,
         ..Options::new("db")
     };
-    let fs = MemFs::new();
+    let fs = if seed % 4 < 2 { AnyFs::new(MemFs::new()) } else { AnyFs::new(MappedFs::new(MemFs::new())) };
     let mut model = History::default();
     model.create(CF);
     // One range delete in its range keeps a scan on the general path.

@@ -115,6 +115,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "tests/engine/tests/hostile/meter.rs",
     "vfs-std/src/exclusive.rs",
     "vfs-std/src/map.rs",
+    "vfs-std/src/read_map.rs",
     "vfs-std/src/sys/windows/api.rs",
     "vfs-std/src/write_back.rs",
 ];

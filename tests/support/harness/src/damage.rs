@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile, join};
 use nokv_db::{Error, Options};
-use nokv_testkit::open_db;
+use nokv_testkit::{AnyFs, MappedFs, open_db};
 use nokv_vfs_mem::MemFs;
 
 use crate::campaign::{Scale, run_cases, say, text_of};
@@ -110,8 +110,20 @@ impl Image {
 
     /// Opens `fs` for reading only and reads everything.
     fn answer(&self, fs: &MemFs) -> Answer {
+        self.answer_with(AnyFs::new(fs.clone()), read_only(DIR))
+    }
+
+    /// The same with mapped tables. Without a cache, each get takes its block from a map.
+    fn mapped_answer(&self, fs: &MemFs) -> Answer {
+        self.answer_with(
+            AnyFs::new(MappedFs::new(fs.clone())),
+            Options { block_cache_bytes: 0, ..read_only(DIR) },
+        )
+    }
+
+    fn answer_with(&self, fs: AnyFs, options: Options) -> Answer {
         let open = || {
-            let db = open_db(fs.clone(), read_only(DIR))?;
+            let db = open_db(fs, options)?;
             read_sized(&db, LEAST).inspect_err(|error| assert_read_reported(db.engine(), error))
         };
         let result = catch_unwind(AssertUnwindSafe(open));
@@ -287,6 +299,9 @@ fn run(image: &Image, case: &Case, counts: &Counts) {
     }
     let answer = image.answer(&fs);
     assert!(answer != Answer::Failed || case.damage == Damage::Missing, "an error that is none of damage");
+    if kind_of(path) == ".sst" {
+        assert_eq!(image.mapped_answer(&fs), answer, "left: with mapped tables");
+    }
     if kind_of(path) == ".sst" && matches!(case.damage, Damage::Replaced(_)) {
         assert_eq!(answer, Answer::Refused, "a table in the place of another was taken");
     }

@@ -31,6 +31,8 @@ macro_rules! forward {
     };
 }
 
+pub(crate) use forward;
+
 /// Defines `DynVfs`, the object-safe form of [`Vfs`]. An expression after `=>` erases the type of a result.
 macro_rules! erase {
     ($(fn $name:ident($($arg:ident: $type:ty),*) -> $result:ty $(=> $erase:expr)?;)*) => {
@@ -82,6 +84,7 @@ impl VfsFile for AnyFile {
         fn try_read_exact_at(buf: &mut [u8], offset: u64) -> bool;
         fn start_read(offset: u64, len: u64) -> bool;
         fn expect_random_reads() -> ();
+        fn map_for_reading() -> Option<&[u8]>;
         fn read_many(requests: &mut [ReadRequest<'_>]) -> IoResult<()>;
         fn write_at(bytes: &[u8], offset: u64) -> IoResult<()>;
         fn set_len(len: u64) -> IoResult<()>;

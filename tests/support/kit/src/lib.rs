@@ -12,6 +12,7 @@ use nokv_db::{BuiltinIndex, Db, MemTableEngine, Options, Result, Vfs};
 
 mod any_fs;
 mod cold_fs;
+mod mapped_fs;
 mod ports;
 #[doc(hidden)]
 pub mod resp;
@@ -22,6 +23,8 @@ pub mod serializable;
 #[doc(hidden)]
 pub use any_fs::{AnyFile, AnyFs};
 pub use cold_fs::{ColdFile, ColdFs};
+#[doc(hidden)]
+pub use mapped_fs::{MappedFile, MappedFs};
 #[doc(hidden)]
 pub use ports::{close_and_reserve, reserve_address, reserve_addresses};
 pub use rng::Rng;

@@ -1,7 +1,7 @@
 //! Operations on the database as a whole: flush, compaction, families, copies, reopening.
 
 use nokv_db::{Db, Error, MemIndex, Options, Result, Vfs, repair};
-use nokv_testkit::{AnyFs, ColdFs};
+use nokv_testkit::{AnyFs, ColdFs, MappedFs};
 use nokv_vfs_mem::FaultFs;
 
 use super::choices::{self, one_in, pick};
@@ -13,6 +13,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
     /// Opens and checks a database under a new option set.
     pub(super) fn open_at(&mut self, dir: &str, fs: AnyFs) -> Db<AnyFs, I> {
         let options = choices::options(&mut self.options_course, dir, &self.clock);
+        let maps_tables = options.seed.is_some_and(|seed| seed % 4 == 0);
+        let fs = if maps_tables { AnyFs::new(MappedFs::new(fs)) } else { fs };
         let db = Db::<AnyFs, I>::open_with(fs, (self.setup.index)(&options), options).expect("open");
         let report = db.check_all().expect("check_all");
         assert!(report.is_clean(), "after opening: {report:#?}");
