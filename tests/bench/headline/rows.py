@@ -149,10 +149,10 @@ OVERWRITE_CPU = "overwrite of a cold key: CPU time, µs"
 
 ROWS = [
     Row(YCSB, "a", "Library, YCSB A, unsynced", "A"),
-    Row(READS, "get", f"{GETS}, within the cache", "get after overwrites", is_cost=True),
-    Row(READS, "miss", f"{GETS}, ten times the cache", "get after overwrites", is_cost=True, ours="nokv-art-owned:32"),
-    Row(READS, "scan", f"{SCANS}, after overwrites", "10 rows after overwrites", is_cost=True),
-    Row(READS, "rescan", f"{SCANS}, after 120,000 more scans", "10 rows after many scans", is_cost=True),
+    Row(READS, "get", f"{GETS}, within the cache", "get while written", is_cost=True),
+    Row(READS, "miss", f"{GETS}, ten times the cache", "get while written", is_cost=True, ours="nokv-art-owned:32"),
+    Row(READS, "scan", f"{SCANS}, while the tree is written", "10 rows while written", is_cost=True),
+    Row(READS, "rescan", f"{SCANS}, after a pause in the writes", "10 rows after a pause", is_cost=True),
     Row(REDIS, "get", "Redis server, `GET`", "embedded/1/1 get"),
     Row(REDIS, "set", "Redis server, `SET`", "embedded/1/1 set"),
     Row(REDIS, "script", "Redis server, rate-limiter script", "embedded/1/1 script"),

@@ -11,18 +11,19 @@ use clap::Parser;
 use nokv_bench::engines::{self, Config};
 use nokv_bench::tsv::Tsv;
 
+mod json;
 mod plan;
 mod worker;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// NoKV flushes a memtable after about ten idle seconds. That must not fall into a measurement.
-const IDLE_FLUSH_WAIT: Duration = Duration::from_secs(12);
+/// Within this time, NoKV flushes a memtable that has stopped growing, and notices a pause in the writes.
+const IDLE_WAIT: Duration = Duration::from_secs(12);
 
 /// CPU time of gets and scans, with background work, relative to the first engine.
 #[derive(Parser)]
 struct Args {
-    /// Each is NAME or NAME:CACHE_MIB. The default cache has 1024 MiB.
+    /// Each is NAME[:CACHE_MIB][@PROGRAM]. The default cache has 1024 MiB. PROGRAM is this one, built for another revision.
     #[arg(
         long,
         value_delimiter = ',',
@@ -32,6 +33,9 @@ struct Args {
     /// Rows of 280 bytes. The numbers of operations are proportional.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     rows: u64,
+    /// Values of JSON text. Otherwise half of a value is random, and the rest is zero.
+    #[arg(long)]
+    json: bool,
     /// Where the data goes.
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     dir: PathBuf,
@@ -54,11 +58,16 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(engine: &str, rows: u64, dir: &Path) -> Result<Self> {
+    fn start(engine: &str, args: &Args, dir: &Path) -> Result<Self> {
         std::fs::create_dir(dir)?;
-        let mut command = Command::new(std::env::current_exe()?);
-        command.arg("--worker").arg(engine);
-        command.arg("--rows").arg(rows.to_string());
+        let (name, program) = match engine.split_once('@') {
+            Some((name, program)) => (name, program.into()),
+            None => (engine, std::env::current_exe()?),
+        };
+        let mut command = Command::new(program);
+        command.arg("--worker").arg(name);
+        command.arg("--rows").arg(args.rows.to_string());
+        command.args(args.json.then_some("--json"));
         command.arg("--dir").arg(dir);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let requests = child.stdin.take().expect("stdin is piped");
@@ -92,6 +101,9 @@ fn take_turns(workers: &mut [Worker], steps: &[plan::Step]) -> Result<()> {
         worker.cpu_seconds = 0.0;
     }
     for step in steps {
+        if matches!(step, plan::Step::Wait) {
+            std::thread::sleep(IDLE_WAIT);
+        }
         let digests = workers.iter_mut().map(Worker::step).collect::<Result<Vec<u64>>>()?;
         if digests.iter().any(|digest| *digest != digests[0]) {
             return Err(format!("the engines returned different values in {step:?}").into());
@@ -104,18 +116,16 @@ fn compare(args: &Args) -> Result<()> {
     let dir = tempfile::tempdir_in(&args.dir)?;
     let mut workers: Vec<Worker> = Vec::new();
     for (number, engine) in args.engines.iter().enumerate() {
-        workers.push(Worker::start(engine, args.rows, &dir.path().join(number.to_string()))?);
+        workers.push(Worker::start(engine, args, &dir.path().join(number.to_string()))?);
     }
-    take_turns(&mut workers, &[plan::Step::Fill])?;
-    std::thread::sleep(IDLE_FLUSH_WAIT);
-    take_turns(&mut workers, &plan::warm_up(args.rows))?;
 
     println!("| CPU time, µs (to the first engine's) | {} |", args.engines.join(" | "));
     println!("|---|{}", "---:|".repeat(workers.len()));
     let mut tsv = Tsv::default();
     for workload in plan::workloads(args.rows) {
+        take_turns(&mut workers, &workload.unmeasured)?;
         take_turns(&mut workers, &workload.steps)?;
-        let operations: u64 = workload.steps.iter().map(|step| step.operations()).sum();
+        let operations = workload.operations;
         print!("| {} |", workload.name);
         for worker in &workers {
             let micros = worker.cpu_seconds * 1e6 / operations as f64;
@@ -143,7 +153,7 @@ fn serve(args: &Args, engine: &str) -> Result<()> {
     };
     let mut opened = engines::open(name, &config)?;
     let db = opened.transactional().ok_or("this engine has no transactions here")?;
-    worker::serve(db, args.rows)
+    worker::serve(db, args.rows, args.json)
 }
 
 fn main() -> Result<()> {

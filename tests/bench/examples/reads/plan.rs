@@ -5,8 +5,11 @@ const SLICES: usize = 8;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Step {
-    /// Loads all rows, and overwrites popular ones.
+    /// Loads all rows, and overwrites popular ones. From then on, one row is written a few times a second.
     Fill,
+    StopWrites,
+    /// The parent sleeps before this step, so that the engines notice that they are idle.
+    Wait,
     /// Waits for background work.
     Settle,
     ScanAll,
@@ -27,7 +30,7 @@ pub enum Step {
 impl Step {
     pub fn operations(self) -> u64 {
         match self {
-            Self::Fill | Self::Settle | Self::ScanAll => 0,
+            Self::Fill | Self::StopWrites | Self::Wait | Self::Settle | Self::ScanAll => 0,
             Self::Gets { count } | Self::Scans { count, .. } | Self::UniformScans { count, .. } => count,
         }
     }
@@ -36,7 +39,10 @@ impl Step {
 /// One row of the table.
 pub struct Workload {
     pub name: String,
+    /// They run first.
+    pub unmeasured: Vec<Step>,
     pub steps: Vec<Step>,
+    pub operations: u64,
 }
 
 impl Workload {
@@ -44,29 +50,38 @@ impl Workload {
         let mut steps = vec![slice; SLICES];
         // A workload pays for the compactions that it causes.
         steps.push(Step::Settle);
-        Self { name, steps }
+        Self { name, unmeasured: Vec::new(), steps, operations: SLICES as u64 * slice.operations() }
     }
 }
 
-pub fn warm_up(rows: u64) -> [Step; 3] {
-    [Step::Settle, Step::ScanAll, Step::Gets { count: rows * 3 / 10 }]
-}
-
 pub fn workloads(rows: u64) -> Vec<Workload> {
-    let mut all = reads(rows, "after overwrites");
-    // These make NoKV merge its sorted runs. The scans before them are few, so that they see the unmerged tree.
-    let many = Step::Scans { count: scaled(15_000, rows), length: 50 };
-    all.push(Workload::new("many scans of 50 rows".to_owned(), many));
+    let warm_up = [Step::Settle, Step::ScanAll, Step::Gets { count: rows * 3 / 10 }];
+
+    // These scans are too few to make NoKV merge its sorted runs.
+    let mut all = reads(rows, "while written");
+    all[0].unmeasured = [&[Step::Fill, Step::Wait][..], &warm_up].concat();
+
+    // NoKV merges them when the writes pause. That work has a row of its own.
+    all.push(Workload {
+        name: "the pause, for each stored row".to_owned(),
+        unmeasured: Vec::new(),
+        steps: vec![Step::StopWrites, Step::Wait, Step::Settle],
+        operations: rows,
+    });
+    let mut paused = reads(rows, "after a pause");
+    paused[0].unmeasured = warm_up.to_vec();
+    all.extend(paused);
+
+    // With the earlier ones, 45,000 scans.
+    let many = Step::Scans { count: scaled(1_625, rows), length: 50 };
+    all.push(Workload::new("more scans of 50 rows".to_owned(), many));
     all.extend(reads(rows, "after many scans"));
     all
 }
 
 /// The steps in the order in which the parent asks for them.
 pub fn all_steps(rows: u64) -> Vec<Step> {
-    let mut steps = vec![Step::Fill];
-    steps.extend(warm_up(rows));
-    steps.extend(workloads(rows).into_iter().flat_map(|workload| workload.steps));
-    steps
+    workloads(rows).into_iter().flat_map(|workload| [workload.unmeasured, workload.steps].concat()).collect()
 }
 
 fn reads(rows: u64, when: &str) -> Vec<Workload> {

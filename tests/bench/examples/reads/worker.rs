@@ -1,6 +1,8 @@
 //! The process of one engine. For each line of its input, it runs the next step and prints `CPU_SECONDS DIGEST`.
 
 use std::hint::black_box;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use nokv_bench::engines::{Transactional, Write};
 use nokv_bench::workload::dist::{Scrambled, YCSB_ITEMS};
@@ -13,16 +15,38 @@ use crate::plan::{self, Step};
 const VALUE_BYTES: usize = 256;
 const ROWS_PER_COMMIT: usize = 1000;
 const OVERWRITTEN_PERCENT: u64 = 15;
+/// Often enough that no engine takes the time in between for a pause.
+const WRITE_INTERVAL: Duration = Duration::from_millis(300);
 
-pub fn serve(db: &dyn Transactional, rows: u64) -> Result<()> {
+/// Makes the value of a key's hash and a nonce.
+type Fill = fn(u64, u64, &mut [u8]);
+
+pub fn serve(db: &dyn Transactional, rows: u64, is_json: bool) -> Result<()> {
+    let fill: Fill = if is_json { crate::json::fill } else { fill_value };
+    let (sender, requests) = mpsc::channel();
+    std::thread::spawn(move || std::io::stdin().lines().try_for_each(|line| sender.send(line)));
+
     let mut rng = Rng(1);
+    let mut is_writing = false;
     let mut previous = cpu_seconds(ClockId::ProcessCPUTime);
-    for (step, line) in plan::all_steps(rows).into_iter().zip(std::io::stdin().lines()) {
-        line?;
+    for step in plan::all_steps(rows) {
+        loop {
+            if is_writing {
+                write(db, &[Key::of(0)], 1, fill);
+            }
+            match requests.recv_timeout(WRITE_INTERVAL) {
+                Ok(line) => break drop(line?),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            }
+        }
+
         let before_keys = cpu_seconds(ClockId::ThreadCPUTime);
         let keys = keys_of(step, rows, &mut rng);
         let key_seconds = cpu_seconds(ClockId::ThreadCPUTime) - before_keys;
-        let digest = run(db, step, &keys, rows);
+        let digest = run(db, step, &keys, rows, fill);
+        is_writing = matches!(step, Step::Fill) || (is_writing && !matches!(step, Step::StopWrites));
+
         // Counting from the previous reply includes background work during the other engines' turns.
         let now = cpu_seconds(ClockId::ProcessCPUTime);
         println!("{} {digest}", now - previous - key_seconds);
@@ -49,15 +73,16 @@ fn keys_of(step: Step, rows: u64, rng: &mut Rng) -> Vec<Key> {
 }
 
 /// Returns a digest of the values that were read, and of their order.
-fn run(db: &dyn Transactional, step: Step, keys: &[Key], rows: u64) -> u64 {
+fn run(db: &dyn Transactional, step: Step, keys: &[Key], rows: u64, fill: Fill) -> u64 {
     let mut reader = Reader { copy: [0; VALUE_BYTES], digest: 0 };
     match step {
         Step::Fill => {
             let all: Vec<Key> = (0..rows).map(Key::of).collect();
-            write(db, &all, 0);
+            write(db, &all, 0, fill);
             db.settle();
-            write(db, keys, 1);
+            write(db, keys, 1, fill);
         }
+        Step::StopWrites | Step::Wait => {}
         Step::Settle => db.settle(),
         Step::ScanAll => {
             db.scan(&[0], usize::MAX, &mut |_, value| reader.read(value));
@@ -77,15 +102,15 @@ fn run(db: &dyn Transactional, step: Step, keys: &[Key], rows: u64) -> u64 {
     reader.digest
 }
 
-fn write(db: &dyn Transactional, keys: &[Key], nonce: u64) {
+fn write(db: &dyn Transactional, keys: &[Key], nonce: u64, fill: Fill) {
     for batch in keys.chunks(ROWS_PER_COMMIT) {
-        db.commit(&mut batch.iter().map(|key| row(key, nonce)), false);
+        db.commit(&mut batch.iter().map(|key| row(key, nonce, fill)), false);
     }
 }
 
-fn row(key: &Key, nonce: u64) -> Write {
+fn row(key: &Key, nonce: u64, fill: Fill) -> Write {
     let mut value = vec![0; VALUE_BYTES];
-    fill_value(key.hash, nonce, &mut value);
+    fill(key.hash, nonce, &mut value);
     (key.bytes.to_vec(), Some(value))
 }
 

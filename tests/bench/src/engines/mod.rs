@@ -108,6 +108,8 @@ pub fn names() -> Vec<&'static str> {
     let mut names = vec!["null", "spin", "disk"];
     #[cfg(feature = "nokv")]
     names.extend(["nokv-art", "nokv-skiplist", "nokv-art-hot", "nokv-art-owned"]);
+    #[cfg(feature = "mapped")]
+    names.push("nokv-art-mapped");
     #[cfg(feature = "rocksdb")]
     names.extend(["rocksdb", "rocksdb-tuned", "rocksdb-blob"]);
     #[cfg(feature = "fjall")]
@@ -134,6 +136,8 @@ pub fn open(name: &str, config: &Config) -> Result<Box<dyn Engine>, String> {
         "nokv-art" | "nokv-skiplist" | "nokv-art-hot" | "nokv-art-owned" => {
             Box::new(nokv::Nokv::open(name, config)?)
         }
+        #[cfg(feature = "mapped")]
+        "nokv-art-mapped" => Box::new(nokv::Nokv::open(name, config)?),
         #[cfg(feature = "rocksdb")]
         "rocksdb" | "rocksdb-tuned" | "rocksdb-blob" => Box::new(rocksdb::Rocks::open(name, config)),
         #[cfg(feature = "fjall")]

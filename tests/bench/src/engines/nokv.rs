@@ -1,7 +1,7 @@
 //! This database: `nokv-art`, `nokv-skiplist`, `nokv-art-hot` with hot rings, and `nokv-art-owned`, whose scans
-//! return owned rows. Its defaults, but for cache, sync and what `--nokv` says.
+//! return owned rows. `nokv-art-mapped` is the latter with mapped tables. Its defaults, but for cache, sync and what `--nokv` says.
 
-use nokv::{CfId, Db, IterOptions, MemTableEngine, Options, WriteBatch, WriteOptions};
+use nokv::{CfId, Db, IterOptions, MemTableEngine, Options, StdFs, WriteBatch, WriteOptions};
 
 use super::{Config, Engine, Transactional, Write};
 
@@ -25,9 +25,13 @@ impl Nokv {
             },
             ..options
         };
-        Db::open(options)
-            .map(|db| Self { db, owns_rows: name.ends_with("-owned") })
-            .map_err(|e| e.to_string())
+        let fs = match name {
+            #[cfg(feature = "mapped")]
+            "nokv-art-mapped" => StdFs::new().with_mapped_tables(),
+            _ => StdFs::new(),
+        };
+        let owns_rows = matches!(name, "nokv-art-owned" | "nokv-art-mapped");
+        Db::open_on(fs, options).map(|db| Self { db, owns_rows }).map_err(|e| e.to_string())
     }
 }
 
