@@ -44,7 +44,7 @@ impl StdFs {
     /// the block cache lacks. A failing disk then ends the process with `SIGBUS`, where a read would return an error. No
     /// other program may change or truncate a table file.
     ///
-    /// It needs Linux and the feature `mmap`, and changes nothing elsewhere.
+    /// It needs Linux and the feature `mmap`, and changes nothing elsewhere, or with the environment variable `NOKV_MMAP=0`.
     #[must_use]
     pub const fn with_mapped_tables(self) -> Self {
         Self { maps_tables: true, ..self }

@@ -45,6 +45,11 @@ const AHEAD_BYTES_MAX: u64 = 128 << 10;
 /// The smallest page size.
 const PAGE_BYTES: u64 = 4096;
 
+/// Whether the operator has ruled out all maps.
+pub(crate) fn is_turned_off() -> bool {
+    std::env::var_os("NOKV_MMAP").is_some_and(|value| value == "0")
+}
+
 /// The coarse clock costs a few nanoseconds. It is read through libc, because rustix's way crashes under Valgrind.
 fn now_ms() -> u64 {
     let mut now = std::mem::MaybeUninit::<libc::timespec>::zeroed();
@@ -79,8 +84,7 @@ impl StdMap {
     /// Maps the first `len` bytes, which the file has.
     pub(crate) fn new(file: &Arc<File>, len: u64, root: Option<Arc<Root>>) -> IoResult<Self> {
         let stat = rustix::fs::fstatfs(&**file).map_err(from_errno)?;
-        let is_off = std::env::var_os("NOKV_MMAP").is_some_and(|value| value == "0");
-        if is_off || !SUPPORTED_FILE_SYSTEMS.contains(&(stat.f_type as u64 & 0xffff_ffff)) {
+        if is_turned_off() || !SUPPORTED_FILE_SYSTEMS.contains(&(stat.f_type as u64 & 0xffff_ffff)) {
             return Err(IoError::new(IoErrorKind::Unsupported));
         }
         // Fewer blocks than bytes: there are holes, or a compressing file system.

@@ -208,7 +208,7 @@ fn for_each_run<V: Vfs, I>(view: &View<V, I>, range: &ScanRange, mut visit: impl
         let single = if is_ingest { &level.ingest } else { &*level.tables };
         for (n, table) in single.iter().enumerate() {
             if !is_before(table) && !is_after(table) {
-                visit(RunTables { level: number.into(), is_ingest, numbers: n..n + 1 });
+                visit(RunTables { level: number, is_ingest, numbers: n..n + 1 });
             }
         }
 
@@ -216,7 +216,7 @@ fn for_each_run<V: Vfs, I>(view: &View<V, I>, range: &ScanRange, mut visit: impl
             let first = level.tables.partition_point(is_before);
             let end = level.tables.partition_point(|table| !is_after(table));
             if first < end {
-                visit(RunTables { level: number.into(), is_ingest: false, numbers: first..end });
+                visit(RunTables { level: number, is_ingest: false, numbers: first..end });
             }
         }
     }

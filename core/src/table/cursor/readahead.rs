@@ -11,8 +11,8 @@ use crate::vfs::Vfs;
 
 /// Bytes of the first read ahead: a short scan needs no more.
 const FIRST_AHEAD_BYTES: usize = 8 << 10;
-/// A sequence leaves the table's map after this many bytes, because a page fault reads only one page from the disk.
-const MAPPED_BYTES_MAX: u64 = 32 << 10;
+/// A cursor leaves the table's map this many bytes after a seek, because a page fault reads only one page from the disk.
+const MAPPED_BYTES_MAX: usize = 32 << 10;
 /// After this many bytes in sequence, a cursor keeps as many more in flight in the background, up to the maximum.
 const BACKGROUND_BYTES_MIN: u64 = 128 << 10;
 const BACKGROUND_BYTES_MAX: u64 = 1 << 20;
@@ -29,6 +29,8 @@ pub(super) struct Readahead {
     sequence: Range<u64>,
     /// Where the background reads of that sequence end.
     started_end: u64,
+    /// Bytes that were taken from the map since the last seek, in either direction.
+    mapped_bytes: usize,
 }
 
 impl Readahead {
@@ -40,6 +42,7 @@ impl Readahead {
             next_bytes: FIRST_AHEAD_BYTES,
             sequence: 0..0,
             started_end: 0,
+            mapped_bytes: 0,
         }
     }
 
@@ -51,6 +54,11 @@ impl Readahead {
     pub(super) const fn reset(&mut self) {
         self.buffered = 0..0;
         self.sequence = 0..0;
+        self.mapped_bytes = 0;
+    }
+
+    pub(super) const fn note_seek(&mut self) {
+        self.mapped_bytes = 0;
     }
 
     pub(super) const fn memory_bytes(&self) -> usize {
@@ -77,11 +85,12 @@ impl Readahead {
         let is_buffered = self.buffered.start <= offset && end <= self.buffered.end;
         if !is_buffered {
             if may_map
-                && offset - self.sequence.start < MAPPED_BYTES_MAX
+                && self.mapped_bytes < MAPPED_BYTES_MAX
                 && let Some(file) = table.mapped_file(tier)?
                 && let Some(stored) = file.bytes_at(offset, len)
             {
                 self.sequence.end = end;
+                self.mapped_bytes += len;
                 return decode(stored);
             }
             self.fill(table, offset, len, tier, is_sequential)?;

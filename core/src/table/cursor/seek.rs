@@ -87,6 +87,7 @@ impl Walk {
     }
 
     fn find_block<V: Vfs>(&mut self, table: &Table<V>, key: KeyRef<'_>) -> Result<()> {
+        self.readahead.note_seek();
         self.moved(table, |this, open| {
             let i = this.index.find(open, key)?;
             this.sought_block = (i < open.index.blocks()).then_some(i);

@@ -46,7 +46,7 @@ pub(crate) struct Walk {
     has_missed_cache: bool,
     pub(super) index: IndexReader,
     pub(super) prefetcher: Prefetcher,
-    readahead: Readahead,
+    pub(super) readahead: Readahead,
 }
 
 impl Walk {

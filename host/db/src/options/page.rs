@@ -14,7 +14,7 @@ between opens. For server settings, see [Redis server](redis.md) and [Deploy a c
 
 `nokv options` lists the current values, with their names in the original NoKV. `nokv options --toml` prints a complete
 file; load it with `--config FILE` or `Options::from_toml_file`. The only environment variable is
-[`NOKV_MMAP=0`](guarantees.md#memory-mapped-writes), which turns off memory-mapped writes. The clock, the event
+[`NOKV_MMAP=0`](guarantees.md#memory-mapped-writes), which turns off all memory maps. The clock, the event
 listener, the file system, `background_threads` and `seed` can only be set in code.
 
 A node's file takes these keys too. A server sizes the memtables and caches that you do not set by its

@@ -68,6 +68,17 @@ fn a_long_scan_reads_ahead_in_large_calls() {
 }
 
 #[test]
+fn a_long_reverse_scan_leaves_the_map() {
+    let (db, reads) = counted();
+    assert_eq!(
+        db.iter(IterOptions { reverse: true, ..IterOptions::default() }).unwrap().count(),
+        KEYS as usize
+    );
+    let blocks = u64::from(KEYS) * 200 / 4096;
+    assert!(reads.load(Ordering::Relaxed) > blocks * 9 / 10);
+}
+
+#[test]
 fn a_non_blocking_get_leaves_the_map_alone() {
     let disk = ColdFs::new(MemFs::new());
     let db = filled(MappedFs::new(disk.clone()), "db");
