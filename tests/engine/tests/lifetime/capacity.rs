@@ -389,3 +389,21 @@ fn the_released_loops_reclaim_values_with_and_without_gc_tick() {
         }
     }
 }
+
+#[test]
+fn a_reserve_file_with_an_unreadable_record_is_made_anew() {
+    let fs = disk(4 * MIB);
+    let handle = open(Host::Inline, AnyFs::new(fs.clone()), "db");
+    (0..100).try_for_each(|n| put(&handle, n)).unwrap();
+    handle.close().unwrap();
+    let bytes = fs.size(RESERVE).unwrap();
+    assert!(bytes > PAGE_BYTES);
+
+    let faulty = FaultFs::new(fs.clone());
+    faulty.add_rule(Rule::new(Op::Read, IoErrorKind::Other).path(RESERVE));
+    let handle = open(Host::Inline, AnyFs::new(faulty.clone()), "db");
+    assert_eq!(faulty.failures(), 1);
+    assert!(fs.size(RESERVE).is_err(), "its space is free");
+    handle.close().unwrap();
+    assert!(fs.size(RESERVE).unwrap() > bytes / 2);
+}

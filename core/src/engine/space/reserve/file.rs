@@ -101,15 +101,16 @@ impl ReserveFile {
         let Some(entry) = entries.iter().find(|entry| entry.name == RESERVE_FILE) else {
             return Ok((this, Record::default()));
         };
-        // Space that a copy of the directory shares could not be given back.
-        if entry.links > 1 || entry.size < RECORD_BYTES {
+
+        // The file is made anew if its record cannot be read, or if a copy of the directory shares its space, which could
+        // then not be given back.
+        let mut bytes = [0; RECORD_BYTES as usize];
+        let mut read_record = || fs.open(&this.path, OpenMode::Read)?.read_exact_at(&mut bytes, 0);
+        if entry.links > 1 || read_record().is_err() {
             fs.unlink(&this.path).at(IoOp::Unlink.name(), &this.path)?;
             return Ok((this, Record::default()));
         }
 
-        let mut bytes = [0; RECORD_BYTES as usize];
-        let file = fs.open(&this.path, OpenMode::Read).at(IoOp::Open.name(), &this.path)?;
-        file.read_exact_at(&mut bytes, 0).at("read", &this.path)?;
         this.len = entry.size;
         this.stored = Record::decode(&bytes);
         let record = this.stored.unwrap_or_default();
