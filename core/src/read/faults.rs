@@ -54,6 +54,11 @@ impl ReadFaults {
         }
     }
 
+    /// Whether no failure is recorded. Only [`ReadFaults::current`] forgets those that have ended.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_file.lock().is_empty()
+    }
+
     /// One error for each file that still has one. `live` lists the files of the database, and runs without the lock.
     pub(crate) fn current(&self, live: impl FnOnce() -> Vec<DataFile>) -> Vec<Error> {
         // ORDER: before the listing, which would lack a file that is created and fails meanwhile.

@@ -25,6 +25,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let level0_bytes = levels[0].file_bytes();
         level0_bytes >= self.options.memtable_bytes as u64 / MEMTABLE_SHARE
             && level0_bytes > sum(levels.iter().map(|level| level.file_bytes())) / TREE_SHARE
-            && self.is_disk_roomy()
+            && self.is_merge_likely_to_succeed()
+    }
+
+    /// Nothing needs this merge yet, so it must not be retried again and again, or stop the writes by meeting known damage.
+    fn is_merge_likely_to_succeed(&self) -> bool {
+        self.is_disk_roomy() && !self.space.has_merge_run_out() && self.directory.read_faults.is_empty()
     }
 }

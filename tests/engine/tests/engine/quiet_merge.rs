@@ -1,5 +1,6 @@
 //! A quiet database merges a large level 0 once. What that costs is bounded by the bytes written since the last time.
 
+use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_db::Options;
 use nokv_testkit::{Rng, TestDb, open_db};
 use nokv_vfs_mem::MemFs;
@@ -106,4 +107,19 @@ fn a_reopened_database_does_not_take_the_time_before_its_first_write_for_a_pause
     write(&db, &mut rng, 2 * MEMTABLE_BYTES);
     pause(&db, 8);
     assert_eq!(unmerged(&db), (false, 0));
+}
+
+#[test]
+fn a_quiet_database_with_a_known_damaged_table_stays_writable() {
+    let mut rng = Rng::new(1);
+    let fs = MemFs::new();
+    let db = compacted(&fs, &mut rng, 1 << 20);
+    let path = db.engine().view().tables.tables().next().unwrap().path().to_owned();
+    write(&db, &mut rng, 2 * MEMTABLE_BYTES);
+    fs.open(&path, OpenMode::ReadWrite).unwrap().write_at(b"damage", 500_000).unwrap();
+    assert!(!db.check_all().unwrap().is_clean());
+
+    pause(&db, LONG_PAUSE);
+    assert!(matches!(unmerged(&db), (true, 2..)), "{:?}", unmerged(&db));
+    db.set(b"key", b"value").unwrap();
 }
