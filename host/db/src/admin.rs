@@ -124,7 +124,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Value-log garbage collection may move long-lived values repeatedly, because it stores them among new ones.
     ///
     /// # Errors
-    /// [`Error::NothingToCollect`] if no segment qualifies; [`Error::GcRejected`] if GC is already running.
+    /// [`Error::NothingToCollect`] if no segment qualifies; [`Error::GcRejected`] if other threads are collecting all that do.
     pub fn run_value_log_gc(&self, discard_ratio: f64) -> Result<GcReport> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;

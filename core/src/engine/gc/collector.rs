@@ -107,7 +107,7 @@ impl Collector {
         self.state.lock().picked.clone()
     }
 
-    /// Reserves buckets for one manual job. Drops the segments of `picked` whose bucket has a manual job or a running step.
+    /// Reserves buckets for one manual job. Drops the segments of `picked` whose bucket already has a job.
     pub(super) fn reserve_manual(&self, picked: &mut Vec<SegmentUse>) -> Result<()> {
         let mut gc = self.state.lock();
         if picked.is_empty() {
@@ -115,16 +115,6 @@ impl Collector {
             let running = gc.manual > 0;
             return Err(if running { self.reject() } else { Error::NothingToCollect });
         }
-
-        // An automatic job between two steps gives way: without threads, nobody else would ever finish it.
-        let is_in_the_way = |job: &Job| picked.iter().any(|s| job.buckets.contains(&s.bucket));
-        let (displaced, kept): (Vec<Job>, _) =
-            core::mem::take(&mut gc.queue).into_iter().partition(is_in_the_way);
-        gc.queue = kept;
-        for job in &displaced {
-            self.end_locked(&mut gc, job);
-        }
-
         picked.retain(|s| !gc.buckets.contains(&s.bucket));
         if picked.is_empty() {
             return Err(self.reject());
@@ -206,6 +196,12 @@ impl Collector {
         if gc.automatic == 0 {
             self.unmoved_bytes.store(0, Ordering::Relaxed);
         }
+    }
+
+    /// Takes the automatic jobs that are between two steps and hold a bucket of `segments`. The caller must end them.
+    pub(super) fn take_queued(&self, segments: &[SegmentUse]) -> Vec<Job> {
+        let is_wanted = |job: &mut Job| segments.iter().any(|s| job.buckets.contains(&s.bucket));
+        self.state.lock().queue.extract_if(.., is_wanted).collect()
     }
 
     /// Ends the automatic jobs that are between two steps, which frees their buckets.

@@ -129,6 +129,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Starts a manual collection of those segments whose buckets can be reserved.
     pub(super) fn gc_start_with(&self, mut picked: Vec<SegmentUse>) -> Result<Collection> {
+        // An automatic job between two steps gives way: without threads, nobody else would finish it. The next pass finds
+        // what is left of its victims.
+        for job in self.gc.take_queued(&picked) {
+            if job.verified {
+                self.gc_ended(&job);
+            }
+            self.gc.end(&job);
+        }
+
         self.gc.reserve_manual(&mut picked)?;
         let job = self.gc_job(&picked, false);
         if job.victims.is_empty() {
