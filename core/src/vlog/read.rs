@@ -179,9 +179,9 @@ impl<V: Vfs> ValueLog<V> {
             return None;
         }
         let reader = self.reader(ptr.bucket, ptr.segment, tier).ok()?;
-        let (file, _, size) = reader.parts();
+        let (file, ..) = reader.parts();
         let whole = record_len(key.user_key.len(), ptr.stored_len());
-        if ptr.position().checked_add(whole)? > size {
+        if !self.reaches(&reader, ptr.position().checked_add(whole)?).ok()? {
             return None;
         }
         let mut buf =
