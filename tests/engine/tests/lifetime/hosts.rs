@@ -86,6 +86,19 @@ impl Handle {
         }
     }
 
+    /// Waits until the threads, if any, have done the work that is due.
+    pub fn wait_for_threads(&self) -> Result<()> {
+        let Self::Db(db) = self else { return Ok(()) };
+        if db.options().background_threads {
+            let _full_speed = db.engine().full_speed();
+            db.wait_idle()?;
+            while db.engine().is_collection_due() || db.engine().has_collections() {
+                std::thread::sleep(std::time::Duration::from_micros(200));
+            }
+        }
+        Ok(())
+    }
+
     pub fn close(self) -> Result<()> {
         match self {
             Self::Bare(engine) => engine.close(),

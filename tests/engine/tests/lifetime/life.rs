@@ -201,6 +201,10 @@ impl Life {
 
     pub fn pass_seconds(&self, seconds: u64) -> Result<()> {
         self.clock.advance_ms(seconds * 1000);
+        // An unbounded disk never slows the writer, so the garbage would depend on how the threads are scheduled.
+        if self.plan.disk_percent.is_none() {
+            self.handle.wait_for_threads()?;
+        }
         self.handle.maintain()
     }
 
