@@ -53,7 +53,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.recheck_full_disk();
         let reads = self.read_errors();
-        let free_bytes = self.free_bytes().unwrap_or(u64::MAX);
+        // After a fatal error no probe runs, so a measured limit could never end.
+        let free_bytes = match self.failure() {
+            Some(_) => self.directory.free_bytes(),
+            None => self.free_bytes().unwrap_or(u64::MAX),
+        };
         let refusal = self.write_refusal();
         let stall_ms = self.watch_stall().filter(|ms| *ms >= LONG_STALL_MS && refusal.is_none());
         let all = [

@@ -35,5 +35,5 @@ pub(crate) fn assert_write_reported<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, 
 pub(crate) fn assert_recovered<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) {
     let mut problems = engine.problems();
     problems.retain(|problem| !matches!(problem, Problem::Failed(_)));
-    assert_eq!(problems, [], "the fault has ended");
+    assert_eq!(problems, [], "the fault has ended; failure: {:?}", engine.failure());
 }
