@@ -118,6 +118,11 @@ impl Fixture {
         self.db = open(&self.fs, &self.clock);
     }
 
+    /// The disk's use without the reserve file, most of which a short disk gets back.
+    pub fn used_without_reserve(&self) -> u64 {
+        self.fs.inner().used() - nokv_db::Vfs::size(self.fs.inner(), "db/RESERVE").unwrap()
+    }
+
     /// The size of the tables and the value log.
     pub fn stored_bytes(&self) -> u64 {
         let space = self.db.stats().engine.space;

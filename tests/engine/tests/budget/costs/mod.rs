@@ -153,12 +153,12 @@ operations! {
         loaded, |f| {
             f.delete(f.spread(f.keys / 8));
             // Less than a quarter of the stored bytes is free, also once all garbage has gone.
-            f.fs.inner().set_capacity(f.fs.inner().used() + f.stored_bytes() / 14 + 4 * TABLE_BYTES);
+            f.fs.inner().set_capacity(f.used_without_reserve() + f.stored_bytes() / 14 + 4 * TABLE_BYTES);
         }, [Percent(200), Percent(150), Percent(91)];
     reclaiming_costly_garbage_stops_once_the_disk_is_no_longer_short:
         loaded, |f| {
             f.delete(f.spread(f.keys / 8));
-            let capacity = f.fs.inner().used() + f.stored_bytes() / 5 + 4 * TABLE_BYTES;
+            let capacity = f.used_without_reserve() + f.stored_bytes() / 5 + 4 * TABLE_BYTES;
             f.fs.inner().set_capacity(capacity);
             f.settle();
             assert!(capacity - f.fs.inner().used() >= f.stored_bytes() / 4);
