@@ -391,7 +391,7 @@ fn the_released_loops_reclaim_values_with_and_without_gc_tick() {
 }
 
 #[test]
-fn a_reserve_file_with_an_unreadable_record_is_made_anew() {
+fn a_reserve_file_with_an_unreadable_record_still_gives_its_space_to_an_open() {
     let fs = disk(4 * MIB);
     let handle = open(Host::Inline, AnyFs::new(fs.clone()), "db");
     (0..100).try_for_each(|n| put(&handle, n)).unwrap();
@@ -400,10 +400,10 @@ fn a_reserve_file_with_an_unreadable_record_is_made_anew() {
     assert!(bytes > PAGE_BYTES);
 
     let faulty = FaultFs::new(fs.clone());
-    faulty.add_rule(Rule::new(Op::Read, IoErrorKind::Other).path(RESERVE));
+    faulty.add_rule(Rule::new(Op::Read, IoErrorKind::Other).path(RESERVE).sticky());
+    fs.set_capacity(fs.used());
     let handle = open(Host::Inline, AnyFs::new(faulty.clone()), "db");
-    assert_eq!(faulty.failures(), 1);
-    assert!(fs.size(RESERVE).is_err(), "its space is free");
-    handle.close().unwrap();
-    assert!(fs.size(RESERVE).unwrap() > bytes / 2);
+    assert!(faulty.failures() > 0);
+    assert!(fs.size(RESERVE).unwrap() < bytes);
+    delete(&handle, 0).unwrap();
 }

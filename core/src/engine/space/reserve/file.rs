@@ -95,26 +95,29 @@ impl ReserveFile {
         Self { path: join(dir, RESERVE_FILE), len: 0, stored: None }
     }
 
-    pub fn open<V: Vfs>(fs: &V, dir: &str) -> Result<(Self, Record)> {
+    /// Finds the file, if there is one. Its space can be given back even if its record cannot be read.
+    pub fn find<V: Vfs>(fs: &V, dir: &str) -> Result<Self> {
         let mut this = Self::new(dir);
         let entries = fs.list(dir).at("list", dir)?;
-        let Some(entry) = entries.iter().find(|entry| entry.name == RESERVE_FILE) else {
-            return Ok((this, Record::default()));
-        };
-
-        // The file is made anew if its record cannot be read, or if a copy of the directory shares its space, which could
-        // then not be given back.
-        let mut bytes = [0; RECORD_BYTES as usize];
-        let mut read_record = || fs.open(&this.path, OpenMode::Read)?.read_exact_at(&mut bytes, 0);
-        if entry.links > 1 || read_record().is_err() {
+        let Some(entry) = entries.iter().find(|entry| entry.name == RESERVE_FILE) else { return Ok(this) };
+        // Space that a copy of the directory shares could not be given back.
+        if entry.links > 1 || entry.size < RECORD_BYTES {
             fs.unlink(&this.path).at(IoOp::Unlink.name(), &this.path)?;
-            return Ok((this, Record::default()));
+        } else {
+            this.len = entry.size;
         }
+        Ok(this)
+    }
 
-        this.len = entry.size;
-        this.stored = Record::decode(&bytes);
-        let record = this.stored.unwrap_or_default();
-        Ok((this, record))
+    /// The default if the file is missing, or its record is invalid.
+    pub fn read_record<V: Vfs>(&mut self, fs: &V) -> Result<Record> {
+        if self.len >= RECORD_BYTES {
+            let mut bytes = [0; RECORD_BYTES as usize];
+            let file = fs.open(&self.path, OpenMode::Read).at(IoOp::Open.name(), &self.path)?;
+            file.read_exact_at(&mut bytes, 0).at("read", &self.path)?;
+            self.stored = Record::decode(&bytes);
+        }
+        Ok(self.stored.unwrap_or_default())
     }
 
     pub const fn len(&self) -> u64 {

@@ -142,10 +142,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Reads what earlier runs have learned.
     pub(in crate::engine) fn open_reserve(&self) {
         let reserve = &self.space.reserve;
-        let (file, record) = ReserveFile::open(self.fs(), self.dir()).unwrap_or_else(|error| {
-            self.note_reserve_error(&error);
-            (ReserveFile::new(self.dir()), Record::default())
-        });
+        let found =
+            ReserveFile::find(self.fs(), self.dir()).inspect_err(|error| self.note_reserve_error(error));
+        let mut file = found.unwrap_or_else(|_| ReserveFile::new(self.dir()));
+        let read = file.read_record(self.fs()).inspect_err(|error| self.note_reserve_error(error));
+        let record = read.unwrap_or_default();
+
         *reserve.capacity.lock() = Capacity::new(record, file.len(), self.directory.free_bytes());
         reserve.probing.lock().file = file;
         self.read_disk_size();
@@ -153,7 +155,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// For an open that has run out of space. The caller has locked the directory.
     pub(in crate::engine) fn empty_reserve_of(fs: &V, dir: &str) -> Result<()> {
-        ReserveFile::open(fs, dir)?.0.shrink(fs, 0)
+        ReserveFile::find(fs, dir)?.shrink(fs, 0)
     }
 
     fn read_disk_size(&self) {
