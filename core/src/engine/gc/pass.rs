@@ -67,6 +67,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.gc.clear_pick_request();
         let mut picked = self.pick_sweep()?;
+        if self.probe_for_sweep(picked.iter().map(|s| s.live).sum()) {
+            picked = self.pick_sweep()?;
+        }
         if picked.is_empty() && self.yield_reserve_to_gc() {
             picked = self.pick_sweep()?;
         }

@@ -34,6 +34,11 @@ impl LookAhead {
 
 impl Reading {
     pub(super) fn look_ahead(&self, plan: &Plan) -> LookAhead {
+        self.look_ahead_with(plan, 0)
+    }
+
+    /// `extra_bytes` are needed besides those of the usual steps.
+    fn look_ahead_with(&self, plan: &Plan, extra_bytes: u64) -> LookAhead {
         let record = self.capacity.record;
         let proven_bytes = record.proven_bytes.saturating_sub(self.occupied_bytes);
         // The reserve file must keep up with the memtables.
@@ -43,7 +48,8 @@ impl Reading {
         }
 
         // A report that shows no room for a second copy limits the plan already, and a probe would set off alerts.
-        let needed_bytes = plan.look_ahead_bytes.min(plan.spare_bytes.saturating_sub(plan.stored_bytes) / 3);
+        let needed_bytes_max = plan.spare_bytes.saturating_sub(plan.stored_bytes) / 3;
+        let needed_bytes = plan.look_ahead_bytes.saturating_add(extra_bytes).min(needed_bytes_max);
         let budget_bytes = (proven_bytes.saturating_sub(needed_bytes) / NEEDED_PER_WRITTEN_BYTE)
             .min(budget_bytes_max)
             .max(plan.look_ahead_bytes / BUDGET_SHARE_MIN)
@@ -62,11 +68,28 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
+    /// Called before a sweep that moves `bytes`. It frees its victims only at its end, so one that runs out of space half-way
+    /// has filled the disk with copies. Returns whether a probe has found a limit, for which the victims must be picked again.
+    pub(in crate::engine) fn probe_for_sweep(&self, bytes: u64) -> bool {
+        let plan = self.space.plan();
+        // A database that is too small for a probe has no look-ahead.
+        if bytes == 0 || plan.look_ahead_bytes == 0 {
+            return false;
+        }
+        let mut probing = self.space.reserve.probing.lock();
+        let reading = self.read_disk();
+        let ahead = reading.look_ahead_with(&plan, bytes);
+        if !ahead.is_due() {
+            return false;
+        }
+        self.probe_ahead(&mut probing, &reading, &ahead);
+        self.space.reserve.capacity().record.limit_bytes.is_some()
+    }
+
     /// Asks for half as much again as is needed, so that the number of probes grows slowly with the data.
-    pub(super) fn probe_ahead(&self, probing: &mut Probing, reading: &Reading, plan: &Plan) {
-        let needed_bytes = reading.look_ahead(plan).needed_bytes;
+    pub(super) fn probe_ahead(&self, probing: &mut Probing, reading: &Reading, ahead: &LookAhead) {
         // Writing filler only to doubt a report would cost every roomy disk.
         let fallback = if reading.reported_bytes() == u64::MAX { Fallback::Filler } else { Fallback::Length };
-        self.probe(probing, needed_bytes + needed_bytes / 2, fallback);
+        self.probe(probing, ahead.needed_bytes + ahead.needed_bytes / 2, fallback);
     }
 }

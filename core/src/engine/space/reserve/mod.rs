@@ -210,8 +210,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut probing = self.space.reserve.probing.lock();
         let plan = self.measure_space();
         let reading = self.read_disk();
-        if reading.look_ahead(&plan).is_due() {
-            self.probe_ahead(&mut probing, &reading, &plan);
+        let ahead = reading.look_ahead(&plan);
+        if ahead.is_due() {
+            self.probe_ahead(&mut probing, &reading, &ahead);
         } else if self.has_turned_over(&reading) {
             self.probe_beyond_limit(&mut probing, &reading);
         }
