@@ -201,8 +201,9 @@ impl Life {
 
     pub fn pass_seconds(&self, seconds: u64) -> Result<()> {
         self.clock.advance_ms(seconds * 1000);
-        // An unbounded disk never slows the writer, so the garbage would depend on how the threads are scheduled.
-        if self.plan.disk_percent.is_none() {
+        // Otherwise the result would depend on how the threads are scheduled. An unbounded disk never slows the writer. On a
+        // shared one, the other program would take the last free byte while work is pending, and writes can then be refused.
+        if self.plan.disk_percent.is_none() || matches!(self.plan.disk, Disk::Shared(_)) {
             self.handle.wait_for_threads()?;
         }
         self.handle.maintain()
