@@ -109,15 +109,33 @@ fn sync<V: Vfs>(vfs: &V, dir: &str) {
     assert!(vfs.list(dir).unwrap().is_empty());
 }
 
-fn large_transfers<V: Vfs>(vfs: &V, dir: &str) {
-    let (offset, len) = match vfs.free_space(dir).unwrap() {
-        _ if is_large(vfs, dir) => ((56 << 20) + 1, 9 << 20),
-        free if free > 3200 << 10 => (1, 3 << 20),
-        _ => (1, 1 << 20),
+/// Creates `path` with one write, as large and as far from the start as the storage allows. Returns its offset and bytes.
+fn write_largest<V: Vfs>(vfs: &V, dir: &str, path: &str) -> (V::File, u64, Vec<u8>) {
+    const OFFSETS_AND_LENGTHS: [(u64, usize); 3] = [((56 << 20) + 1, 9 << 20), (1, 3 << 20), (1, 1 << 20)];
+    let free_bytes = vfs.free_space(dir).unwrap();
+    let too_large = match free_bytes {
+        _ if is_large(vfs, dir) => 0,
+        free if free > 3200 << 10 => 1,
+        _ => 2,
     };
+
+    for &(offset, len) in &OFFSETS_AND_LENGTHS[too_large..] {
+        let (file, data) = (put(vfs, path, b"start"), pattern(len));
+        match file.write_at(&data, offset) {
+            // Storage that does not report its space can be small.
+            Err(error) if error.kind == IoErrorKind::NoSpace && free_bytes == u64::MAX => {}
+            written => return written.map(|()| (file, offset, data)).unwrap(),
+        }
+        drop(file);
+        vfs.unlink(path).unwrap();
+    }
+    panic!("the checks need room for a file of 1 MiB")
+}
+
+fn large_transfers<V: Vfs>(vfs: &V, dir: &str) {
     let path = join(dir, "a");
-    let (file, data) = (put(vfs, &path, b"start"), pattern(len));
-    file.write_at(&data, offset).unwrap();
+    let (file, offset, data) = write_largest(vfs, dir, &path);
+    let len = data.len();
     assert_eq!([file.size().unwrap(), vfs.size(&path).unwrap()], [offset + len as u64; 2]);
     let mut buf = vec![0; len];
     assert_eq!(file.read_at(&mut buf, offset).unwrap(), len, "a read is short only at the end of the file");
