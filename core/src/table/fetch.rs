@@ -165,7 +165,10 @@ impl<V: Vfs> Table<V> {
             !is_refused_early(partition, i) && cache.admits(&partition.cached, slot, verified.memory_bytes());
         let (offset, _) = self.block_extent(partition, i)?;
 
-        if let Some(key) = only_key.filter(|_| !is_admitted && verified.can_stop_early()) {
+        if let Some(key) = only_key
+            && !is_admitted
+            && verified.can_stop_early()
+        {
             let (block, entry) = verified.decode_up_to(key)?;
             self.check_continuation(partition, i, offset, block.layout())?;
             return Ok(Decoded::UpToKey(Arc::new(block), entry));

@@ -107,7 +107,11 @@ fn copy_match(input: &mut &[u8], length: usize, output: &mut [u8], at: usize) ->
     let (distance, rest) = input.split_first_chunk()?;
     *input = rest;
     let distance = usize::from(u16::from_le_bytes(*distance));
-    let from = at.checked_sub(distance).filter(|_| distance > 0)?;
+    if distance == 0 {
+        return None;
+    }
+    let from = at.checked_sub(distance)?;
+
     if length < LONG && length + MATCH_BYTES_MIN <= distance && at + SHORT_MATCH_BYTES <= output.len() {
         output.copy_within(from..from + SHORT_MATCH_BYTES, at);
         return Some(at + length + MATCH_BYTES_MIN);

@@ -85,7 +85,10 @@ fn find_head(
                 Ordering::Greater => return Ok(None),
             }
         } else {
-            let Some(matched) = matched.filter(|_| head.flags & SAME_KEY == 0) else { continue };
+            if head.flags & SAME_KEY != 0 {
+                continue;
+            }
+            let Some(matched) = matched else { continue };
             match (head.a as usize).cmp(&matched) {
                 Ordering::Less => return Ok(None),
                 Ordering::Equal => matched,
