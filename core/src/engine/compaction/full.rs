@@ -89,23 +89,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Some(Claim::new(Choice::Merge { inputs: Vec::from([input]), to, reason: Reason::Manual }, token)))
     }
 
-    /// Keeps the cheapest victims, at least one, whose live values fit in half of the free space.
+    /// The victims of one sweep. Fails if even the cheapest does not fit.
     pub(in crate::engine) fn limit_to_free_space(
         &self,
         mut victims: Vec<SegmentUse>,
     ) -> Result<Vec<SegmentUse>> {
-        let plan = self.measure_space();
-        victims.sort_by_key(|segment| segment.live);
-        if let Some(cheapest) = victims.first().filter(|segment| segment.live > plan.free_bytes) {
-            return Err(self.no_space_for_gc(plan.free_bytes_for_victim(cheapest.live)));
+        let victims = self.take_fitting_victims(&mut victims);
+        let plan = self.space.plan();
+        match victims.first() {
+            Some(cheapest) if cheapest.live > plan.free_bytes => {
+                Err(self.no_space_for_gc(plan.free_bytes_for_victim(cheapest.live)))
+            }
+            _ => Ok(victims),
         }
-        let mut free = Some(plan.free_bytes / 2);
-        let fits = |segment: &&SegmentUse| {
-            free = free.and_then(|free| free.checked_sub(segment.live));
-            free.is_some()
-        };
-        victims.truncate(victims.iter().take_while(fits).count().max(1));
-        Ok(victims)
     }
 
     /// Runs a compaction on the calling thread, and deletes its inputs unless they are being read.

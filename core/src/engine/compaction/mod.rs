@@ -274,7 +274,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Choice::Move { tables, to, .. } => self.move_tables(tables, *to),
             Choice::Merge { inputs, to, reason } => {
                 let helps_gc = *reason != Reason::Manual && to.level > 0;
-                let victims = if helps_gc { self.gc.moving() } else { Vec::new() };
+                let victims = if helps_gc { self.segments_to_drain() } else { Vec::new() };
                 let mut relocator = Relocator::new(self, inputs, &victims, false, is_cancelled);
                 let merged = self.merge_tables(inputs, *to, &mut relocator, is_cancelled);
                 merged.inspect(|()| self.note_merge_fitted())

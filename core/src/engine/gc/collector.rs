@@ -212,12 +212,25 @@ impl Collector {
         }
     }
 
+    /// Drops the victims of the automatic `job`, except the one of the sweep that has the fewest `live` bytes. The next pass
+    /// can pick the others again.
+    pub(super) fn narrow_sweep(&self, job: &mut Job, live: &BTreeMap<SegmentId, u64>) {
+        let live_bytes = |id: &SegmentId| live.get(id).copied().unwrap_or(0);
+        let mut gc = self.state.lock();
+        let queued = gc.queue.iter().flat_map(|other| &other.victims);
+        let cheapest = job.victims.iter().chain(queued).map(|v| v.id).min_by_key(live_bytes);
+
+        job.victims.retain(|v| Some(v.id) == cheapest);
+        Arc::make_mut(&mut gc.picked).retain(|id| Some(*id) == cheapest || !job.buckets.contains(&id.0));
+        self.unmoved_bytes.store(gc.picked.iter().map(live_bytes).sum(), Ordering::Relaxed);
+    }
+
     pub(super) fn set_draining(&self, segments: Vec<SegmentId>) {
         self.state.lock().draining = segments;
     }
 
     /// The segments that merges move values out of, the victims of jobs first.
-    pub(in crate::engine) fn moving(&self) -> Vec<SegmentId> {
+    pub(super) fn moving(&self) -> Vec<SegmentId> {
         let gc = self.state.lock();
         gc.picked.iter().chain(&gc.draining).filter(|id| !gc.refused.contains_key(id)).copied().collect()
     }

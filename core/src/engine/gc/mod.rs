@@ -20,6 +20,7 @@
 //!    Its steps run on any number of threads. A step rewrites one table. Load is checked between steps, and GC pauses
 //!    while it is high.
 
+use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -108,11 +109,14 @@ pub(crate) struct Job {
 #[derive(Debug)]
 pub struct Collection {
     job: Job,
+    /// The segments that wait for the space that the job's victims free.
+    later: BTreeSet<SegmentId>,
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Starts collecting all segments whose garbage ratio is at least `discard_ratio`, except in buckets that
-    /// another caller or thread is collecting. It replaces automatic jobs that wait for their next step.
+    /// another caller or thread is collecting. It replaces automatic jobs that wait for their next step. If the copies
+    /// would take more than half of the free space, it works in several sweeps, as long as one fits.
     ///
     /// # Errors
     /// [`Error::GcRejected`] if that leaves no bucket; [`Error::NothingToCollect`];
@@ -139,26 +143,32 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
 
         self.gc.reserve_manual(&mut picked)?;
-        let job = self.gc_job(&picked, false);
-        if job.victims.is_empty() {
+        // The first sweep must not move values into a victim of a later one.
+        self.seal_heads(&picked);
+        let buckets = buckets_of(&picked);
+        let first = self.take_fitting_victims(&mut picked);
+        let job = Job { buckets, ..self.gc_job(&first, false) };
+        if job.victims.is_empty() && picked.is_empty() {
             self.gc.end(&job);
             return Err(Error::NothingToCollect);
         }
-        Ok(Collection { job })
+        Ok(Collection { job, later: picked.iter().map(SegmentUse::id).collect() })
+    }
+
+    /// A head segment would keep receiving values, among them those that its own collection moves.
+    fn seal_heads(&self, segments: &[SegmentUse]) {
+        for s in segments.iter().filter(|s| s.head) {
+            self.vlog.seal_head(s.bucket, s.segment);
+        }
     }
 
     /// Builds a job from the segments in `picked` that still exist. The caller has reserved their buckets.
     fn gc_job(&self, picked: &[SegmentUse], is_automatic: bool) -> Job {
-        // A head segment would keep receiving values, among them those that this job moves.
-        for s in picked.iter().filter(|s| s.head) {
-            self.vlog.seal_head(s.bucket, s.segment);
-        }
+        self.seal_heads(picked);
         self.gc.note_picked(picked.iter().map(|s| (s.bucket, s.segment)));
         // ORDER: victims are sealed and known, so writers and merges that enter from now on add no reference to them.
         let barrier = self.in_flight.barrier();
-        let mut buckets: Vec<u16> = picked.iter().map(|s| s.bucket).collect();
-        buckets.sort_unstable();
-        buckets.dedup();
+        let buckets = buckets_of(picked);
         debug_assert!(!is_automatic || buckets.len() <= 1, "an automatic job has one bucket (invariant 1)");
         // ORDER: list after reserving the buckets, when only this job can remove their segments. Another job may
         // have freed some of `picked` earlier, which must not be mistaken for corruption.
@@ -190,7 +200,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         gc: &mut Collection,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<GcStep> {
-        let result = self.retry_with_reserve(|| self.gc_step_inner(&mut gc.job, is_cancelled));
+        let result = self.retry_with_reserve(|| self.gc_step_inner(gc, is_cancelled));
         if !matches!(result, Ok(GcStep::Wait | GcStep::Again)) {
             self.gc.end(&gc.job);
         }
@@ -203,15 +213,37 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         result
     }
 
-    fn gc_step_inner(&self, job: &mut Job, is_cancelled: &dyn Fn() -> bool) -> Result<GcStep> {
+    fn gc_step_inner(&self, gc: &mut Collection, is_cancelled: &dyn Fn() -> bool) -> Result<GcStep> {
+        let Collection { job, later } = gc;
         self.health.check_writable()?;
         let Some(action) = self.gc_next_action(job)? else { return Ok(GcStep::Wait) };
         self.schedule.merging(|| self.gc_run_action(job, action, is_cancelled))?;
         if !job.victims.is_empty() {
             return Ok(GcStep::Again);
         }
+
+        if let Some(victims) = self.take_next_victims(later) {
+            let next = self.gc_job(&victims, false);
+            *job = Job { buckets: core::mem::take(&mut job.buckets), report: job.report, ..next };
+            return Ok(GcStep::Again);
+        }
         self.gc_ended(job);
         Ok(GcStep::Done(job.report))
+    }
+
+    /// The victims of a manual collection's next sweep. `None` also if they do not fit, as when readers keep the last ones.
+    fn take_next_victims(&self, later: &mut BTreeSet<SegmentId>) -> Option<Vec<SegmentUse>> {
+        if later.is_empty() {
+            return None;
+        }
+        let mut segments = self.collectable_segments();
+        segments.retain(|s| later.contains(&s.id()));
+        let victims = self.take_fitting_victims(&mut segments);
+        *later = segments.iter().map(SegmentUse::id).collect();
+
+        let live_bytes = victims.iter().map(|s| s.live).sum();
+        let fits = self.space.plan().left_after(live_bytes).is_some();
+        (fits && !victims.is_empty()).then_some(victims)
     }
 
     /// Cancels a collection. Values already relocated stay relocated.
@@ -249,6 +281,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             ..self.gc.stats()
         }
     }
+}
+
+fn buckets_of(segments: &[SegmentUse]) -> Vec<u16> {
+    let mut buckets: Vec<u16> = segments.iter().map(|s| s.bucket).collect();
+    buckets.sort_unstable();
+    buckets.dedup();
+    buckets
 }
 
 /// A value-log event: see [`crate::heat::Signals::value_log`].

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::manifest::Edit;
 
+use super::segments::live_bytes;
 use super::verify::Verifier;
 use super::{Job, Relocator, SegmentId, ValueLogStep, Victim};
 use crate::compact::{Input, LevelSet, Ticket};
@@ -54,6 +55,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !job.verified {
             return Ok(Some(Action::Verify));
         }
+
         let view = self.view();
         let referenced = |m: &Arc<Memtable<I>>| job.victims.iter().any(|v| m.names_segment(v.id.0, v.id.1));
         // GC rewrites only tables. Pointers in a memtable must be flushed before their values can move.
@@ -68,6 +70,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if view.sealed.iter().any(referenced) {
             return Ok(None);
         }
+
         let mut victims = Vec::from_iter(job.victims.iter().map(|v| v.id));
         victims.sort_unstable();
         let mut is_referenced = alloc::vec![false; victims.len()];
@@ -78,6 +81,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !free.is_empty() {
             return Ok(Some(Action::Remove(free)));
         }
+
+        // A sweep frees its victims only at its end. If another program has taken the space for that, it would fill the rest
+        // with copies, and leave no room for a smaller one.
+        if job.is_automatic && !self.measure_space().fits_sweep(self.gc.unmoved_bytes()) {
+            let count = job.victims.len();
+            self.gc.narrow_sweep(job, &live_bytes(&view));
+            if job.victims.len() < count {
+                return self.gc_next_action(job);
+            }
+        }
+
         if job.is_automatic && self.waits_for_room(&self.install.lock().busy) {
             return Ok(None);
         }
@@ -106,7 +120,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         token: Ticket,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
-        let candidates: Vec<_> = job.victims.iter().map(|v| v.id).chain(self.gc.moving()).collect();
+        let candidates: Vec<_> = job.victims.iter().map(|v| v.id).chain(self.segments_to_drain()).collect();
         let mut relocator = Relocator::new(self, &[input], &candidates, true, is_cancelled);
         // The output stays in the input's level. Higher up, its entries would hide newer ones.
         let (level, ingest) =
@@ -120,6 +134,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         job.report.moved_bytes += moved_bytes;
         self.signals.value_log(&ValueLogStep::Merged { moved_bytes });
         Ok(())
+    }
+
+    /// The segments that any merge moves values out of. There are none while only a part of the sweep fits the disk.
+    pub(in crate::engine) fn segments_to_drain(&self) -> Vec<SegmentId> {
+        if self.space.plan().fits_sweep(self.gc.unmoved_bytes()) { self.gc.moving() } else { Vec::new() }
     }
 
     fn gc_remove(&self, job: &mut Job, victims: &[Victim]) -> Result<()> {

@@ -107,6 +107,25 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         oversized.filter(fits).max_by_key(|s| s.live).copied()
     }
 
+    /// Takes the cheapest of `segments`, at least one, whose live values fit in half of the free space.
+    pub(in crate::engine) fn take_fitting_victims(&self, segments: &mut Vec<SegmentUse>) -> Vec<SegmentUse> {
+        let live_bytes = segments.iter().map(|s| s.live).sum();
+        self.probe_for_sweep(live_bytes);
+        let mut room = self.measure_space().free_bytes / 2;
+        if live_bytes <= room {
+            return core::mem::take(segments);
+        }
+
+        segments.sort_by_key(|s| s.live);
+        let mut count = 0;
+        for segment in segments.iter() {
+            let Some(left) = room.checked_sub(segment.live) else { break };
+            room = left;
+            count += 1;
+        }
+        segments.drain(..count.max(1)).collect()
+    }
+
     /// The segment size that GC plans with. On a small disk it is half of the free space, so that GC starts in time.
     pub(super) fn gc_segment_bytes(&self) -> u64 {
         self.options.value_log_segment_bytes.min(self.space_share().saturating_mul(4))

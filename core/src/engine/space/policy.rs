@@ -52,6 +52,8 @@ const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;
 const WARNING_MEMTABLES: u64 = 64;
 /// It takes at most this fraction of the working space.
 const RESERVE_FILE_WORKING_SHARE: u64 = 8;
+/// To cover the collection of one segment beside two flushes, it may take this fraction of the working space above its minimum.
+const WAY_OUT_WORKING_SHARE: u64 = 3;
 /// With less data than this, nothing is probed.
 pub(super) const PROBED_BYTES_MIN: u64 = 128 << 10;
 
@@ -134,6 +136,8 @@ pub(in crate::engine) struct Plan {
     pub victim_bytes_max: u64,
     /// What such a sweep leaves for the flushes and for one table.
     beside_victim_bytes: u64,
+    /// What any sweep needs for them, with tables of the planned size.
+    beside_sweep_bytes: u64,
     /// A segment with more live bytes should be split while it still fits.
     pub split_bytes: u64,
     /// Obsolete files keep enough space for writers to wait for them.
@@ -183,12 +187,14 @@ impl Plan {
         let disk = volume.max(usage.disk);
         let defended = disk / DEFENDED_SHARE;
         let half = leftover.saturating_sub(reserve) / 2;
-        let working = half.min(leftover.saturating_sub(defended)).max(volume / WORKING_SHARE_MIN);
+        let working_min = volume / WORKING_SHARE_MIN;
+        let working = half.min(leftover.saturating_sub(defended)).max(working_min);
         let margin = fade(leftover.saturating_sub(working), disk / FADING_SHARE);
         let garbage_min = stored / GARBAGE_SHARE_MIN;
         // Garbage that has taken the margin must still be able to leave.
         let copies = free.saturating_sub(margin).max(working / 5);
         let sweep_max = copies.min(unclaimed_bytes(usage) / 2);
+        let table = usage.tables.min(sizes.table).min(file_max);
         let beside_victim = usage.memtables + usage.tables.min(sizes.table);
         let victim_max = free.saturating_sub(beside_victim) / 16 * 15;
 
@@ -201,6 +207,11 @@ impl Plan {
         let gives_warning = free != u64::MAX && free / WARNING_MEMTABLES >= sizes.memtable;
         let is_worth_covering = !gives_warning && usage.memtables >= PROBED_BYTES_MIN;
         let flush = if is_worth_covering { usage.memtables.min(sizes.memtable) } else { 0 };
+        let collection = segment.min(usage.value_log) + table;
+        let way_out = collection + sizes.memtable.saturating_mul(2).min(collection);
+        let affordable = (working - working_min) / WAY_OUT_WORKING_SHARE;
+        let reserve_file_max =
+            (working / RESERVE_FILE_WORKING_SHARE).max(way_out.min(affordable)).max(RESERVE_FILE_BYTES_MIN);
 
         Self {
             room: Room::of(usable, stored),
@@ -216,6 +227,7 @@ impl Plan {
             sweep_bytes_max: sweep_max.saturating_sub(usage.held),
             victim_bytes_max: if usage.held == 0 { victim_max } else { 0 },
             beside_victim_bytes: beside_victim,
+            beside_sweep_bytes: usage.memtables + table,
             split_bytes: (free / 4).max(segment * STEP_SEGMENTS),
             is_much_held: usage.held > garbage_min.min(free / 4),
             revokes_holds: free < usage.held.min(usage.held / 8 + reserve * 4),
@@ -225,13 +237,18 @@ impl Plan {
             segment_bytes: segment,
             look_ahead_bytes: look_ahead_bytes(usage, table_step, segment * STEP_SEGMENTS),
             reserve_file_bytes: reserve_file + flush,
-            reserve_file_bytes_max: (working / RESERVE_FILE_WORKING_SHARE).max(RESERVE_FILE_BYTES_MIN),
+            reserve_file_bytes_max: reserve_file_max,
         }
     }
 
     /// The free space with which a segment of `live_bytes` can be collected.
     pub const fn free_bytes_for_victim(&self, live_bytes: u64) -> u64 {
         live_bytes.div_ceil(15) * 16 + self.beside_victim_bytes
+    }
+
+    /// Whether a running sweep that has yet to copy `unmoved_bytes` can reach its end.
+    pub const fn fits_sweep(&self, unmoved_bytes: u64) -> bool {
+        unmoved_bytes.saturating_add(self.beside_sweep_bytes) <= self.free_bytes
     }
 
     /// What a copy of `bytes` needs beside the reserve. Writers go on meanwhile, and get as much again, up to a second reserve.

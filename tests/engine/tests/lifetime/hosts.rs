@@ -78,12 +78,16 @@ impl Handle {
     /// What the host does when it has time.
     pub fn maintain(&self) -> Result<()> {
         match self {
-            Self::Bare(engine) => {
-                std::iter::from_fn(|| engine.next_work(false)).try_for_each(|work| engine.run_work(work))
-            }
+            Self::Bare(_) => self.run_steps(usize::MAX),
             Self::Db(db) if db.options().background_threads => Ok(()),
             Self::Db(db) => db.run_background_work(),
         }
+    }
+
+    /// Runs up to `count` steps of background work.
+    pub fn run_steps(&self, count: usize) -> Result<()> {
+        let engine = self.engine();
+        std::iter::from_fn(|| engine.next_work(false)).take(count).try_for_each(|work| engine.run_work(work))
     }
 
     /// Waits until the threads, if any, have done the work that is due.

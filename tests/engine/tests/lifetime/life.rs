@@ -115,6 +115,8 @@ pub struct Life {
     writes: u64,
     followed: Seq,
     written_before_crash: u64,
+    /// Limits the background work, so that it falls behind the writer.
+    pub steps_per_second: Option<usize>,
 }
 
 pub fn key(n: u64) -> Vec<u8> {
@@ -153,6 +155,7 @@ impl Life {
             writes: 0,
             followed: Seq::ZERO,
             written_before_crash: 0,
+            steps_per_second: None,
         };
         for n in 0..keys {
             life.write(n * 2_654_435_761 % keys).unwrap_or_else(|error| life.fail(&error));
@@ -201,12 +204,15 @@ impl Life {
 
     pub fn pass_seconds(&self, seconds: u64) -> Result<()> {
         self.clock.advance_ms(seconds * 1000);
-        // Otherwise the result would depend on how the threads are scheduled. An unbounded disk never slows the writer. On a
-        // shared one, the other program would take the last free byte while work is pending, and writes can then be refused.
+        // Otherwise the result would depend on how the threads are scheduled: an unbounded disk never slows the writer, and
+        // on a shared one the other program would meet a different backlog in each run.
         if self.plan.disk_percent.is_none() || matches!(self.plan.disk, Disk::Shared(_)) {
             self.handle.wait_for_threads()?;
         }
-        self.handle.maintain()
+        match self.steps_per_second {
+            Some(steps) => self.handle.run_steps(steps),
+            None => self.handle.maintain(),
+        }
     }
 
     /// Reads all writes since the last call. Only a lack of space may have taken some away.

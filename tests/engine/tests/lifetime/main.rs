@@ -54,7 +54,7 @@ const DISKS: [Disk; 8] = [
     Disk::Shared(Report::TooLarge),
 ];
 
-/// The bounds are those of every host and disk. Each life also checks that no write is refused or lost.
+/// The bounds are those of every host and report. Each life also checks that no write is refused or lost.
 fn assert_bounds_hold_on(host: Host) {
     let mut rng = Rng::new(host as u64);
     let first = rng.below(DISKS.len() as u64) as usize;
@@ -62,7 +62,9 @@ fn assert_bounds_hold_on(host: Host) {
         let mix = [Mix::Pages, Mix::Sizes, Mix::Strings][rng.below(3) as usize];
         let plan = Plan { host, disk, disk_percent: Some(60), ..Plan::new(mix, 2 * N) };
         let costs = plan.live();
-        assert!(costs.written < 14.0 && costs.space < 1.6, "{plan:?}: {costs:?}");
+        // Beside the other program, the data has 69 % of the disk. Strings cost 23 on such a disk of their own.
+        let written_max = if matches!(disk, Disk::Shared(_)) { 24.0 } else { 14.0 };
+        assert!(costs.written < written_max && costs.space < 1.6, "{plan:?}: {costs:?}");
     }
 }
 

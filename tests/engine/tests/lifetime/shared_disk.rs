@@ -2,10 +2,12 @@
 
 use nokv_core::vfs::{IoErrorKind, Vfs};
 use nokv_db::{CfId, Options, TableWriter};
+use nokv_harness::foreign::Report;
 use nokv_testkit::{Rng, TestDb, open_db, sampled};
 use nokv_vfs_mem::{MemFs, Op, Rule};
 
-use crate::life::{Life, Mix, Plan, key};
+use crate::hosts::Host;
+use crate::life::{Disk, Life, Mix, Plan, key};
 
 const MIB: u64 = 1 << 20;
 const DATA_BYTES: u64 = 16 * MIB;
@@ -226,4 +228,54 @@ fn a_refusal_for_a_segment_that_does_not_fit_says_how_many_bytes_to_free() {
     fs.set_capacity(fs.used() + free_bytes(&fs) + missing);
     (0..3 * SEGMENT_PAGES).for_each(|n| set(n % 400).unwrap());
     assert!(largest_segment(&fs) < MIB);
+}
+
+#[test]
+fn no_write_is_refused_when_another_program_takes_the_last_byte_while_gc_is_behind() {
+    const DATA_BYTES: u64 = 10 * MIB;
+    for seed in 0..sampled(1, 9) {
+        let mix = [Mix::Strings, Mix::Sizes, Mix::Pages][seed as usize % 3];
+        let report = [Report::True, Report::Unknown, Report::TooLarge][seed as usize / 3];
+        let plan = Plan::new(mix, DATA_BYTES);
+        let plan = Plan { host: Host::Bare, disk: Disk::Own(report), disk_percent: Some(60), ..plan };
+        let (mut life, mut rng) = (Life::loaded(plan), Rng::new(seed));
+        let disk = life.fs.inner().clone();
+        overwrite(&mut life, plan.keys());
+
+        for round in 0..8 {
+            life.steps_per_second = Some(1 + rng.below(4) as usize);
+            overwrite(&mut life, plan.keys() / 8 + rng.below(plan.keys() / 8));
+            // With less garbage than this, the live data would fill what is left.
+            disk.set_capacity(disk.used().max(DATA_BYTES / 3 * 4));
+            let refusal = (0..plan.keys() / 16).find_map(|_| life.overwrite().err());
+            assert_eq!(refusal, None, "{plan:?}, round {round}");
+            disk.set_capacity(DATA_BYTES * 100 / 60);
+        }
+        life.assert_whole();
+    }
+}
+
+#[test]
+fn a_manual_collection_of_more_than_fits_the_disk_ends_and_leaves_it_writable() {
+    for report in [Report::True, Report::Unknown] {
+        let plan = Plan::new(Mix::Strings, DATA_BYTES / 2);
+        let plan = Plan { disk: Disk::Own(report), disk_percent: Some(60), ..plan };
+        let mut life = Life::loaded(plan);
+        overwrite(&mut life, plan.keys() / 4);
+        life.db().flush().unwrap();
+
+        // A reader keeps the victims on the disk, so this one ends early.
+        let rows = life.db().iter(Default::default()).unwrap();
+        life.db().run_value_log_gc(0.01).unwrap();
+        assert!(free_bytes(&life.fs) > 256 << 10, "{report:?}");
+        drop(rows);
+        overwrite(&mut life, plan.keys() / 4);
+        life.db().flush().unwrap();
+
+        life.db().run_value_log_gc(0.01).unwrap();
+        let value_log_bytes = life.db().stats().engine.space.value_log_bytes;
+        assert!(value_log_bytes < plan.data_bytes / 10 * 11, "{report:?}: {value_log_bytes}");
+        overwrite(&mut life, plan.keys() / 4);
+        life.assert_whole();
+    }
 }

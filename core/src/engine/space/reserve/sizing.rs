@@ -74,8 +74,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             When::AtRest | When::Busy => plan.reserve_file_bytes_max.min(current + plan.spare_bytes / 2),
         };
         // The room changes with every sweep, and following it closely would cost a port its filler each time.
-        let is_worthwhile = if wanted <= room { current < wanted / 4 * 3 } else { current < room / 2 };
-        (is_worthwhile && !reserve.has_run_out()).then_some(wanted.min(room))
+        let bytes = wanted.min(room);
+        let is_worthwhile = current < bytes / 4 * 3;
+        (is_worthwhile && !reserve.has_run_out()).then_some(bytes)
     }
 
     pub(super) fn fit_reserve(&self, probing: &mut Probing, plan: &Plan, when: When) {
