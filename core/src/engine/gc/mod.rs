@@ -231,19 +231,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(GcStep::Done(job.report))
     }
 
-    /// The victims of a manual collection's next sweep. `None` also if they do not fit, as when readers keep the last ones.
+    /// The victims of a manual collection's next sweep. `None` also if none fits, as when readers keep the last ones.
     fn take_next_victims(&self, later: &mut BTreeSet<SegmentId>) -> Option<Vec<SegmentUse>> {
         if later.is_empty() {
             return None;
         }
         let mut segments = self.collectable_segments();
         segments.retain(|s| later.contains(&s.id()));
-        let victims = self.take_fitting_victims(&mut segments);
-        *later = segments.iter().map(SegmentUse::id).collect();
+        let mut victims = self.take_fitting_victims(&mut segments);
+        let room = self.space.plan().left_after(0)?;
+        victims.truncate(victims::count_within(&victims, room));
 
-        let live_bytes = victims.iter().map(|s| s.live).sum();
-        let fits = self.space.plan().left_after(live_bytes).is_some();
-        (fits && !victims.is_empty()).then_some(victims)
+        for victim in &victims {
+            later.remove(&victim.id());
+        }
+        (!victims.is_empty()).then_some(victims)
     }
 
     /// Cancels a collection. Values already relocated stay relocated.

@@ -82,6 +82,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(Some(Action::Remove(free)));
         }
 
+        if job.is_automatic && self.waits_for_room(&self.install.lock().busy) {
+            return Ok(None);
+        }
+
         // A sweep frees its victims only at its end. If another program has taken the space for that, it would fill the rest
         // with copies, and leave no room for a smaller one.
         if job.is_automatic && !self.measure_space().fits_sweep(self.gc.unmoved_bytes()) {
@@ -92,9 +96,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         }
 
-        if job.is_automatic && self.waits_for_room(&self.install.lock().busy) {
-            return Ok(None);
-        }
         Ok(inputs.into_iter().find_map(|input| Some(Action::Merge(input, self.claim_rewrite(input)?))))
     }
 

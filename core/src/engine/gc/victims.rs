@@ -111,19 +111,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(in crate::engine) fn take_fitting_victims(&self, segments: &mut Vec<SegmentUse>) -> Vec<SegmentUse> {
         let live_bytes = segments.iter().map(|s| s.live).sum();
         self.probe_for_sweep(live_bytes);
-        let mut room = self.measure_space().free_bytes / 2;
+        let room = self.measure_space().free_bytes / 2;
         if live_bytes <= room {
             return core::mem::take(segments);
         }
 
         segments.sort_by_key(|s| s.live);
-        let mut count = 0;
-        for segment in segments.iter() {
-            let Some(left) = room.checked_sub(segment.live) else { break };
-            room = left;
-            count += 1;
-        }
-        segments.drain(..count.max(1)).collect()
+        let count = count_within(segments, room).max(1);
+        segments.drain(..count).collect()
     }
 
     /// The segment size that GC plans with. On a small disk it is half of the free space, so that GC starts in time.
@@ -149,4 +144,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let referenced: u64 = view.active.live().values().sum();
         referenced.saturating_add(view.active.deletes().saturating_mul(usual))
     }
+}
+
+/// How many of the first `segments` have at most `live_bytes` together.
+pub(super) fn count_within(segments: &[SegmentUse], live_bytes: u64) -> usize {
+    let mut sum = 0;
+    for (count, segment) in segments.iter().enumerate() {
+        sum += segment.live;
+        if sum > live_bytes {
+            return count;
+        }
+    }
+    segments.len()
 }
