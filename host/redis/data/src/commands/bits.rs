@@ -149,20 +149,29 @@ fn bytes_of(
     string: &Parts<'_>,
     (start, end): (u64, u64),
     outside: u8,
-) -> Answer<impl Iterator<Item = (u64, u8)> + use<>> {
-    let first = start / 8;
-    let last = end / 8;
-    let bytes = string.read(call.keys, first as usize..last as usize + 1)?;
-    Ok((first..).zip(bytes).map(move |(at, byte)| {
-        let mut mask = 0xffu8;
-        if at == first {
-            mask &= 0xff >> (start % 8);
-        }
-        if at == last {
-            mask &= 0xff << (7 - end % 8);
-        }
-        (at, byte & mask | outside & !mask)
-    }))
+) -> Answer<Vec<u8>> {
+    let mut bytes = string.read(call.keys, (start / 8) as usize..(end / 8) as usize + 1)?;
+    let keep = |byte: &mut u8, mask: u8| *byte = *byte & mask | outside & !mask;
+    if let Some(first) = bytes.first_mut() {
+        keep(first, 0xff >> (start % 8));
+    }
+    if let Some(last) = bytes.last_mut() {
+        keep(last, 0xff << (7 - end % 8));
+    }
+    Ok(bytes)
+}
+
+fn count_ones(bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks();
+    let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
+    in_words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+}
+
+/// The offset of the first byte that is not `skipped`.
+fn first_other_than(bytes: &[u8], skipped: u8) -> Option<usize> {
+    const RUN_BYTES: usize = 32;
+    let runs = bytes.as_chunks().0.iter().take_while(|run| **run == [skipped; RUN_BYTES]).count();
+    (runs * RUN_BYTES..bytes.len()).find(|at| bytes[*at] != skipped)
 }
 
 /// Divides the bits `start..=end` into ranges of up to 1 MiB. They start small, because a search may end early.
@@ -189,8 +198,7 @@ fn bitcount(call: &mut Call<'_>) -> Answer<Reply> {
     call.keys.budget().check_tentative(((end - start) / 8) as usize)?;
     let mut count = 0;
     for piece in pieces(start, end) {
-        count +=
-            bytes_of(call, &string, piece, 0)?.map(|(_, byte)| u64::from(byte.count_ones())).sum::<u64>();
+        count += count_ones(&bytes_of(call, &string, piece, 0)?);
     }
     Ok(Reply::count(count))
 }
@@ -219,8 +227,9 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
     let outside = if bit { 0 } else { 0xff };
     let mut found = None;
     for piece in pieces(first, last) {
-        found = bytes_of(call, &string, piece, outside)?.find(|(_, byte)| *byte != outside);
-        if found.is_some() {
+        let bytes = bytes_of(call, &string, piece, outside)?;
+        if let Some(at) = first_other_than(&bytes, outside) {
+            found = Some((piece.0 / 8 + at as u64, bytes[at]));
             break;
         }
     }
