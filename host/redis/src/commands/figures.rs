@@ -1,5 +1,7 @@
 //! `INFO` fields about the process, memory and files.
 
+use std::sync::LazyLock;
+
 use nokv_db::internal::PROCESS_MEMORY;
 
 use super::connection::REDIS_VERSION;
@@ -27,9 +29,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("nokv_cluster_version_held_back_by:{}", stores.join(" ")));
     }
     line(out, format_args!("redis_mode:standalone"));
-    let release = read_proc("/proc/sys/kernel/osrelease");
-    let system = release
-        .map_or_else(|| std::env::consts::OS.to_owned(), |release| format!("Linux {}", release.trim()));
+    let system = &*SYSTEM;
     line(out, format_args!("os:{system} {}", std::env::consts::ARCH));
     line(out, format_args!("arch_bits:{}", usize::BITS));
     if cfg!(target_os = "linux") {
@@ -83,9 +83,18 @@ fn read_proc(file: &str) -> Option<String> {
     if cfg!(unix) { std::fs::read_to_string(file).ok() } else { None }
 }
 
+/// The name and release of the operating system.
+static SYSTEM: LazyLock<String> = LazyLock::new(|| match read_proc("/proc/sys/kernel/osrelease") {
+    Some(release) => format!("Linux {}", release.trim()),
+    None => std::env::consts::OS.to_owned(),
+});
+
+/// As in Redis, it is read once.
+static SYSTEM_MEMORY_BYTES: LazyLock<Option<u64>> =
+    LazyLock::new(|| bytes_in(&read_proc("/proc/meminfo")?, "MemTotal:"));
+
 /// Reads a `name value` line of a `/proc` file, converting KiB to bytes.
-fn from_system(file: &str, name: &str) -> Option<u64> {
-    let text = read_proc(file)?;
+fn bytes_in(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
@@ -121,7 +130,8 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     call.state.memory.look(store, clients);
     let (scripts, texts, vm) = call.state.scripts.usage();
     let seen = &call.state.memory;
-    let rss = from_system("/proc/self/status", "VmRSS:");
+    let status = read_proc("/proc/self/status").unwrap_or_default();
+    let rss = bytes_in(&status, "VmRSS:");
     let mut figure = |name: &str, bytes: Option<u64>| {
         if let Some(bytes) = bytes {
             line(out, format_args!("{name}:{bytes}"));
@@ -130,9 +140,9 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     };
     figure("used_memory", Some(used));
     figure("used_memory_rss", rss);
-    figure("used_memory_rss_peak", from_system("/proc/self/status", "VmHWM:"));
+    figure("used_memory_rss_peak", bytes_in(&status, "VmHWM:"));
     figure("used_memory_peak", Some(seen.peak));
-    figure("total_system_memory", from_system("/proc/meminfo", "MemTotal:"));
+    figure("total_system_memory", *SYSTEM_MEMORY_BYTES);
     figure("used_memory_lua", Some(vm as u64));
     figure("maxmemory", shown("maxmemory", call).parse().ok());
     let overhead = seen.at_start + clients;
