@@ -30,7 +30,7 @@ const SPARE: usize = 8;
 /// Functions of the machine that call one another without Lua code between them, as in `pcall(pcall, pcall, ...)`. Each takes
 /// stack of the process.
 const NESTED_SPECIALS_MAX: u32 = 200;
-/// Steps that a call of the host counts: the machine cannot see how long it takes.
+/// Steps that a call of the host counts by default: the machine cannot see how long it takes.
 const HOST_CALL_STEPS: usize = 1000;
 /// Memory that the parser needs for a token, about.
 const TOKEN_BYTES: usize = 128;
@@ -45,6 +45,11 @@ pub trait Host {
     /// # Errors
     /// The program gets them.
     fn call(&mut self, function: u32, args: &mut Args<'_>) -> Result<(), Error>;
+
+    /// The steps that each call counts, if not the default. That is high, so that a program with slow calls pauses often.
+    fn steps_per_call(&mut self) -> Option<usize> {
+        None
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -345,7 +350,7 @@ impl Lua {
         let result = match native {
             Native::Plain(function) | Native::Helper(function) => function(&mut args),
             Native::Host(number) => {
-                args.heap.spend(HOST_CALL_STEPS);
+                args.heap.spend(host.steps_per_call().unwrap_or(HOST_CALL_STEPS));
                 host.call(number, &mut args)
             }
             Native::Special(_) => Ok(()),

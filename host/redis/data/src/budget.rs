@@ -111,6 +111,11 @@ impl Budget {
         Self { memory_max: memory_max.min(self.memory_max), is_tentative: true, ..self }
     }
 
+    #[doc(hidden)]
+    pub const fn is_tentative(&self) -> bool {
+        self.is_tentative
+    }
+
     /// Takes all further charges from `source` too.
     #[doc(hidden)]
     #[must_use]

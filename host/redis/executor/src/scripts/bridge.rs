@@ -43,7 +43,15 @@ pub struct Bridge<'b, 'c> {
     pub context: &'b mut Context,
 }
 
+/// An ordinary command takes about as long as this many steps of the interpreter.
+const CALL_STEPS: usize = 200;
+
 impl Host for Bridge<'_, '_> {
+    /// A tentative attempt also has limits of rows and bytes, which end it if its calls are large.
+    fn steps_per_call(&mut self) -> Option<usize> {
+        self.executor.keys.budget().is_tentative().then_some(CALL_STEPS)
+    }
+
     fn call(&mut self, function: u32, args: &mut Args<'_>) -> Result<(), Error> {
         match Function::numbered(function) {
             None if function == api::LOG => {

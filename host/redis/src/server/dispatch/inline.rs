@@ -93,6 +93,8 @@ struct Conflict;
 pub struct Execution {
     pub session: Session,
     pub journal: Journal,
+    /// A script has used up the steps of a tentative attempt.
+    is_out_of_steps: bool,
 }
 
 impl Server {
@@ -126,6 +128,9 @@ impl Server {
             self.state.is_portable(request) || flags.has(Flags::READ) || entry.command.name == "watch";
         let queued = multi.iter().flat_map(|multi| multi.commands.iter().flatten().map(Vec::as_slice));
         if is_tentative && is_large(args.iter().copied().chain(queued)) {
+            return Err(Deferral::Slow);
+        }
+        if script_of(request).is_some_and(|script| scheduler.long_scripts.take_skip(script)) {
             return Err(Deferral::Slow);
         }
         Ok(Mode { is_tentative, yields: true, ticket: None })
@@ -228,6 +233,17 @@ impl Server {
         execution: &mut Execution,
     ) -> Result<Outcome, Conflict> {
         let result = self.execute(client, request, execution, mode.is_tentative);
+        if mode.is_tentative
+            && let Some(script) = script_of(request)
+            && let Some(scheduler) = &self.state.scheduler
+        {
+            if execution.is_out_of_steps {
+                scheduler.long_scripts.note_ran_out(script);
+            } else if result.is_ok() {
+                scheduler.long_scripts.note_finished(script);
+            }
+        }
+
         let may_defer = mode.is_tentative || !self.keys.is_blocking();
         if self.state.scripts.paused.is_some() {
             // A paused script commits whenever it ends, so it cannot run beside a unit that excludes all writers.
@@ -336,7 +352,7 @@ impl State {
         let mut journal = Journal::default();
         journal.is_monitored = self.monitors > 0;
         journal.slow_from = Some(self.slow_from().unwrap_or(Duration::MAX));
-        Execution { session, journal }
+        Execution { session, journal, is_out_of_steps: false }
     }
 
     #[doc(hidden)]
@@ -351,7 +367,7 @@ impl State {
         &mut self,
         keys: &mut Keyspace,
         client: &ClientRef,
-        Execution { session, journal }: &mut Execution,
+        Execution { session, journal, is_out_of_steps }: &mut Execution,
         is_tentative: bool,
         work: impl FnOnce(&mut Executor<'_>) -> T,
     ) -> T {
@@ -360,7 +376,9 @@ impl State {
         let catalog = self.table.catalog();
         let mut host = ServerHost { state: self, client };
         let site = Site::Server(&mut host);
-        let result = work(&mut Executor { catalog, keys, session, journal, site, db, slices_left });
+        let mut executor = Executor { catalog, keys, session, journal, site, db, slices_left };
+        let result = work(&mut executor);
+        *is_out_of_steps = executor.slices_left == Some(0);
         if self.scripts.paused.is_some() {
             keys.effects().stream.is_paused = true;
         }
@@ -388,6 +406,11 @@ impl State {
             self.table.named(&name).is_some_and(is_portable)
         })
     }
+}
+
+/// The text, SHA-1 or function name of the script that a request runs.
+fn script_of(request: Request<'_>) -> Option<&[u8]> {
+    if request.entry.command.flags.has(Flags::SCRIPT) { request.args.get(1).copied() } else { None }
 }
 
 /// Limits an attempt to about a millisecond, and to `room` bytes.

@@ -126,7 +126,7 @@ impl Job {
             tracks_reads: self.tracks_reads,
             ..Detached::new(catalog, &self.caller, runtime, &needs_server)
         });
-        let Execution { session, journal } = &mut self.execution;
+        let Execution { session, journal, .. } = &mut self.execution;
         execute_all(
             &mut Executor { catalog, keys, session, journal, site, db: self.caller.db, slices_left },
             &self.units,

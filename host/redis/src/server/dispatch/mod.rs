@@ -4,6 +4,7 @@
 //! mod         admission
 //! inline      the route on the connection thread; every embedded unit tries it first
 //! cold        loads the blocks that such an attempt has missed, so that it can be repeated
+//! long_scripts  the scripts for which it is not worth trying
 //! pending     a unit that could not finish there, and what it needs
 //! scheduler   the task that drives such units; the worker pool
 //! local       their route on an embedded database: a worker at a snapshot, then validation and commit
@@ -52,6 +53,7 @@ mod failed_sync;
 mod inline;
 mod job;
 mod local;
+mod long_scripts;
 mod owners;
 mod parts;
 mod pending;

@@ -81,7 +81,7 @@ impl Server {
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
-        Execution { session, journal }: &mut Execution,
+        Execution { session, journal, .. }: &mut Execution,
         Conclusion { db, mut spent, has_failed, failure }: Conclusion<'_>,
         is_retry: bool,
     ) {

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 use super::Pending;
 use super::backpressure::Backpressure;
 use super::cold::Loader;
+use super::long_scripts::LongScripts;
 use super::owners::Owners;
 use crate::executor::ScriptControl;
 use crate::server::client::{ClientRef, Close};
@@ -66,6 +67,7 @@ pub struct Scheduler {
     pub(crate) waking: RefCell<BTreeMap<(u8, Vec<u8>), bool>>,
     pub(super) backpressure: Backpressure,
     pub(super) loader: Loader,
+    pub(in crate::server) long_scripts: LongScripts,
     pub(crate) is_cleaning: Cell<bool>,
     /// The cleanup has taken over eviction.
     pub(crate) is_evicting: Cell<bool>,
@@ -101,6 +103,7 @@ impl Scheduler {
             waking: RefCell::default(),
             backpressure: Backpressure::new(),
             loader: Loader::new(WORKERS, server.state.pool.clone()),
+            long_scripts: LongScripts::default(),
             is_cleaning: Cell::new(false),
             is_evicting: Cell::new(false),
             met: RefCell::default(),

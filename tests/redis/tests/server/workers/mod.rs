@@ -107,6 +107,19 @@ fn large_commands_leave_the_connection_thread() {
     assert_eq!(members.split(' ').count(), 50_000);
 }
 
+#[test]
+fn a_script_of_150_calls_stays_inline_and_one_that_ran_out_of_steps_starts_on_a_worker() {
+    let server = server("");
+    let script =
+        |calls: usize| format!("EVAL \"for i = 1, ARGV[1] do redis.call('GET', 'hot') end\" 1 hot {calls}");
+    let mut owner = server.hold("EVAL \"return redis.call('GET', 'cold')\" 1 hot");
+    assert_eq!(server.ask(&script(150)), "nil");
+    let mut waiting = [1500, 1].map(|calls| server.pending(&script(calls)));
+    assert_eq!(server.ask(&script(1)), "nil");
+    server.open();
+    assert_eq!([owner.reply(), waiting[0].reply(), waiting[1].reply()], ["c", "nil", "nil"]);
+}
+
 /// A server on which it takes a disk read to see that `gone` does not exist.
 fn server_with_deleted_key() -> Server {
     let server = Server::start("");
