@@ -6,7 +6,7 @@
 //! cached := anything, value, tag
 //! tag    := pointer, hash of the key u64, version u64
 //! ```
-//! An engine never reuses a pointer, so a cached value cannot become stale.
+//! An engine never reuses a pointer, so a cached value cannot become stale. A large value takes no slot: the cache finds it by its tag.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -30,8 +30,10 @@ const CHUNK_SLOTS: usize = 256;
 const CHUNKS_MAX: usize = 1 << 16;
 /// The slots among which a value may choose.
 const WAYS: usize = 2;
-/// A larger value would displace a good part of a shard.
-const VALUE_BYTES_MAX: usize = 256 << 10;
+/// A larger value would displace a good part of a shard, so it is cached beside them.
+const SLOT_BYTES_MAX: usize = 256 << 10;
+
+pub(super) type Tag = [u8; TAG_BYTES];
 
 /// The slots of one engine. Its first read of the value log fixes their number.
 pub(crate) struct CachedValues(Lazy<Vec<Lazy<Arc<BlockSlots>>>>);
@@ -52,44 +54,71 @@ impl CachedValues {
     ) -> Result<Value> {
         let len = ptr.value_len as usize;
         let count = shared.cache.capacity() / CACHE_BYTES_PER_SLOT;
-        let owned = |bytes: Vec<u8>| {
-            let start = bytes.len() - len;
-            Value::tail(bytes, start)
-        };
-        if count == 0 || len > VALUE_BYTES_MAX {
-            return read().map(owned);
+        if count == 0 {
+            return read().map(|bytes| owned_end(bytes, len));
         }
+
+        let tag = tag_of(ptr, key, version);
+        if len > SLOT_BYTES_MAX {
+            let block = match shared.cache.get_large(&tag) {
+                Some(block) => Ok(block),
+                None => shared.cache.offer_large(tag, tagged(read()?, &tag)),
+            };
+            return Ok(offered_value(block, len));
+        }
+
         let chunks = self.0.get_or_try(|| {
             Ok((0..count.div_ceil(CHUNK_SLOTS).min(CHUNKS_MAX)).map(|_| Lazy::new()).collect())
         })?;
-        let mut tag = [0; TAG_BYTES];
-        tag[..VALUE_PTR_BYTES].copy_from_slice(&ptr.to_bytes());
-        tag[VALUE_PTR_BYTES..][..8].copy_from_slice(&key_hash(key).to_le_bytes());
-        tag[VALUE_PTR_BYTES + 8..].copy_from_slice(&version.0.to_le_bytes());
         let hash = key_hash(KeyRef::new(key.cf, &tag));
         let slots = chunks[(hash >> 32) as usize % chunks.len()]
             .get_or_try(|| Ok(shared.cache.slots(shared.new_key(), CHUNK_SLOTS)))?;
         let numbers: [usize; WAYS] = core::array::from_fn(|way| (hash as usize % CHUNK_SLOTS) ^ way);
-        let value_of =
-            |block: &Arc<Block>| Value::of_block(&block[block.len() - TAG_BYTES - len..][..len], block);
         if let Some(block) =
             numbers.iter().find_map(|number| slots.of(*number)?.get().filter(|block| block.ends_with(&tag)))
         {
             block.note_use();
-            return Ok(value_of(&block));
+            return Ok(value_in(&block, len));
         }
+
         let is_free = |number: &usize| slots.of(*number).is_some_and(|slot| !slot.seems_occupied());
         let number = numbers.into_iter().find(is_free).unwrap_or(numbers[0]);
-        let mut bytes = read()?;
-        bytes.reserve_exact(TAG_BYTES);
-        bytes.extend_from_slice(&tag);
-        Ok(match shared.cache.offer_shared_slot(slots, number, Block::without_entries(bytes)) {
-            Ok(block) => value_of(&block),
-            Err(refused) => {
-                let mut bytes = refused.into_bytes();
-                bytes.truncate(bytes.len() - TAG_BYTES);
-                owned(bytes)
-            }
-        })
+        let block = shared.cache.offer_shared_slot(slots, number, tagged(read()?, &tag));
+        Ok(offered_value(block, len))
     }
+}
+
+fn tag_of(ptr: &ValuePtr, key: KeyRef<'_>, version: Version) -> Tag {
+    let mut tag = [0; TAG_BYTES];
+    tag[..VALUE_PTR_BYTES].copy_from_slice(&ptr.to_bytes());
+    tag[VALUE_PTR_BYTES..][..8].copy_from_slice(&key_hash(key).to_le_bytes());
+    tag[VALUE_PTR_BYTES + 8..].copy_from_slice(&version.0.to_le_bytes());
+    tag
+}
+
+fn tagged(mut bytes: Vec<u8>, tag: &Tag) -> Block {
+    bytes.reserve_exact(TAG_BYTES);
+    bytes.extend_from_slice(tag);
+    Block::without_entries(bytes)
+}
+
+fn value_in(block: &Arc<Block>, len: usize) -> Value {
+    Value::of_block(&block[block.len() - TAG_BYTES - len..][..len], block)
+}
+
+/// The value in a block that the cache has taken, or has refused.
+fn offered_value(block: core::result::Result<Arc<Block>, Block>, len: usize) -> Value {
+    match block {
+        Ok(block) => value_in(&block, len),
+        Err(refused) => {
+            let mut bytes = refused.into_bytes();
+            bytes.truncate(bytes.len() - TAG_BYTES);
+            owned_end(bytes, len)
+        }
+    }
+}
+
+const fn owned_end(bytes: Vec<u8>, len: usize) -> Value {
+    let start = bytes.len() - len;
+    Value::tail(bytes, start)
 }

@@ -11,6 +11,7 @@
 //! 2. Every occupied slot is in its shard's queue. Dropping a partition frees its slots and their charge; the queue
 //!    holds only weak references.
 //! 3. The hash is fixed, so the cache is deterministic.
+//! 4. The shards share what the [large values](large) leave of the capacity. Their lock is taken before a shard's.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -18,9 +19,13 @@ use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use self::large::LargeValues;
 use super::block::Block;
 use super::slots::{BlockSlot, BlockSlots};
+use super::values::Tag;
 use crate::sync::{AtomicU64, Held, Mutex, MutexGuard, Ordering, thread_number};
+
+mod large;
 
 const SHARDS_MAX: usize = 64;
 const SHARD_BYTES_MIN: usize = 512 << 10;
@@ -33,6 +38,8 @@ const ADMISSION_WINDOW_MIN: usize = 16;
 const NEIGHBOURS: usize = 16;
 /// Reading neighbours requires `1 / FREE_SHARE` of the shard to be free, and space for at least two blocks.
 const FREE_SHARE: usize = 16;
+/// Large values age whenever misses have read about as much as the cache holds, at this many bytes each.
+const MISS_BYTES: usize = 4 << 10;
 
 /// Hits and misses of one class of reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -122,6 +129,7 @@ type Counts = [AtomicU64; 4];
 /// The cache. All methods may be called from any thread.
 pub struct BlockCache {
     shards: Arc<Shards>,
+    large: Box<Mutex<LargeValues>>,
     counts: Box<[Padded<Counts>]>,
     capacity: usize,
 }
@@ -137,6 +145,7 @@ impl BlockCache {
         let shard = || Shard { capacity: capacity / shards, ..Shard::default() };
         Self {
             shards: Arc::new(Shards((0..shards).map(|_| Padded(Mutex::new(shard()))).collect())),
+            large: Box::new(Mutex::new(LargeValues::new(capacity))),
             counts: (0..COUNTERS).map(|_| Padded(Counts::default())).collect(),
             capacity,
         }
@@ -149,6 +158,23 @@ impl BlockCache {
 
     /// Limits the blocks to `bytes`, and evicts those that no longer fit.
     pub(super) fn resize(&self, bytes: usize) {
+        self.change_large(|large, freed| large.resize(bytes, freed));
+    }
+
+    /// Runs `change`, and gives the shards what the large values then leave.
+    fn change_large<T>(&self, change: impl FnOnce(&mut LargeValues, &mut Vec<Arc<Block>>) -> T) -> T {
+        // Declared first, so that it is dropped after the lock is released.
+        let mut freed = Vec::new();
+        let mut large = self.large.lock();
+        let before = large.bytes_left();
+        let result = change(&mut large, &mut freed);
+        if large.bytes_left() != before {
+            self.resize_shards(large.bytes_left());
+        }
+        result
+    }
+
+    fn resize_shards(&self, bytes: usize) {
         for Padded(shard) in &self.shards.0 {
             // Declared first, so that it is dropped after the lock is released.
             let mut freed = Vec::new();
@@ -168,8 +194,30 @@ impl BlockCache {
     pub(super) fn get(&self, slots: &BlockSlots, number: usize, level_0: bool) -> Option<Held<Block>> {
         let found = slots.of(number).and_then(BlockSlot::get);
         let which = 2 * usize::from(!level_0) + usize::from(found.is_none());
-        self.counts[thread_number() % COUNTERS].0[which].fetch_add(1, Ordering::Relaxed);
-        found.inspect(|block| block.note_use())
+        let count = self.counts[thread_number() % COUNTERS].0[which].fetch_add(1, Ordering::Relaxed);
+        match &found {
+            Some(block) => block.note_use(),
+            None => self.note_miss(count),
+        }
+        found
+    }
+
+    #[inline(never)]
+    fn note_miss(&self, earlier_misses: u64) {
+        let period = (self.capacity / MISS_BYTES) as u64;
+        if period > 0 && (earlier_misses + 1).is_multiple_of(period) {
+            self.change_large(LargeValues::age);
+        }
+    }
+
+    /// The large value with this tag, if it is cached.
+    pub(super) fn get_large(&self, tag: &Tag) -> Option<Arc<Block>> {
+        self.large.lock().get(tag)
+    }
+
+    /// Offers a large value that was missed. Returns a refused one as the error.
+    pub(super) fn offer_large(&self, tag: Tag, value: Block) -> Result<Arc<Block>, Block> {
+        self.change_large(|large, freed| large.offer(tag, value, freed))
     }
 
     /// The blocks to read because `number` is missing. While there is free space, the second miss among neighbours brings them all: one
@@ -271,6 +319,10 @@ impl BlockCache {
             deeper: HitCount { hits: count(2), misses: count(3) },
             ..CacheStats::default()
         };
+
+        let large = self.large.lock();
+        stats.blocks = large.count();
+        stats.bytes = large.bytes();
         for Padded(shard) in &self.shards.0 {
             let shard = shard.lock();
             stats.blocks += shard.blocks;

@@ -135,3 +135,57 @@ fn cache_statistics_are_counted_by_block_class() {
     assert_eq!(stats.deeper, HitCount { hits: 1, misses: 2 });
     assert_eq!(stats.blocks, 1);
 }
+
+const MIB: usize = 1 << 20;
+
+/// Reads large values of a MiB, and returns the number of hits.
+fn read_large(cache: &BlockCache, numbers: impl IntoIterator<Item = usize>) -> usize {
+    let mut hits = 0;
+    for number in numbers {
+        let tag: Tag = core::array::from_fn(|at| (number >> (at % 2 * 8)) as u8);
+        match cache.get_large(&tag) {
+            Some(_) => hits += 1,
+            None => drop(cache.offer_large(tag, Block::without_entries(Vec::with_capacity(MIB)))),
+        }
+    }
+    hits
+}
+
+#[test]
+fn a_large_value_is_cached_at_its_second_miss_and_a_scan_of_others_leaves_it() {
+    let cache = BlockCache::new(20 * MIB);
+    assert_eq!(read_large(&cache, [0; 10]), 8);
+    assert_eq!(read_large(&cache, (1..100).chain(1..100)), 0);
+    assert_eq!((read_large(&cache, [0]), cache.stats().blocks), (1, 1));
+}
+
+#[test]
+fn large_values_take_at_most_an_eighth_of_the_cache_from_its_blocks() {
+    for capacity in [MIB, 10 * MIB, 30 * MIB] {
+        let cache = BlockCache::new(capacity);
+        let blocks = capacity / one();
+        let slots = cache.slots(1, 2 * blocks);
+        read(&cache, &slots, 0..2 * blocks);
+        read_large(&cache, twice(0..50));
+
+        let stats = cache.stats();
+        assert!(stats.bytes <= capacity, "{stats:?}");
+        assert_eq!(stats.blocks - cached(&slots).len(), capacity / 8 / MIB);
+        assert!(cached(&slots).len() >= blocks * 6 / 7, "{stats:?}");
+    }
+}
+
+#[test]
+fn large_values_leave_when_the_cache_shrinks_or_only_blocks_are_read() {
+    let cache = BlockCache::new(20 * MIB);
+    read_large(&cache, [0, 0, 1, 1]);
+    assert_eq!(cache.stats().blocks, 2);
+    cache.resize(10 * MIB);
+    assert_eq!(cache.stats().blocks, 1);
+
+    let slots = cache.slots(1, 1);
+    for _ in 0..20 * MIB / MISS_BYTES {
+        assert!(cache.get(&slots, 0, true).is_none());
+    }
+    assert_eq!(cache.stats().bytes, 0);
+}
