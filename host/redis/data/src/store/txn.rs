@@ -217,6 +217,11 @@ impl Txn {
         self.changes.put(table, key, put);
     }
 
+    /// Takes over the puts of `puts`.
+    pub(super) fn put_all(&mut self, puts: &mut Changes) {
+        self.changes.absorb(puts);
+    }
+
     /// Sets `key` to plain bytes.
     pub fn set(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
         self.changes.put(table, key, Put { value, kind: 0, expires_at: 0 });

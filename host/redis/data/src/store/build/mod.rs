@@ -325,14 +325,7 @@ impl Build<'_> {
     /// Moves the buffered writes into the transaction.
     fn move_to(&mut self, keys: &mut Keyspace) {
         self.pending_bytes = 0;
-        for (table, writes) in self.pending.take() {
-            for (key, put) in writes {
-                match put {
-                    Some(put) => keys.txn().put(table, &key, put),
-                    None => keys.txn().delete(table, &key),
-                }
-            }
-        }
+        keys.txn().put_all(&mut self.pending);
     }
 }
 

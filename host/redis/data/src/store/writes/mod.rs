@@ -83,6 +83,21 @@ impl Writes {
         None
     }
 
+    /// Adds `newer`, in place of earlier writes of the same keys. Inserts the smaller set into the larger one.
+    pub(super) fn absorb(&mut self, newer: Self) {
+        if newer.len() <= self.len().max(FEW) {
+            for (key, put) in newer {
+                self.insert(&key, put);
+            }
+            return;
+        }
+        for (key, put) in std::mem::replace(self, newer) {
+            if self.get(&key).is_none() {
+                self.insert(&key, put);
+            }
+        }
+    }
+
     /// The write of a key.
     pub fn get(&self, key: &[u8]) -> Option<&Option<Put>> {
         if self.many.is_empty() {
@@ -205,6 +220,27 @@ mod tests {
 
     fn put(n: usize) -> Option<Put> {
         (!n.is_multiple_of(3)).then(|| Put { value: n.to_string().into_bytes(), kind: 0, expires_at: 0 })
+    }
+
+    #[test]
+    fn absorbed_writes_win_and_the_larger_set_is_not_copied() {
+        let writes = |count: usize, step: usize| {
+            let mut writes = Writes::default();
+            (0..count).for_each(|n| writes.insert((n * step).to_string().as_bytes(), put(n)));
+            writes
+        };
+        let address = |writes: &Writes| writes.iter().next().map(|(key, _)| key.as_ptr());
+        for (old, new) in [(0, 3), (3, 100), (3, 1000), (100, 3), (100, 1000), (1000, 100)] {
+            let (mut all, newer) = (writes(old, 3), writes(new, 2));
+            let mut expected = writes(old, 3);
+            newer.iter().for_each(|(key, put)| expected.insert(key, put.clone()));
+            let larger = address(if new > old { &newer } else { &all });
+
+            all.absorb(newer);
+            assert!(all.iter().eq(expected.iter()));
+            assert_eq!(all.memory(), expected.memory());
+            assert!(old.max(new) <= FEW || address(&all) == larger);
+        }
     }
 
     /// Few and many writes are as a tree has them.
