@@ -19,8 +19,9 @@ use super::{COMMANDS_MAX, PROGRAM_BYTES_MAX, Waiter};
 const NUMBERS_MAX: u32 = 32 << 10;
 /// The framing overhead of one batch or script in a coprocessor request.
 const FRAME_BYTES: usize = 64;
-/// Concurrent writes per region: one can fetch its timestamp while the other is being replicated.
-pub(super) const WRITES_IN_FLIGHT_MAX: usize = 2;
+/// Concurrent writes per region. While a slow disk syncs, they collect in the leader's next Raft entry, whereas a write that
+/// is still queued here misses that entry's sync too. Rule 1 limits the fast ones.
+pub(super) const WRITES_IN_FLIGHT_MAX: usize = 8;
 /// Concurrent reads per region. Those that wait for the disk must not hold back the others; rule 1 limits the fast ones.
 pub(super) const READS_IN_FLIGHT_MAX: usize = 16;
 /// How long a wave counts towards the limit.
@@ -174,5 +175,39 @@ impl Queue {
             count += 1;
         }
         (self.waiting.drain(..count).collect(), code)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batcher::WRITE_WAVES_MAX;
+
+    /// Queues a command for region 1, and returns how many batches leave.
+    fn send(lane: &mut Lane, now_ms: u64) -> usize {
+        let waiter = Waiter {
+            key: nokv_client::Bytes::new(),
+            version: 0,
+            deadline_ms: u64::MAX,
+            needs_time: false,
+            client: None,
+            encoded: Vec::new(),
+            commands: 1,
+            numbers: 0,
+            code: Vec::new(),
+            sender: tokio::sync::oneshot::channel().0,
+        };
+        lane.push(1, waiter);
+        lane.next_wave(now_ms).iter().map(|program| program.waiters.len()).sum()
+    }
+
+    #[test]
+    fn writes_pass_requests_that_wait_for_a_slow_disk_but_not_those_just_sent() {
+        let mut lane = Lane::new(WRITE_WAVES_MAX, WRITES_IN_FLIGHT_MAX);
+        assert_eq!([0; 4].map(|now_ms| send(&mut lane, now_ms)), [1, 1, 0, 0]);
+        assert_eq!(send(&mut lane, PACE_MS), 3);
+
+        let later: usize = (2..100).map(|step| send(&mut lane, step * PACE_MS)).sum();
+        assert_eq!(3 + later, WRITES_IN_FLIGHT_MAX);
     }
 }

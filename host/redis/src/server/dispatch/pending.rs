@@ -44,6 +44,7 @@ pub struct Pending {
     needs_audience: bool,
     /// The unit may select another database.
     pub selects: bool,
+    may_block: bool,
     /// The unit is another attempt of the command in which the client is blocked.
     pub is_retry: bool,
     /// The replies of requests that came after it and needed no execution, such as `QUEUED`.
@@ -83,7 +84,7 @@ impl Pending {
     }
 
     pub(crate) const fn may_block(&self) -> bool {
-        self.entry.command.flags.has(Flags::BLOCKING)
+        self.may_block
     }
 
     /// The scripts and libraries that the unit calls.
@@ -131,6 +132,13 @@ impl Pending {
     }
 }
 
+/// A read of streams blocks only with its option. A name that looks like the option costs only a batch.
+fn may_block(entry: &Entry, args: &[&[u8]]) -> bool {
+    let reads_streams = matches!(entry.command.keys, Keys::Streams);
+    let has_option = || args.iter().any(|arg| arg.eq_ignore_ascii_case(b"block"));
+    entry.command.flags.has(Flags::BLOCKING) && (!reads_streams || has_option())
+}
+
 /// The declared keys of some units.
 pub fn declared_keys(units: &[Pending], keys: &Keyspace) -> Vec<SpaceKey> {
     units.iter().flat_map(|unit| unit.space_keys(keys)).map(|(space, key)| (space, key.to_vec())).collect()
@@ -160,6 +168,7 @@ impl Server {
             needs_elements: false,
             needs_audience: false,
             selects: false,
+            may_block: may_block(entry, args),
             is_retry: false,
             later_replies: Vec::new(),
             deferral,
@@ -320,5 +329,28 @@ impl State {
             .subscribed_names(Topic::Pattern)
             .map(|pattern| (pattern.clone(), self.subscribers_of(Topic::Pattern, pattern)));
         Audience { channels: channels.collect(), patterns: patterns.collect(), is_complete: true }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Bench;
+
+    #[test]
+    fn a_read_of_streams_ends_a_batch_only_with_block() {
+        let mut bench = Bench::new();
+        for (command, ends_batch) in [
+            ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", false),
+            ("XREAD STREAMS s 0", false),
+            ("XREADGROUP GROUP g c Block 0 STREAMS s >", true),
+            ("XREAD BLOCK 1 STREAMS s $", true),
+            ("BLPOP l 1", true),
+        ] {
+            let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+            let entry = bench.server.state.table.resolve(&args).expect("a command");
+            let unit = bench.server.defer(&bench.client, entry, (&args, None), Deferral::Slow);
+            assert_eq!(unit.ends_batch(), ends_batch, "{command}");
+        }
     }
 }
