@@ -197,8 +197,11 @@ fn bitcount(call: &mut Call<'_>) -> Answer<Reply> {
     let Some((start, end)) = span(string.len(), start, end, unit) else { return Ok(Reply::Int(0)) };
     call.keys.budget().check_tentative(((end - start) / 8) as usize)?;
     let mut count = 0;
-    for piece in pieces(start, end) {
-        count += count_ones(&bytes_of(call, &string, piece, 0)?);
+    for (first, last) in pieces(start, end) {
+        let bytes = string.view(call.keys, (first / 8) as usize..(last / 8) as usize + 1)?;
+        let before = bytes[0] & !(0xff >> (first % 8));
+        let after = bytes[bytes.len() - 1] & !(0xff << (7 - last % 8));
+        count += count_ones(&bytes) - count_ones(&[before, after]);
     }
     Ok(Reply::count(count))
 }

@@ -2,9 +2,10 @@
 //!
 //! 1. A string that is written whole is stored whole. A large one is split when a part of it changes, or its expiry
 //!    changes again. The split is part of the command's commit.
-//! 2. Strings of space 0 are split only with `nokv-chunk-all-databases`: not all other programs can join them.
+//! 2. Strings of space 0 are split only with `nokv-chunk-all-databases`: not all readers of a cluster can join them.
 //! 3. [`Keyspace::find`] joins the chunks, so only commands that want to avoid this know of them.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use nokv_core::formats::redis::chunked::{self, CHUNK_BYTES};
@@ -121,6 +122,14 @@ impl<'k> Parts<'k> {
             overlay(&mut bytes, range.start, &chunk.value, first);
         }
         Ok(bytes)
+    }
+
+    /// As [`Parts::read`], without a copy if the string is stored whole.
+    pub(crate) fn view(&self, keys: &mut Keyspace, range: Range<usize>) -> Answer<Cow<'_, [u8]>> {
+        match self.whole.get(range.clone()) {
+            Some(bytes) => Ok(Cow::Borrowed(bytes)),
+            None => self.read(keys, range).map(Cow::Owned),
+        }
     }
 
     fn take_whole(&mut self) -> Vec<u8> {
