@@ -6,7 +6,7 @@
 //! ```
 //! Bytes that no chunk holds are zero. The entry's type byte is that of a Bloom filter, so that expiry, backups and
 //! clusters treat the chunks as a collection's rows. Space 0 has such strings only if `nokv-chunk-all-databases` has
-//! been on, because other programs read its strings as plain values.
+//! been on, because some readers of a cluster take its strings for plain values. The system entry `chunks` turns that on by default.
 
 use alloc::vec::Vec;
 

@@ -3,8 +3,8 @@
 use super::counters::PREFIX;
 use super::{
     COLLECTION_PREFIX_BYTES, FAMILY_ELEMENTS, FAMILY_EXPIRIES, FAMILY_KEYS, FAMILY_SCORES, FAMILY_SYSTEM,
-    SPACES, SYSTEM_BUILDING, SYSTEM_COUNTS, SYSTEM_FUNCTION, SYSTEM_LOAD, SYSTEM_MASTER, SYSTEM_NEXT,
-    SYSTEM_SIZES, SYSTEM_SPACES, SYSTEM_STALE, SYSTEM_STARTED,
+    SPACES, SYSTEM_BUILDING, SYSTEM_CHUNKS, SYSTEM_COUNTS, SYSTEM_FUNCTION, SYSTEM_LOAD, SYSTEM_MASTER,
+    SYSTEM_NEXT, SYSTEM_SIZES, SYSTEM_SPACES, SYSTEM_STALE, SYSTEM_STARTED,
 };
 
 /// The families in the order of their creation, which gives them consecutive ids.
@@ -14,8 +14,16 @@ pub const NAMES: [&str; 5] = [FAMILY_KEYS, FAMILY_ELEMENTS, FAMILY_SCORES, FAMIL
 pub fn can_hold(key: &[u8]) -> [bool; 5] {
     let has_space = key.first().is_some_and(|space| usize::from(*space) < SPACES);
     let is_row = has_space && key.len() >= COLLECTION_PREFIX_BYTES;
-    let names =
-        [SYSTEM_SPACES, SYSTEM_COUNTS, SYSTEM_SIZES, SYSTEM_NEXT, SYSTEM_LOAD, SYSTEM_STARTED, SYSTEM_MASTER];
+    let names = [
+        SYSTEM_SPACES,
+        SYSTEM_COUNTS,
+        SYSTEM_SIZES,
+        SYSTEM_NEXT,
+        SYSTEM_LOAD,
+        SYSTEM_STARTED,
+        SYSTEM_MASTER,
+        SYSTEM_CHUNKS,
+    ];
     let is_system = names.contains(&key)
         || matches!(key, [PREFIX, _])
         || [SYSTEM_BUILDING, SYSTEM_STALE, SYSTEM_FUNCTION].iter().any(|prefix| key.starts_with(prefix));

@@ -28,6 +28,7 @@
 //! stale  := space u8, key      system "stale" + collection u64: a key whose popped elements may still have rows
 //! load   := file name          system "load": a load from this file is incomplete
 //! started := [32 x u8]         system "started": never load a file automatically; the fingerprint of the last dump
+//! chunks := nothing            system "chunks": large strings of space 0 are split, unless a setting says otherwise
 //! master := offset u64, db u8, history 40 x u8    system "master": replication id and applied offset of the master,
 //!                              and the database that its stream has selected
 //! function := bytes            system "function" + name: the text of a library of functions
@@ -90,6 +91,9 @@ pub const SYSTEM_STALE: &[u8] = b"stale";
 pub const SYSTEM_LOAD: &[u8] = b"load";
 /// System entry: no file may be loaded into the database automatically.
 pub const SYSTEM_STARTED: &[u8] = b"started";
+/// System entry: large strings of space 0 are split by default.
+#[doc(hidden)]
+pub const SYSTEM_CHUNKS: &[u8] = b"chunks";
 /// System entry: the position in the master's replication stream.
 pub const SYSTEM_MASTER: &[u8] = b"master";
 /// System entries: libraries of functions by name.

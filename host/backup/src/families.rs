@@ -27,9 +27,9 @@ pub(super) fn space_of(name: &str, family: CfId) -> nokv_client::Result<Space> {
     of_redis.map_or_else(|| Space::of_family(family), |(_, space)| Ok(*space))
 }
 
-/// Returns whether this is a bookkeeping row that a Redis server writes on its own and recreates if it is missing.
+/// Returns whether this is a bookkeeping row that a Redis server writes on its own, and can do without.
 pub(super) fn is_server_metadata(key: &[u8]) -> bool {
-    let notes = [redis::SYSTEM_COUNTS, redis::SYSTEM_SIZES, redis::SYSTEM_STARTED];
+    let notes = [redis::SYSTEM_COUNTS, redis::SYSTEM_SIZES, redis::SYSTEM_STARTED, redis::SYSTEM_CHUNKS];
     NOTES.strip(key).is_some()
         || SYSTEM
             .strip(key)

@@ -24,6 +24,7 @@ mod catalog;
 mod export;
 mod families;
 mod follow;
+mod join_chunks;
 mod manifest;
 mod promote;
 mod prune;

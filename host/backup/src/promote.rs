@@ -26,6 +26,7 @@ use nokv_raftstore::store::{Event, Outbox, Store};
 use nokv_redis_cluster::internal::{check_row, required_version};
 
 use super::families::{is_server_metadata, space_of};
+use super::join_chunks::Joiner;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
 
 /// The store id of the promoted node.
@@ -129,7 +130,11 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
     let mut row = Vec::new();
     let mut keys = 0;
     let mut version: u32 = 0;
-    for (name, cf) in source.cfs() {
+    let mut joiner = Joiner::new(source)?;
+    let mut families = source.cfs();
+    families.sort_by_key(|(_, cf)| *cf);
+
+    for (name, cf) in families {
         // Include expired keys, because other Redis rows may refer to them.
         let mut iter = source.iter_stored(IterOptions { cf, no_cache: true, ..IterOptions::default() })?;
         iter.rewind()?;
@@ -140,24 +145,29 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
                     Shown(&key[..key.len().min(80)])
                 ))
             };
-            let key =
+            let cluster_key =
                 space_of(&name, cf).and_then(|space| space.key(key)).map_err(|e| unfit(e.to_string()))?;
-            check_row(&key, entry.meta, &entry.value).map_err(unfit)?;
-            version = version.max(required_version(&key, entry.meta.into(), &entry.value));
-            if !is_server_metadata(&key) {
+            check_row(&cluster_key, entry.meta, &entry.value).map_err(unfit)?;
+
+            if !is_server_metadata(&cluster_key)
+                && let Some(entry) = joiner.convert(&name, cf, key, entry)?
+            {
+                version = version.max(required_version(&cluster_key, entry.meta.into(), &entry.value));
                 row.clear();
                 let expires_at = entry.expires_at.unwrap_or_default();
                 cluster::Version::Value { value: &entry.value, expires_at }.encode(&mut row);
-                batch.put_versioned(CfId::DEFAULT, &key, COMMIT, &row, entry.meta)?;
+                batch.put_versioned(CfId::DEFAULT, &cluster_key, COMMIT, &row, entry.meta)?;
                 keys += 1;
                 progress(keys);
             }
+
             if batch.bytes() >= BATCH_BYTES {
                 db.apply(std::mem::take(&mut batch))?;
             }
             iter.next_entry()?;
         }
     }
+
     // The cluster starts at the version that its data needs, so that no `--level` admits a release that cannot read it.
     if let Some(identity) = rows::identity(db)?.filter(|identity| identity.form < version) {
         rows::put_identity(&mut batch, &StoreIdentity { form: version, ..identity })?;

@@ -449,6 +449,15 @@ impl Config {
         self.noted.contains_key(CHUNK_ALL_DATABASES)
     }
 
+    /// Turns `nokv-chunk-all-databases` on, unless the user has set it.
+    pub(crate) fn chunk_by_default(&mut self) {
+        if !self.is_chosen(CHUNK_ALL_DATABASES) {
+            self.derive(CHUNK_ALL_DATABASES, |config| {
+                config.noted.insert(CHUNK_ALL_DATABASES, "yes".to_owned());
+            });
+        }
+    }
+
     /// Whether to allow the optimized format in the database. `None` allows it only in a new one.
     pub(crate) fn optimizes_format(&self) -> Option<bool> {
         self.noted.get(OPTIMIZED_FORMAT).map(|value| value == "yes")

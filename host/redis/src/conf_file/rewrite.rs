@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::sources::{Source, Sources};
 use super::words;
-use crate::config::{CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
+use crate::config::{CHUNK_ALL_DATABASES, CLIENTS_LIMIT, CLUSTER_ENABLED, Config};
 use crate::rdb::save::sync_dir;
 use crate::settings;
 use nokv_db::text;
@@ -38,7 +38,8 @@ fn needs_line(setting: &settings::Setting, config: &Config, default: &Config, so
     }
     let is_chosen = !matches!(source, Source::Default | Source::Derived);
     let was_derived = sources.line(setting.name, Source::Derived).is_some();
-    let is_automatic_if_absent = was_derived || [CLIENTS_LIMIT, CLUSTER_ENABLED].contains(&setting.name);
+    let is_automatic_if_absent =
+        was_derived || [CLIENTS_LIMIT, CLUSTER_ENABLED, CHUNK_ALL_DATABASES].contains(&setting.name);
     (is_chosen && is_automatic_if_absent) || line != setting_line(setting, default)
 }
 

@@ -274,14 +274,7 @@ impl Bound {
         stop: oneshot::Receiver<()>,
     ) -> Result<(), ServeError> {
         let to_load = start::wanted(&*backend, &self.config.dir, &self.config.dump_file)?;
-        let packs = self.config.optimizes_format().map_or_else(|| start::is_new(&*backend), Ok)?;
-        let mut keys = Keyspace::open(backend.clone(), now_ms())?;
-        if packs {
-            keys.allow_packing()?;
-        }
-        if self.config.chunks_all_databases() {
-            keys.check_chunking()?;
-        }
+        let mut keys = open_keyspace(&backend, &mut self.config)?;
         if backend.wants_synced_writes() {
             if self.config.sync != SyncPolicy::Always && self.config.is_chosen("appendfsync") {
                 tracing::warn!(
@@ -546,4 +539,23 @@ impl Server {
             self.keys.txn().backend().keep_expired_from(0);
         }
     }
+}
+
+/// Opens the keys in the stored format that the settings ask for, and takes the database's own default for chunks.
+fn open_keyspace(backend: &Arc<dyn Backend>, config: &mut Config) -> Result<Keyspace, ServeError> {
+    let optimizes = config.optimizes_format();
+    let formats_new = optimizes != Some(false) && start::is_new(&**backend)?;
+    let mut keys = Keyspace::open(backend.clone(), now_ms())?;
+    if formats_new {
+        keys.format_new()?;
+    } else if optimizes == Some(true) {
+        keys.allow_packing()?;
+    }
+
+    if config.chunks_all_databases() {
+        keys.check_chunking()?;
+    } else if keys.chunks_by_default()? {
+        config.chunk_by_default();
+    }
+    Ok(keys)
 }

@@ -1,9 +1,12 @@
 //! Chunked strings of database 0, as other programs see them, and the promotion of chunked strings.
 
 use nokv::cluster::backup::{BackupError, promote};
-use nokv::core::formats::redis::FAMILY_ELEMENTS;
+use nokv::core::formats::redis::{
+    FAMILY_ELEMENTS, FAMILY_SYSTEM, Kind, SYSTEM_CHUNKS, chunked, expiry_value,
+};
 use nokv::{CfId, CoreApi, Db, IterOptions, Options};
 use nokv_client::internal::Chunks;
+use nokv_client::space::front::{ELEMENTS, EXPIRIES};
 
 use super::colocated::RedisExt;
 use crate::fixture::{Server, World, key, ok};
@@ -30,8 +33,7 @@ fn commands_on_a_directory_join_chunks_and_an_import_removes_them() {
     let text = write_chunked(&Server::start("--workdir", &dir));
     let chunks = || {
         let db = Db::open(Options { read_only: true, ..Options::new(&dir) }).expect("the database");
-        let cf = db.cf(FAMILY_ELEMENTS).expect("a family");
-        db.iter(IterOptions { cf, ..IterOptions::default() }).expect("an iterator").count()
+        count_rows(&db, FAMILY_ELEMENTS)
     };
     assert_eq!(chunks(), 10);
     assert_commands_join("--workdir", &dir, &text);
@@ -71,4 +73,58 @@ fn promotion_refuses_an_oversized_chunked_string_and_starts_at_the_version_of_th
     promote(&Options::new(dir), &mut |_| {}).expect("a promotion");
     let node = Db::open(Options { read_only: true, ..Options::new(dir) }).expect("the node");
     assert_eq!(nokv_raftstore::rows::identity(&node).expect("a read").expect("an identity").form, 6);
+}
+
+fn count_rows(db: &Db, family: &str) -> usize {
+    let cf = db.cf(family).expect("a family");
+    db.iter(IterOptions { cf, ..IterOptions::default() }).expect("an iterator").count()
+}
+
+#[test]
+fn a_new_database_chunks_database_0_after_restarts_and_an_older_one_does_not() {
+    for (is_older, setting, chunks) in [(false, "yes", 1), (true, "no", 0)] {
+        let root = tempfile::tempdir().expect("a directory");
+        let dir = root.path().to_str().expect("text");
+        let run = |commands: &str| Server::start("--workdir", dir).connect().all(commands);
+        assert_eq!(run("SET small 1"), "+OK");
+        if is_older {
+            let db = Db::open(Options::new(dir)).expect("the database");
+            db.del_cf(db.cf(FAMILY_SYSTEM).expect("a family"), SYSTEM_CHUNKS).expect("a write");
+            db.close().expect("a close");
+        }
+
+        let replies = run("SETRANGE s 20000 x;CONFIG GET nokv-chunk-all-databases");
+        assert!(
+            replies.starts_with(":20001") && replies.contains(&format!("databases {setting}")),
+            "{replies}"
+        );
+        let db = Db::open(Options { read_only: true, ..Options::new(dir) }).expect("the database");
+        assert_eq!(count_rows(&db, FAMILY_ELEMENTS), chunks);
+        assert_eq!(db.get(b"s").expect("a read").map(|value| value.len()), Some(20_001));
+    }
+}
+
+#[test]
+fn promotion_stores_the_strings_that_were_chunked_by_default_whole() {
+    let root = tempfile::tempdir().expect("a directory");
+    let dir = root.path().to_str().expect("text");
+    let commands =
+        "SETRANGE s 20000 x;SETRANGE expiring 20000 y;EXPIRE expiring 9000;SELECT 1;SETRANGE other 20000 z";
+    assert_eq!(Server::start("--workdir", dir).connect().all(commands), ":20001 :20001 :1 +OK :20001");
+    promote(&Options::new(dir), &mut |_| {}).expect("a promotion");
+
+    let node = Db::open(Options { read_only: true, ..Options::new(dir) }).expect("the node");
+    let mut rows = node.iter_stored(IterOptions::default()).expect("an iterator");
+    rows.rewind().expect("a read");
+    let (mut strings, mut chunks, mut heads) = (0, 0, 0);
+    while let (Some(key), Some(entry)) = (rows.key(), rows.entry().expect("a read")) {
+        strings += usize::from(entry.value.len() > 20_000 && entry.meta == 0);
+        heads += usize::from(entry.meta == chunked::KIND as u8);
+        chunks += usize::from(ELEMENTS.strip(key).is_some());
+        if EXPIRIES.strip(key).is_some() {
+            assert!(entry.value.ends_with(&expiry_value(Kind::String, 0)), "{entry:?}");
+        }
+        rows.next_entry().expect("a read");
+    }
+    assert_eq!((strings, heads, chunks), (2, 1, 1));
 }

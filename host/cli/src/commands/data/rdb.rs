@@ -253,7 +253,7 @@ fn store_keys(
     let mut keys = Keyspace::open(backend, now)?;
     nokv_redis::store::position::forget(keys.txn().backend()).map_err(Fail::from)?;
     if packs {
-        keys.allow_packing()?;
+        keys.format_new()?;
     }
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
     // Mark the database as initialized, so that a server does not load its own RDB file.

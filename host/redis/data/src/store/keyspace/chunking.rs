@@ -2,8 +2,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use nokv_core::formats::redis::SYSTEM_CHUNKS;
+
 use super::Keyspace;
 use crate::fail::{Answer, Fail};
+use crate::store::backend::Table;
 
 /// Rewrites of strings up to this length are too cheap to mention.
 const CHEAP_BYTES_MAX: usize = 16 << 10;
@@ -18,6 +21,16 @@ impl Keyspace {
     #[doc(hidden)]
     pub const fn set_chunks_all_databases(&mut self, is_on: bool) {
         self.chunks_all_databases = is_on;
+    }
+
+    /// Returns whether the setting is on unless the user sets it.
+    ///
+    /// # Errors
+    /// A storage operation failed.
+    #[doc(hidden)]
+    pub fn chunks_by_default(&self) -> Answer<bool> {
+        let is_optimized = self.allows_packed && !self.is_shared;
+        Ok(is_optimized && self.txn.backend().get(Table::System, SYSTEM_CHUNKS)?.is_some())
     }
 
     /// Checks that the setting can take effect. A cluster passes, because it switches its format by itself.

@@ -119,10 +119,27 @@ impl Keyspace {
     /// The commit failed.
     #[doc(hidden)]
     pub fn allow_packing(&mut self) -> Answer<()> {
+        self.switch_format(&[])
+    }
+
+    /// As [`Keyspace::allow_packing`], for a new database. It also splits the large strings of space 0 by default.
+    ///
+    /// # Errors
+    /// The commit failed.
+    #[doc(hidden)]
+    pub fn format_new(&mut self) -> Answer<()> {
+        self.switch_format(&[redis::SYSTEM_CHUNKS])
+    }
+
+    /// Commits the optimized format together with the system entries `marks`.
+    fn switch_format(&mut self, marks: &[&[u8]]) -> Answer<()> {
         if self.allows_packed || self.is_shared {
             return Ok(());
         }
         self.txn.begin();
+        for mark in marks {
+            self.txn.set(Table::System, mark, Vec::new());
+        }
         self.txn.set(Table::System, redis::SYSTEM_SPACES, packed::encode_spaces(&self.spaces, true));
         // ORDER: this entry precedes every packed row in the log, so no crash leaves one without it.
         let committed = self.txn.commit();
