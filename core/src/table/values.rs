@@ -6,7 +6,7 @@
 //! cached := anything, value, tag
 //! tag    := pointer, hash of the key u64, version u64
 //! ```
-//! An engine never reuses a pointer, so a cached value cannot become stale. A large value takes no slot: the cache finds it by its tag.
+//! An engine never reuses a pointer, so a cached value cannot become stale. A large value takes no slot: the cache finds it by its engine and its tag.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,6 +15,7 @@ use nokv_formats::key::key_hash;
 use nokv_formats::value_ptr::VALUE_PTR_BYTES;
 use nokv_formats::{KeyRef, ValuePtr, Version};
 
+use super::cache::ValueId;
 use super::slots::BlockSlots;
 use super::{Block, TableShared};
 use crate::error::Result;
@@ -35,18 +36,34 @@ const SLOT_BYTES_MAX: usize = 256 << 10;
 
 pub(super) type Tag = [u8; TAG_BYTES];
 
-/// The slots of one engine. Its first read of the value log fixes their number.
-pub(crate) struct CachedValues(Lazy<Vec<Lazy<Arc<BlockSlots>>>>);
+/// The cached values of one engine.
+pub(crate) struct CachedValues {
+    /// The engine's first read of the value log fixes their number.
+    slots: Lazy<Vec<Lazy<Arc<BlockSlots>>>>,
+    large: Lazy<LargeOwner>,
+}
+
+/// Stands for an engine among the cache's large values, and evicts its values when it is dropped.
+struct LargeOwner {
+    number: u64,
+    shared: Arc<TableShared>,
+}
+
+impl Drop for LargeOwner {
+    fn drop(&mut self) {
+        self.shared.cache.remove_large(self.number);
+    }
+}
 
 impl CachedValues {
     pub fn new() -> Self {
-        Self(Lazy::new())
+        Self { slots: Lazy::new(), large: Lazy::new() }
     }
 
     /// The value at `ptr`. On a miss, `read` returns a buffer that ends with it.
     pub fn get_or_read(
         &self,
-        shared: &TableShared,
+        shared: &Arc<TableShared>,
         ptr: &ValuePtr,
         key: KeyRef<'_>,
         version: Version,
@@ -60,14 +77,18 @@ impl CachedValues {
 
         let tag = tag_of(ptr, key, version);
         if len > SLOT_BYTES_MAX {
-            let block = match shared.cache.get_large(&tag) {
+            let owner = self
+                .large
+                .get_or_try(|| Ok(LargeOwner { number: shared.new_key(), shared: shared.clone() }))?;
+            let id = ValueId { owner: owner.number, tag };
+            let block = match shared.cache.get_large(&id) {
                 Some(block) => Ok(block),
-                None => shared.cache.offer_large(tag, tagged(read()?, &tag)),
+                None => shared.cache.offer_large(id, tagged(read()?, &tag)),
             };
             return Ok(offered_value(block, len));
         }
 
-        let chunks = self.0.get_or_try(|| {
+        let chunks = self.slots.get_or_try(|| {
             Ok((0..count.div_ceil(CHUNK_SLOTS).min(CHUNKS_MAX)).map(|_| Lazy::new()).collect())
         })?;
         let hash = key_hash(KeyRef::new(key.cf, &tag));

@@ -15,15 +15,22 @@ const SHARE: usize = 8;
 /// A miss is remembered until this many others have followed.
 const MISSES_MAX: usize = 64;
 
+/// A tag is unique only within its engine, and engines can share the cache.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::table) struct ValueId {
+    pub(in crate::table) owner: u64,
+    pub(in crate::table) tag: Tag,
+}
+
 #[derive(Default)]
 pub(super) struct LargeValues {
     /// The bytes that these values and the shards may hold together.
     cache_bytes: usize,
-    values: BTreeMap<Tag, Arc<Block>>,
-    /// The tags of `values`, oldest first.
-    queue: VecDeque<Tag>,
+    values: BTreeMap<ValueId, Arc<Block>>,
+    /// The ids of `values`, oldest first.
+    queue: VecDeque<ValueId>,
     bytes: usize,
-    missed: VecDeque<Tag>,
+    missed: VecDeque<ValueId>,
 }
 
 impl LargeValues {
@@ -44,8 +51,8 @@ impl LargeValues {
         self.cache_bytes - self.bytes
     }
 
-    pub(super) fn get(&self, tag: &Tag) -> Option<Arc<Block>> {
-        let value = self.values.get(tag)?;
+    pub(super) fn get(&self, id: &ValueId) -> Option<Arc<Block>> {
+        let value = self.values.get(id)?;
         value.note_use();
         Some(value.clone())
     }
@@ -53,18 +60,18 @@ impl LargeValues {
     /// Offers a value that was missed, and returns it as the error if it is refused. Evicted values go to `freed`.
     pub(super) fn offer(
         &mut self,
-        tag: Tag,
+        id: ValueId,
         value: Block,
         freed: &mut Vec<Arc<Block>>,
     ) -> Result<Arc<Block>, Block> {
         let bytes = value.memory_bytes();
-        if bytes > self.cache_bytes / SHARE || self.values.contains_key(&tag) {
+        if bytes > self.cache_bytes / SHARE || self.values.contains_key(&id) {
             return Err(value);
         }
 
-        if !self.missed.contains(&tag) {
+        if !self.missed.contains(&id) {
             self.missed.truncate(MISSES_MAX - 1);
-            self.missed.push_front(tag);
+            self.missed.push_front(id);
             return Err(value);
         }
 
@@ -80,8 +87,8 @@ impl LargeValues {
 
         let value = Arc::new(value);
         self.bytes += bytes;
-        self.queue.push_back(tag);
-        self.values.insert(tag, value.clone());
+        self.queue.push_back(id);
+        self.values.insert(id, value.clone());
         Ok(value)
     }
 
@@ -90,6 +97,16 @@ impl LargeValues {
         for _ in 0..self.queue.len() {
             self.clock_step(freed);
         }
+    }
+
+    pub(super) fn remove_owner(&mut self, owner: u64, freed: &mut Vec<Arc<Block>>) {
+        for id in self.queue.iter().filter(|id| id.owner == owner) {
+            if let Some(value) = self.values.remove(id) {
+                self.bytes -= value.memory_bytes();
+                freed.push(value);
+            }
+        }
+        self.queue.retain(|id| id.owner != owner);
     }
 
     pub(super) fn resize(&mut self, cache_bytes: usize, freed: &mut Vec<Arc<Block>>) {
@@ -105,10 +122,10 @@ impl LargeValues {
 
     /// Evicts the oldest value, or requeues it if it has a hit left.
     fn clock_step(&mut self, freed: &mut Vec<Arc<Block>>) {
-        let Some(tag) = self.queue.pop_front() else { return };
-        if self.values.get(&tag).is_some_and(|value| value.spend_use()) {
-            self.queue.push_back(tag);
-        } else if let Some(value) = self.values.remove(&tag) {
+        let Some(id) = self.queue.pop_front() else { return };
+        if self.values.get(&id).is_some_and(|value| value.spend_use()) {
+            self.queue.push_back(id);
+        } else if let Some(value) = self.values.remove(&id) {
             self.bytes -= value.memory_bytes();
             freed.push(value);
         }

@@ -20,9 +20,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use self::large::LargeValues;
+pub(super) use self::large::ValueId;
 use super::block::Block;
 use super::slots::{BlockSlot, BlockSlots};
-use super::values::Tag;
 use crate::sync::{AtomicU64, Held, Mutex, MutexGuard, Ordering, thread_number};
 
 mod large;
@@ -210,14 +210,19 @@ impl BlockCache {
         }
     }
 
-    /// The large value with this tag, if it is cached.
-    pub(super) fn get_large(&self, tag: &Tag) -> Option<Arc<Block>> {
-        self.large.lock().get(tag)
+    /// The large value with this id, if it is cached.
+    pub(super) fn get_large(&self, id: &ValueId) -> Option<Arc<Block>> {
+        self.large.lock().get(id)
     }
 
     /// Offers a large value that was missed. Returns a refused one as the error.
-    pub(super) fn offer_large(&self, tag: Tag, value: Block) -> Result<Arc<Block>, Block> {
-        self.change_large(|large, freed| large.offer(tag, value, freed))
+    pub(super) fn offer_large(&self, id: ValueId, value: Block) -> Result<Arc<Block>, Block> {
+        self.change_large(|large, freed| large.offer(id, value, freed))
+    }
+
+    /// Evicts the large values of an engine that is dropped.
+    pub(super) fn remove_large(&self, owner: u64) {
+        self.change_large(|large, freed| large.remove_owner(owner, freed));
     }
 
     /// The blocks to read because `number` is missing. While there is free space, the second miss among neighbours brings them all: one

@@ -142,10 +142,10 @@ const MIB: usize = 1 << 20;
 fn read_large(cache: &BlockCache, numbers: impl IntoIterator<Item = usize>) -> usize {
     let mut hits = 0;
     for number in numbers {
-        let tag: Tag = core::array::from_fn(|at| (number >> (at % 2 * 8)) as u8);
-        match cache.get_large(&tag) {
+        let id = ValueId { owner: 1, tag: core::array::from_fn(|at| (number >> (at % 2 * 8)) as u8) };
+        match cache.get_large(&id) {
             Some(_) => hits += 1,
-            None => drop(cache.offer_large(tag, Block::without_entries(Vec::with_capacity(MIB)))),
+            None => drop(cache.offer_large(id, Block::without_entries(Vec::with_capacity(MIB)))),
         }
     }
     hits

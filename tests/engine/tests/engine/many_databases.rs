@@ -51,6 +51,29 @@ fn shared_cache_bounds_all_databases_and_keeps_their_blocks_apart() {
 }
 
 #[test]
+fn shared_cache_serves_each_database_its_own_large_value_without_reading_it_again() {
+    const LEN: usize = 1 << 20;
+    let cache = SharedCache::new(&Options { block_cache_bytes: 32 * LEN, ..Options::default() });
+    let options = Options { compression: Compression::None, seed: Some(1), ..Options::new("db") };
+    let open = |fs: &MemFs| cache.open_on(AnyFs::new(fs.clone()), options.clone()).unwrap();
+    let observer = open(&MemFs::new());
+    let tenants = [1u8, 2].map(|byte| {
+        let fs = MemFs::new();
+        let db = open(&fs);
+        db.set(b"key", &vec![byte; LEN]).and_then(|()| db.flush()).unwrap();
+        (byte, fs, db)
+    });
+
+    for (byte, fs, db) in &tenants {
+        let before = fs.traffic()[0];
+        assert!((0..20).all(|_| *db.get(b"key").unwrap().unwrap() == *vec![*byte; LEN]));
+        assert_eq!((fs.traffic()[0] - before) / LEN as u64, 2);
+    }
+    drop(tenants);
+    assert_eq!(observer.engine().stats().cache.bytes, 0);
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 fn background_work_has_the_cpu_affinity_of_its_own_opener() {
     use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
