@@ -78,8 +78,9 @@ impl Task {
             return Some(Next::Any);
         }
         // A blocking command must not take what an earlier unit in the queue pushes for clients that are already blocked.
-        let is_newcomer =
-            all[0].flags.has(Flags::BLOCKING) && !all[0].is_retry && wakes_clients(&self.server(), &all[0]);
+        let is_newcomer = all[..count].iter().any(|unit| {
+            unit.flags.has(Flags::BLOCKING) && !unit.is_retry && wakes_clients(&self.server(), unit)
+        });
         if let Some(ticket) = ticket.as_ref().filter(|ticket| is_newcomer && !ticket.is_granted()) {
             self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
             let names = keys.iter().map(|(space, key)| (*space, &key[..]));
