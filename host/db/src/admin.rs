@@ -274,7 +274,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// `wal_segment_bytes` is retained, or what [`Db::retain_log`] says.
     ///
     /// Writes that bypassed the WAL are omitted, unless [`Db::retain_log`] was called. A transaction is too large for
-    /// the WAL if it exceeds `mem_table_bytes` without its large values.
+    /// the WAL if it exceeds `mem_table_bytes` without its large values. The Redis server's collections and chunked strings
+    /// appear as their stored rows.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`, or if an ingest or a transaction that

@@ -4,12 +4,15 @@
 //! 2. An entry counts as a head only if it decodes as one and the database has the Redis server's families.
 //! 3. Reads of stored entries, such as [`Db::get_stored`], return the head.
 
+use std::sync::Arc;
+
 use nokv_core::engine::{Engine, ReadMode};
 use nokv_core::formats::redis::value::{OwnedRows, StoredValue};
 use nokv_core::formats::redis::{FAMILY_ELEMENTS, chunked};
-use nokv_core::formats::{CfId, KeyRef, Version};
+use nokv_core::formats::{CfId, KeyRef, Seq, Version};
 use nokv_core::read::point::Value;
 use nokv_core::read::scan::{Scan, ScanRange};
+use nokv_core::read::view::View;
 use nokv_core::table::CursorOptions;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
@@ -36,11 +39,12 @@ pub(crate) fn head_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, cf: CfId, valu
     Some(Chunks { cf: engine.families().get(FAMILY_ELEMENTS)?, rows, len })
 }
 
-/// Reads a string from the state that `scan` sees.
+/// Reads a string from `view`, as of `seq`.
 #[cold]
 pub(crate) fn join<V: Vfs, I: MemIndex>(
     engine: &Engine<V, I>,
-    scan: &Scan<V, I>,
+    view: &Arc<View<V, I>>,
+    seq: Seq,
     Chunks { cf, rows, len }: Chunks,
 ) -> Result<Value> {
     let corrupt = |malformed| Error::malformed("a chunked string", 0, malformed);
@@ -48,8 +52,7 @@ pub(crate) fn join<V: Vfs, I: MemIndex>(
     let (prefix, end) = rows.bounds(0);
     let range =
         ScanRange { lower: KeyRef::new(cf, &prefix).to_buf(), upper: Some(KeyRef::new(cf, &end).to_buf()) };
-    let mut chunks =
-        Scan::new(scan.view().clone(), range, scan.seq(), engine.now_ms(), CursorOptions::default())?;
+    let mut chunks = Scan::new(view.clone(), range, seq, engine.now_ms(), CursorOptions::default())?;
     chunks.seek_first()?;
     let mut stored = 0;
     while let (Some(key), Some(chunk)) = (chunks.key(), engine.scan_value(&chunks)?) {

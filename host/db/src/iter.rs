@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Entry;
-use super::chunked::{self, HEAD_META};
+use super::chunked::{self, Chunks, HEAD_META};
 
 /// The key range, direction and caching behaviour of an iterator.
 ///
@@ -130,6 +130,15 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
 
     /// The application-defined metadata byte of the current entry. Does not read the value.
     pub fn meta(&self) -> Option<u8> {
+        let meta = self.stored_meta()?;
+        // If a head cannot be read, its value reports the error.
+        let is_string = meta == HEAD_META && self.head().is_ok_and(|head| head.is_some());
+        Some(if is_string { 0 } else { meta })
+    }
+
+    /// As [`Iter::meta`], but a chunked string has the byte of its head.
+    #[doc(hidden)]
+    pub fn stored_meta(&self) -> Option<u8> {
         self.read_row().entry().map(|entry| entry.meta)
     }
 
@@ -226,14 +235,20 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// The string, if the current entry is the head of a chunked string that this iterator joins.
     #[inline]
     fn joined(&self) -> Result<Option<Value>> {
-        if !self.joins || self.key_only || self.meta() != Some(HEAD_META) {
+        if self.key_only || self.stored_meta() != Some(HEAD_META) {
             return Ok(None);
         }
-        let (Some(key), Some(value)) = (self.scan.key(), self.engine.scan_value(&self.scan)?) else {
-            return Ok(None);
-        };
-        let head = chunked::head_of(&*self.engine, key.cf, &value);
-        head.map(|head| chunked::join(&*self.engine, &self.scan, head)).transpose()
+        self.head()?
+            .map(|head| chunked::join(&*self.engine, self.scan.view(), self.scan.seq(), head))
+            .transpose()
+    }
+
+    /// Decodes an entry that has [`HEAD_META`], if this iterator joins chunks.
+    #[cold]
+    fn head(&self) -> Result<Option<Chunks>> {
+        let Some(key) = self.scan.key().filter(|_| self.joins) else { return Ok(None) };
+        let value = self.engine.scan_value(&self.scan)?;
+        Ok(value.and_then(|value| chunked::head_of(&*self.engine, key.cf, &value)))
     }
 
     /// Passes the current value to the callback `look`. The value is copied only if it is in the value log. Returns
@@ -282,14 +297,11 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// # Errors
     /// As [`Iter::value`].
     pub fn entry(&self) -> Result<Option<Entry>> {
-        let string = self.joined()?;
-        let is_joined = string.is_some();
-        let value = if is_joined { string } else { self.value()? };
-        let Some(value) = value else { return Ok(None) };
+        let (Some(value), Some(meta)) = (self.value()?, self.meta()) else { return Ok(None) };
         Ok(self.scan.entry().map(|e| Entry {
             value,
             version: e.version,
-            meta: if is_joined { 0 } else { e.meta },
+            meta,
             expires_at: super::expiry_of(e.expires_at),
             seq: e.seq,
         }))

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use nokv_core::engine::{Engine, Pin, PinOwner};
-use nokv_core::formats::{CfId, Version};
+use nokv_core::formats::{CfId, Seq, Version};
 use nokv_core::read::point::Value;
 use nokv_core::{MemIndex, Result, Vfs};
 
+use super::chunked::{self, HEAD_META};
 use super::{Db, Snapshot, expiry_of};
 
 /// One stored version of a key.
@@ -28,6 +29,7 @@ pub struct StoredVersion {
 pub struct Versions<V: Vfs, I: MemIndex> {
     engine: Arc<Engine<V, I>>,
     versions: nokv_core::engine::Versions<V, I>,
+    seq: Seq,
     state: State,
     _pin: Pin<V, I>,
 }
@@ -48,11 +50,20 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
         }
         self.state = State::Given;
         let Some((key, entry)) = self.versions.entry() else { return Ok(None) };
+        let mut value = self.engine.value_of(key, &entry)?;
+        let mut meta = entry.meta;
+        if meta == HEAD_META
+            && let Some(head) = chunked::head_of(&*self.engine, key.cf, &value)
+        {
+            value = chunked::join(&*self.engine, self.versions.view(), self.seq, head)?;
+            meta = 0;
+        }
+
         Ok(Some(StoredVersion {
-            value: self.engine.value_of(key, &entry)?,
+            value,
             key: key.user_key.to_vec(),
             version: entry.version,
-            meta: entry.meta,
+            meta,
             expires_at: expiry_of(entry.expires_at),
         }))
     }
@@ -105,6 +116,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let engine = self.inner.engine.clone();
         let versions = engine.versions(&snapshot.0, cf, lower, upper)?;
         let pin = engine.pin_view(PinOwner::Iterator, versions.view().clone(), snapshot.seq());
-        Ok(Versions { engine, versions, state: State::Fresh, _pin: pin })
+        Ok(Versions { engine, versions, seq: snapshot.seq(), state: State::Fresh, _pin: pin })
     }
 }

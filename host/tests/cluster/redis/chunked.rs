@@ -80,6 +80,21 @@ fn count_rows(db: &Db, family: &str) -> usize {
     db.iter(IterOptions { cf, ..IterOptions::default() }).expect("an iterator").count()
 }
 
+/// Every way to read the first key gives a plain string of `len` bytes.
+fn assert_library_joins(db: &Db, key: &[u8], len: usize) {
+    let entry = db.get_entry(CfId::DEFAULT, key).expect("a read").expect("the key");
+    assert_eq!((entry.meta, entry.value.len()), (0, len));
+
+    let mut iter = db.iter(IterOptions::default()).expect("an iterator");
+    iter.rewind().expect("a read");
+    assert_eq!((iter.meta(), iter.entry().expect("a read")), (Some(0), Some(entry.clone())));
+
+    let snapshot = db.snapshot().expect("a snapshot");
+    let mut versions = db.versions(&snapshot, CfId::DEFAULT, key, None).expect("an iterator");
+    let version = versions.next().expect("a version").expect("a read");
+    assert_eq!((version.meta, version.value), (0, entry.value));
+}
+
 #[test]
 fn a_new_database_chunks_database_0_after_restarts_and_an_older_one_does_not() {
     for (is_older, setting, chunks) in [(false, "yes", 1), (true, "no", 0)] {
@@ -100,7 +115,7 @@ fn a_new_database_chunks_database_0_after_restarts_and_an_older_one_does_not() {
         );
         let db = Db::open(Options { read_only: true, ..Options::new(dir) }).expect("the database");
         assert_eq!(count_rows(&db, FAMILY_ELEMENTS), chunks);
-        assert_eq!(db.get(b"s").expect("a read").map(|value| value.len()), Some(20_001));
+        assert_library_joins(&db, b"s", 20_001);
     }
 }
 

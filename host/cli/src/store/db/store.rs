@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nokv_core::engine::table_name;
 use nokv_core::formats::redis::value::{StoredValue, has_head};
-use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, chunked};
+use nokv_core::formats::redis::{self, FAMILY_ELEMENTS};
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
 use nokv_db::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
@@ -190,10 +190,8 @@ impl Store for FileStore {
         iter.rewind().map_err(fail)?;
         while let Some(key) = iter.key() {
             let is_shown = |meta: u8| key_only || !self.is_collection(meta);
-            // A chunked string has the meta byte of a collection until it is joined.
-            if iter.meta().is_some_and(|meta| meta == chunked::KIND as u8 || is_shown(meta))
+            if iter.meta().is_some_and(is_shown)
                 && let Some(entry) = iter.entry().map_err(fail)?
-                && is_shown(entry.meta)
                 && visit(key, &entry.value)? == Walk::Stop
             {
                 break;
@@ -418,7 +416,7 @@ impl FileStore {
         let [Some(elements), Some(scores), Some(expiries)] = families else { return Ok(()) };
         // The value of a string is not read, so that a corrupt one can be replaced.
         let old = self.rows(CfId::DEFAULT, key, &[key, &[0]].concat())?;
-        let Some(meta) = old.meta() else { return Ok(()) };
+        let Some(meta) = old.stored_meta() else { return Ok(()) };
         if old.expires_at() != 0 && key.len() <= redis::NAME_BYTES_MAX {
             batch.delete(expiries, &redis::expiry_key(SPACE, old.expires_at(), key))?;
         }
