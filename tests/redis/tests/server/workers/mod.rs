@@ -279,6 +279,7 @@ fn cold_keys_expire_on_a_worker() {
 #[test]
 fn reads_go_on_during_a_commit_on_a_worker_and_counts_wait_for_it() {
     let server = server("");
+    assert_eq!(server.ask("CONFIG SET nokv-chunk-all-databases no"), "OK");
     let replica = server.replica();
     server.close(&[Op::Create, Op::Write, Op::Allocate, Op::SetLen, Op::Map]);
     // The first large value creates the value log.
