@@ -6,7 +6,7 @@
 //! 1. Few waves are in flight, and batches that arrive meanwhile form the next one. Without this limit, many regions
 //!    would give nearly every batch a request and a message of its own.
 //! 2. A wave that is older than [`PACE_MS`] does not count, so a slow region holds others back only briefly.
-//! 3. A region has a limited number of requests in flight.
+//! 3. A region has a limited number of requests in flight, and a few more while they are small.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,9 +19,11 @@ use super::{COMMANDS_MAX, PROGRAM_BYTES_MAX, Waiter};
 const NUMBERS_MAX: u32 = 32 << 10;
 /// The framing overhead of one batch or script in a coprocessor request.
 const FRAME_BYTES: usize = 64;
-/// Concurrent writes per region. While a slow disk syncs, they collect in the leader's next Raft entry, whereas a write that
-/// is still queued here misses that entry's sync too. Rule 1 limits the fast ones.
-pub(super) const WRITES_IN_FLIGHT_MAX: usize = 8;
+/// Concurrent writes per region: one can fetch its timestamp while the other is being replicated.
+pub(super) const WRITES_IN_FLIGHT_MAX: usize = 2;
+/// The limit instead, while a region's requests have fewer than [`FULL_WAVE`] commands. During a slow sync they collect in the
+/// leader's next Raft entry, whereas a write that is still queued here misses that entry's sync too.
+const SMALL_IN_FLIGHT_MAX: usize = 8;
 /// Concurrent reads per region. Those that wait for the disk must not hold back the others; rule 1 limits the fast ones.
 pub(super) const READS_IN_FLIGHT_MAX: usize = 16;
 /// How long a wave counts towards the limit.
@@ -33,6 +35,7 @@ const FULL_WAVE: usize = 128;
 pub(super) struct Program {
     pub(super) region: u64,
     pub(super) wave: u64,
+    pub(super) commands: usize,
     pub(super) waiters: Vec<Waiter>,
     pub(super) code: Vec<Code>,
 }
@@ -40,7 +43,9 @@ pub(super) struct Program {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Waiter>,
+    /// The requests in flight, and their commands.
     running: usize,
+    commands: usize,
 }
 
 struct Wave {
@@ -98,13 +103,14 @@ impl Lane {
     }
 
     /// Ends a request. The batches in `again` go back to the head of their queue.
-    pub(super) fn end(&mut self, region: u64, wave: u64, again: Vec<Waiter>) {
+    pub(super) fn end(&mut self, region: u64, wave: u64, commands: usize, again: Vec<Waiter>) {
         self.waves.retain_mut(|known| {
             known.running -= usize::from(known.id == wave);
             known.running > 0
         });
         let Some(queue) = self.queues.get_mut(&region) else { return };
         queue.running -= 1;
+        queue.commands -= commands;
         for waiter in again.into_iter().rev() {
             queue.waiting.push_front(waiter);
         }
@@ -138,10 +144,12 @@ impl Lane {
         self.has_work = false;
         self.last_wave += 1;
         for (&region, queue) in &mut self.queues {
-            while queue.running < self.in_flight_max && !queue.waiting.is_empty() {
-                queue.running += 1;
+            while queue.may_send(self.in_flight_max) {
                 let (waiters, code) = queue.take();
-                programs.push(Program { region, wave: self.last_wave, waiters, code });
+                let commands = waiters.iter().map(|waiter| waiter.commands).sum();
+                queue.running += 1;
+                queue.commands += commands;
+                programs.push(Program { region, wave: self.last_wave, commands, waiters, code });
             }
         }
         if !programs.is_empty() {
@@ -152,6 +160,11 @@ impl Lane {
 }
 
 impl Queue {
+    fn may_send(&self, in_flight_max: usize) -> bool {
+        let has_small_ones = self.commands < FULL_WAVE && self.running < SMALL_IN_FLIGHT_MAX;
+        !self.waiting.is_empty() && (self.running < in_flight_max || has_small_ones)
+    }
+
     /// Dequeues the batches that fit in one request, at least one, with their code.
     fn take(&mut self) -> (Vec<Waiter>, Vec<Code>) {
         let mut count = 0;
@@ -183,8 +196,8 @@ mod tests {
     use super::*;
     use crate::batcher::WRITE_WAVES_MAX;
 
-    /// Queues a command for region 1, and returns how many batches leave.
-    fn send(lane: &mut Lane, now_ms: u64) -> usize {
+    /// Queues a batch for region 1, and returns how many batches leave.
+    fn send(lane: &mut Lane, commands: usize, now_ms: u64) -> usize {
         let waiter = Waiter {
             key: nokv_client::Bytes::new(),
             version: 0,
@@ -192,7 +205,7 @@ mod tests {
             needs_time: false,
             client: None,
             encoded: Vec::new(),
-            commands: 1,
+            commands,
             numbers: 0,
             code: Vec::new(),
             sender: tokio::sync::oneshot::channel().0,
@@ -204,10 +217,18 @@ mod tests {
     #[test]
     fn writes_pass_requests_that_wait_for_a_slow_disk_but_not_those_just_sent() {
         let mut lane = Lane::new(WRITE_WAVES_MAX, WRITES_IN_FLIGHT_MAX);
-        assert_eq!([0; 4].map(|now_ms| send(&mut lane, now_ms)), [1, 1, 0, 0]);
-        assert_eq!(send(&mut lane, PACE_MS), 3);
+        assert_eq!([0; 4].map(|now_ms| send(&mut lane, 1, now_ms)), [1, 1, 0, 0]);
+        assert_eq!(send(&mut lane, 1, PACE_MS), 3);
 
-        let later: usize = (2..100).map(|step| send(&mut lane, step * PACE_MS)).sum();
-        assert_eq!(3 + later, WRITES_IN_FLIGHT_MAX);
+        let later: usize = (2..100).map(|step| send(&mut lane, 1, step * PACE_MS)).sum();
+        assert_eq!(3 + later, SMALL_IN_FLIGHT_MAX);
+    }
+
+    #[test]
+    fn large_requests_stay_two_in_flight_until_they_end() {
+        let mut lane = Lane::new(WRITE_WAVES_MAX, WRITES_IN_FLIGHT_MAX);
+        assert_eq!([0, 1, 2].map(|step| send(&mut lane, FULL_WAVE, step * PACE_MS)), [1, 1, 0]);
+        lane.end(1, 1, FULL_WAVE, Vec::new());
+        assert_eq!(send(&mut lane, 1, 3 * PACE_MS), 2);
     }
 }

@@ -276,7 +276,7 @@ impl<N: Net> Batcher<N> {
         state.is_running
     }
 
-    async fn request(&self, Program { region, wave, waiters, code }: Program, writes: bool) {
+    async fn request(&self, Program { region, wave, commands, waiters, code }: Program, writes: bool) {
         let mut again = Vec::new();
         match self.run(&waiters, &code, writes).await {
             Ok(Some(reports)) => self.deliver(writes, waiters, reports),
@@ -287,7 +287,7 @@ impl<N: Net> Batcher<N> {
             }
             Err(error) => again = self.fail(waiters, &error),
         }
-        self.state.lock().lanes[usize::from(writes)].end(region, wave, again);
+        self.state.lock().lanes[usize::from(writes)].end(region, wave, commands, again);
     }
 
     /// A request gives up at the earliest deadline of its batches. If it had no effect, returns the others, to be queued
