@@ -16,6 +16,8 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 const SCORE_BYTES: usize = 8;
 /// Members counted by scanning before switching to rank lookups.
 const COUNT_BY_WALK: u64 = 128;
+/// A larger offset into a range is found by rank.
+const SKIP_BY_WALK: u64 = 256;
 
 /// A member and its score.
 pub type Scored = (Vec<u8>, f64);
@@ -178,15 +180,39 @@ impl Span {
             count += 1;
             if count == COUNT_BY_WALK {
                 drop(cursor);
-                let behind = if self.upper < of.end() {
-                    keys.rank_of(of, self.table, part_of(&self.upper))?
-                } else {
-                    of.head.count
-                };
+                let behind = self.rank_behind(keys, of)?;
                 return Ok(behind - keys.rank_of(of, self.table, part_of(&self.lower))?);
             }
         }
         Ok(count)
+    }
+
+    /// Leaves out the first `skip` members, or the last ones if `reverse` is set, by their ranks. The range must not be empty.
+    fn skip(&mut self, keys: &mut Keyspace, of: &Collection<'_>, skip: u64, reverse: bool) -> Answer<()> {
+        let rank = if reverse {
+            self.rank_behind(keys, of)?.checked_sub(skip.saturating_add(1))
+        } else {
+            keys.rank_of(of, self.table, part_of(&self.lower))?.checked_add(skip)
+        };
+
+        let mut cursor = keys.seek_rank(of, self.table, rank.unwrap_or(u64::MAX), false)?;
+        if !cursor.advance()? {
+            self.lower.clone_from(&self.upper);
+        } else if reverse {
+            self.upper = [cursor.key(), &[0]].concat();
+        } else {
+            self.lower = cursor.key().to_vec();
+        }
+        Ok(())
+    }
+
+    /// The rank of the first member after the range.
+    fn rank_behind(&self, keys: &mut Keyspace, of: &Collection<'_>) -> Answer<u64> {
+        if self.upper < of.end() {
+            keys.rank_of(of, self.table, part_of(&self.upper))
+        } else {
+            Ok(of.head.count)
+        }
     }
 }
 
@@ -208,9 +234,9 @@ impl Members {
         of: &Collection<'_>,
         which: Which<'_>,
         reverse: bool,
-        (skip, limit): (u64, u64),
+        (mut skip, limit): (u64, u64),
     ) -> Answer<Self> {
-        let span = match which {
+        let mut span = match which {
             Which::Ranks(start, stop) => {
                 let count = of.head.count;
                 let Some((first, last)) = crate::commands::args::range(start, stop, count) else {
@@ -223,6 +249,11 @@ impl Members {
             Which::Scores(min, max) => Span::of_scores(of, min, max),
             Which::Names(min, max) => Span::of_names(of, min, max),
         };
+
+        if skip > SKIP_BY_WALK && span.lower < span.upper {
+            span.skip(keys, of, skip, reverse)?;
+            skip = 0;
+        }
         if span.lower >= span.upper {
             return Self::none(keys, of);
         }

@@ -281,3 +281,32 @@ fn member_added_after_a_pop_is_found() {
          :0",
     );
 }
+
+#[test]
+fn a_large_offset_into_a_range_gives_the_members_of_those_ranks() {
+    let mut bench = Bench::new();
+    let pairs = |score: fn(i64) -> i64| {
+        (0..1000).map(|n| format!(" {} m{n:03}", score(n))).collect::<Vec<_>>().concat()
+    };
+    bench.run(&format!("ZADD scored{}", pairs(|n| n / 2)));
+    bench.run(&format!("ZADD named{}", pairs(|_| 0)));
+
+    for (key, by, min, max, ranks) in [
+        ("scored", "BYSCORE", "-inf", "+inf", 0..1000),
+        ("scored", "BYSCORE", "(49", "399", 100..800),
+        ("scored", "BYSCORE", "2000", "3000", 0..0),
+        ("named", "BYLEX", "-", "+", 0..1000),
+        ("named", "BYLEX", "[m100", "(m800", 100..800),
+    ] {
+        for skip in [256, 257, 698, 699, 700, 999, 1000, i64::MAX as usize] {
+            let expected = |ranks: &mut dyn Iterator<Item = u32>| {
+                let names: Vec<String> = ranks.skip(skip).take(2).map(|n| format!("m{n:03}")).collect();
+                format!("[{}]", names.join(" "))
+            };
+            let forward = format!("ZRANGE {key} {min} {max} {by} LIMIT {skip} 2");
+            assert_eq!(bench.run(&forward), expected(&mut ranks.clone()), "{forward}");
+            let reverse = format!("ZRANGE {key} {max} {min} {by} REV LIMIT {skip} 2");
+            assert_eq!(bench.run(&reverse), expected(&mut ranks.clone().rev()), "{reverse}");
+        }
+    }
+}
