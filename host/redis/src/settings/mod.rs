@@ -4,6 +4,8 @@
 //!    values and unknown names are rejected. Settings that affect no reply are in [`noted`].
 //! 2. A value is validated before it is stored.
 
+use std::sync::LazyLock;
+
 use self::noted::{NOTED, Takes};
 pub use self::values::{memory, sync_name};
 use crate::config::Config;
@@ -127,8 +129,11 @@ pub fn find(name: &str) -> Option<&'static Setting> {
 
 /// All settings: those of [`SETTINGS`], then those that change nothing here.
 pub fn all() -> impl Iterator<Item = &'static Setting> {
-    let is_new = |setting: &&Setting| !SETTINGS.iter().any(|own| own.is_named(setting.name));
-    SETTINGS.iter().chain(NOTED.iter().filter(is_new))
+    static ALL: LazyLock<Vec<&Setting>> = LazyLock::new(|| {
+        let is_new = |setting: &&Setting| !SETTINGS.iter().any(|own| own.is_named(setting.name));
+        SETTINGS.iter().chain(NOTED.iter().filter(is_new)).collect()
+    });
+    ALL.iter().copied()
 }
 
 const fn setting(name: &'static str, is_mutable: bool, help: &'static str, how: How) -> Setting {
