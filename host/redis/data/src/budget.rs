@@ -16,6 +16,7 @@ use std::sync::Arc;
 use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
+use crate::store::embedded::NONBLOCKING_ROWS_MAX;
 
 /// The memory limit of a request, unless `maxmemory-clients` raises it. A reply is copied into the client's
 /// buffer and pending writes into a batch, so a request just below the limit takes twice as much for a moment:
@@ -173,6 +174,15 @@ impl Budget {
         let Some(left) = self.effort_left else { return Ok(()) };
         self.effort_left = Some(left.saturating_sub(effort));
         if effort > left { Err(self.refuse("the command takes too long")) } else { Ok(()) }
+    }
+
+    /// Abandons an attempt on the connection thread before it reads `rows`, if it could not finish them.
+    pub(crate) const fn expect_rows(&self, rows: u64) -> Answer<()> {
+        if self.effort_left.is_some() && rows >= NONBLOCKING_ROWS_MAX {
+            Err(Fail::Store(nokv_core::Error::WouldBlock))
+        } else {
+            Ok(())
+        }
     }
 
     /// The effort that [`Budget::spend`] still allows; `None` if there is no limit.

@@ -92,7 +92,9 @@ pub fn combine(
     let Some((first, others)) = there.split_first() else { return Ok(()) };
     let total: u64 = there.iter().map(|set| set.head.count).sum();
     let looks = first.head.count.saturating_mul(others.len() as u64);
-    if how != Combine::Union && looks.saturating_mul(STEPS_OF_A_LOOK) <= total {
+    if how == Combine::Union {
+        keys.budget().expect_rows(total)?;
+    } else if looks.saturating_mul(STEPS_OF_A_LOOK) <= total {
         return by_lookups(keys, how, first, others, &mut each);
     }
     side_by_side(keys, how, &there, &mut each)

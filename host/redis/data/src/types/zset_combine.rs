@@ -155,6 +155,7 @@ pub fn combine(
     let Some((first, others)) = sources.split_first() else { return Ok(()) };
     let largest = others.iter().map(Source::count).max().unwrap_or(0);
     if how == Combine::Union {
+        keys.budget().expect_rows(sources.iter().map(Source::count).sum())?;
         return union(keys, aggregate, &sources, &mut each);
     }
     if how == Combine::Inter && first.count() == 0 {

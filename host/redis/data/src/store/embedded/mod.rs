@@ -42,7 +42,7 @@ pub use {inspect::check, inspect::faults, repair::repair};
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Limits on the rows and value bytes that the non-blocking backend reads between two calls of [`Backend::begin`].
 /// Reading either amount from memory takes under a millisecond.
-const NONBLOCKING_ROWS_MAX: u64 = 2000;
+pub(crate) const NONBLOCKING_ROWS_MAX: u64 = 2000;
 const NONBLOCKING_VALUE_BYTES_MAX: u64 = 1 << 20;
 const UNSYNCED: WriteOptions = WriteOptions { sync: Some(false), disable_wal: false, deadline: None };
 
