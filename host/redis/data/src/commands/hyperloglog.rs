@@ -4,7 +4,10 @@ use super::strings::take_string;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
 use crate::store::keyspace::{Parts, Slot};
-use crate::types::hll::{DENSE_BYTES, Hll, REGISTERS, estimate, selftest};
+use crate::types::hll::{DENSE_BYTES, DenseHeader, Hll, REGISTERS, estimate, selftest};
+
+/// For more elements, one scan of a dense string costs less than a lookup of each register.
+const IN_PLACE_MAX: usize = 3;
 
 const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
 const HLL: Command = Command { group: "hyperloglog", since: "2.8.9", keys: Keys::ALL, ..Command::NEW };
@@ -89,6 +92,12 @@ fn update(call: &mut Call<'_>, mut string: Parts<'_>, old: &[u8], hll: Hll) -> A
 fn pfadd(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     let string = call.keys.parts(call.db, key)?;
+    if call.args[2..].len() <= IN_PLACE_MAX
+        && let Some(header) = DenseHeader::read(call.keys, &string)?
+    {
+        return add_in_place(call, string, header);
+    }
+
     let (found, old) = load(call, &string)?;
     let mut changes = u64::from(found.is_none());
     let mut hll = found.unwrap_or_default();
@@ -104,9 +113,26 @@ fn pfadd(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::flag(changes > 0))
 }
 
+fn add_in_place(call: &mut Call<'_>, mut string: Parts<'_>, mut header: DenseHeader) -> Answer<Reply> {
+    let mut changes = 0;
+    for element in &call.args[2..] {
+        changes += u64::from(header.add(call.keys, &mut string, element)?);
+    }
+    if changes > 0 {
+        call.count_changes(changes);
+        string.save(call.keys)?;
+        call.event(Class::STRING, "pfadd", call.args[1]);
+    }
+    Ok(Reply::flag(changes > 0))
+}
+
 fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
     if let [_, key] = call.args {
         let string = call.read_parts(key)?;
+        if let Some(count) = DenseHeader::read(call.keys, &string)?.and_then(|header| header.stored_count()) {
+            return Ok(Reply::count(count));
+        }
+
         let (Some(mut hll), old) = load(call, &string)? else { return Ok(Reply::Int(0)) };
         if let Some(count) = hll.stored_count() {
             return Ok(Reply::count(count));

@@ -267,3 +267,24 @@ fn the_setting_is_refused_without_the_optimized_format() {
     assert!(refused.contains("--nokv-optimized-format yes"), "{refused}");
     assert_eq!(bench.run("CONFIG GET nokv-chunk-all-databases"), "[nokv-chunk-all-databases no]");
 }
+
+#[test]
+fn single_additions_give_a_dense_hyperloglog_the_bytes_of_one_large_addition() {
+    for mut bench in [in_database_1(optimized(&MemFs::new())), Bench::new()] {
+        let elements: Vec<String> = (0..6000).map(|n| n.to_string()).collect();
+        let (first, rest) = elements.split_at(4000);
+        for key in ["single", "large"] {
+            bench.run(&format!("PFADD {key} {}", first.join(" ")));
+            bench.run(&format!("PFCOUNT {key}"));
+        }
+        assert_eq!(bench.run("STRLEN single"), ":12304");
+
+        let changed =
+            rest.chunks(2).filter(|two| bench.run(&format!("PFADD single {}", two.join(" "))) == ":1");
+        assert!((900..1000).contains(&changed.count()));
+        bench.run(&format!("PFADD large {}", rest.join(" ")));
+        assert_eq!(bench.run("DIGEST single"), bench.run("DIGEST large"));
+        let count = bench.run("PFCOUNT large");
+        assert_eq!([bench.run("PFCOUNT single"), bench.run("PFCOUNT single")], [count.clone(), count]);
+    }
+}

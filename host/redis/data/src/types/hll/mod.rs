@@ -11,11 +11,13 @@
 
 mod estimate;
 mod hash;
+mod in_place;
 mod selftest;
 mod sparse;
 
 pub use estimate::estimate;
 pub use hash::murmur;
+pub(crate) use in_place::DenseHeader;
 pub use selftest::selftest;
 
 use crate::fail::{Answer, Fail};
@@ -174,8 +176,7 @@ impl Hll {
 
     /// The stored cardinality, if it is up to date.
     pub fn stored_count(&self) -> Option<u64> {
-        let count = self.0[8..HEADER_BYTES].try_into().map(u64::from_le_bytes).ok()?;
-        (self.0[STALE_AT] & STALE == 0).then_some(count)
+        stored_count(&self.0)
     }
 
     /// Estimates the cardinality, and stores it.
@@ -206,6 +207,11 @@ impl Default for Hll {
     fn default() -> Self {
         Self::new()
     }
+}
+
+fn stored_count(header: &[u8]) -> Option<u64> {
+    let count = header[8..HEADER_BYTES].try_into().map(u64::from_le_bytes).ok()?;
+    (header[STALE_AT] & STALE == 0).then_some(count)
 }
 
 /// Where the bits of a register begin: byte and bit.
