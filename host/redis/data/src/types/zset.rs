@@ -208,11 +208,8 @@ impl Span {
 
     /// The rank of the first member after the range.
     fn rank_behind(&self, keys: &mut Keyspace, of: &Collection<'_>) -> Answer<u64> {
-        if self.upper < of.end() {
-            keys.rank_of(of, self.table, part_of(&self.upper))
-        } else {
-            Ok(of.head.count)
-        }
+        let (_, end) = of.bounds(self.table);
+        if self.upper < end { keys.rank_of(of, self.table, part_of(&self.upper)) } else { Ok(of.head.count) }
     }
 }
 
