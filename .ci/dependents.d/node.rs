@@ -1,4 +1,5 @@
-//! `node CLIENT`: embeds a cluster of one node in the current directory, and runs the program `CLIENT` against it.
+//! `node CLIENT`: embeds a cluster of one node in the current directory, and runs the program `CLIENT`
+//! against it.
 
 use std::error::Error;
 use std::process::Command;

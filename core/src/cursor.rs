@@ -24,8 +24,8 @@ pub trait Cursor {
     /// Seeks to the first key at or after `key`.
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()>;
 
-    /// Hints at an upcoming seek to `key`, so that the cursor can [prefetch](crate::prefetch) while others seek.
-    /// May invalidate the cursor, but must not change the result of any seek.
+    /// Hints at an upcoming seek to `key`, so that the cursor can [prefetch](crate::prefetch) while others
+    /// seek. May invalidate the cursor, but must not change the result of any seek.
     fn prepare_seek(&mut self, key: KeyRef<'_>) {
         let _ = key;
     }
@@ -39,9 +39,10 @@ pub trait Cursor {
     /// Moves to the previous key. The cursor must be valid.
     fn prev_key(&mut self) -> Result<()>;
 
-    /// Advances from a key whose newest entry is a tombstone of version MAX. May skip keys before `limit` that have
-    /// only version MAX entries and no value visible at `seq`. Value pointers and expired values count as values. The
-    /// cursor must be valid. The engine calls this only on a memtable without other versions up to `seq`.
+    /// Advances from a key whose newest entry is a tombstone of version MAX. May skip keys before `limit`
+    /// that have only version MAX entries and no value visible at `seq`. Value pointers and expired values
+    /// count as values. The cursor must be valid. The engine calls this only on a memtable without other
+    /// versions up to `seq`.
     fn next_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         let _ = (seq, limit);
         self.next_key()
@@ -62,7 +63,8 @@ pub trait Cursor {
     /// Moves to this key's next older entry. The cursor must be on an entry.
     fn next_entry(&mut self) -> Result<()>;
 
-    /// As [`MemIndex::skip_entries`](crate::MemIndex::skip_entries), from the current entry on. The cursor must be valid.
+    /// As [`MemIndex::skip_entries`](crate::MemIndex::skip_entries), from the current entry on. The cursor
+    /// must be valid.
     fn skip_entries(&mut self, version: Version, seq: Seq) {
         let _ = (version, seq);
     }

@@ -18,8 +18,8 @@ pub trait Heat: Send + Sync + 'static {
         false
     }
 
-    /// The most-read keys; compaction prioritizes their levels. Called under the `install` lock on every compaction
-    /// pick, so it must return a precomputed list.
+    /// The most-read keys; compaction prioritizes their levels. Called under the `install` lock on every
+    /// compaction pick, so it must return a precomputed list.
     fn read_most(&self) -> Arc<[KeyBuf]> {
         Arc::default()
     }

@@ -1,7 +1,8 @@
 //! Log-linear histogram, shared by the engine's latency statistics and the Redis server's command timings.
 //!
-//! Each power of two is divided into `2^BITS` buckets of equal width, and each value below `2^BITS` has its own
-//! bucket. A bucket is reported by its upper bound, which exceeds a value in it by at most `value / 2^BITS`.
+//! Each power of two is divided into `2^BITS` buckets of equal width, and each value below `2^BITS` has its
+//! own bucket. A bucket is reported by its upper bound, which exceeds a value in it by at most
+//! `value / 2^BITS`.
 
 use alloc::vec::Vec;
 
@@ -47,7 +48,8 @@ impl<const BITS: u32> Histogram<BITS> {
         self.counts[bucket] += 1;
     }
 
-    /// For each non-empty bucket in ascending order: its upper bound, and the number of values up to that bound.
+    /// For each non-empty bucket in ascending order: its upper bound, and the number of values up to that
+    /// bound.
     pub fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
         let mut total = 0;
         self.counts.iter().enumerate().filter(|(_, count)| **count > 0).map(move |(bucket, count)| {
@@ -56,7 +58,8 @@ impl<const BITS: u32> Histogram<BITS> {
         })
     }
 
-    /// The upper bound of the bucket with the `rank`-th smallest value, counted from 1. `None` if fewer were recorded.
+    /// The upper bound of the bucket with the `rank`-th smallest value, counted from 1. `None` if fewer were
+    /// recorded.
     pub fn value_at_rank(&self, rank: u64) -> Option<u64> {
         self.cumulative().find(|(_, total)| *total >= rank).map(|(bound, _)| bound)
     }

@@ -12,8 +12,8 @@ use crate::cursor::Cursor;
 /// `insert` returned; a read that runs beside it sees all of it or nothing. Nothing is ever removed: memory
 /// goes when the last owner of the index and of its cursors goes. Range deletes never come here.
 ///
-/// Keys sort as [`KeyRef`] does: by column family, then by their bytes. The package `nokv-conformance` checks an
-/// implementation.
+/// Keys sort as [`KeyRef`] does: by column family, then by their bytes. The package `nokv-conformance` checks
+/// an implementation.
 pub trait MemIndex: Send + Sync + Sized + 'static {
     /// Options for a new index.
     type Config: Clone + Send + Sync + 'static;
@@ -23,11 +23,12 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     where
         Self: 'a;
 
-    /// A cursor over the whole index. Each seek or step sees all inserts that completed before it, and may see
-    /// concurrent ones.
+    /// A cursor over the whole index. Each seek or step sees all inserts that completed before it, and may
+    /// see concurrent ones.
     type Cursor: Cursor + Send + 'static;
 
-    /// An empty index that will hold about `bytes` of keys and values. That is no limit: inserts beyond it must succeed.
+    /// An empty index that will hold about `bytes` of keys and values. That is no limit: inserts beyond it
+    /// must succeed.
     fn new(config: &Self::Config, bytes: usize) -> Self;
 
     /// Adds an entry. No two entries of a key have the same version and seq. They arrive in any order.
@@ -36,14 +37,15 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     /// The entries of `key`.
     fn entries(&self, key: KeyRef<'_>) -> Self::Entries<'_>;
 
-    /// May skip the entries that sort before `version` and `seq`: those of a higher version, and those of this version
-    /// with a higher seq. Otherwise a read at an old snapshot visits every later write of its key.
+    /// May skip the entries that sort before `version` and `seq`: those of a higher version, and those of
+    /// this version with a higher seq. Otherwise a read at an old snapshot visits every later write of its
+    /// key.
     fn skip_entries(entries: &mut Self::Entries<'_>, version: Version, seq: Seq) {
         let _ = (entries, version, seq);
     }
 
-    /// Hints at upcoming lookups or inserts of at most [`KEYS_MAX`](crate::prefetch::KEYS_MAX) keys, which the
-    /// index may [prefetch](crate::prefetch).
+    /// Hints at upcoming lookups or inserts of at most [`KEYS_MAX`](crate::prefetch::KEYS_MAX) keys, which
+    /// the index may [prefetch](crate::prefetch).
     fn prefetch(&self, keys: &[KeyRef<'_>]) {
         let _ = keys;
     }
@@ -51,8 +53,9 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     /// A cursor that is not yet on a key.
     fn cursor(self: &Arc<Self>) -> Self::Cursor;
 
-    /// Bytes of memory that the index holds, allocated but unused ones included. The engine flushes by this count. If
-    /// an empty index already holds half of its size or more, the engine estimates the used part itself.
+    /// Bytes of memory that the index holds, allocated but unused ones included. The engine flushes by this
+    /// count. If an empty index already holds half of its size or more, the engine estimates the used part
+    /// itself.
     fn memory_bytes(&self) -> usize;
 
     /// Whether [`MemIndex::prepare_memory`] has work.

@@ -1,7 +1,7 @@
 //! The NoKV storage engine: a whole database without `std`.
 //!
-//! It starts no thread, reads no clock, draws no random number and opens no file by itself. The host passes a [`Vfs`],
-//! a [`Clock`] and a [`MemIndex`], and runs the background work that the engine hands out.
+//! It starts no thread, reads no clock, draws no random number and opens no file by itself. The host passes a
+//! [`Vfs`], a [`Clock`] and a [`MemIndex`], and runs the background work that the engine hands out.
 //!
 //! ```
 //! use nokv_core::engine::{Engine, EngineOptions, Environment};
@@ -29,8 +29,8 @@
 //! }
 //! ```
 //!
-//! That takes about a MiB of heap. With less, use [`Store`], which needs only a [`Vfs`]. Targets without atomic
-//! compare-and-swap have nothing else. `docs/porting.md` has a complete port.
+//! That takes about a MiB of heap. With less, use [`Store`], which needs only a [`Vfs`]. Targets without
+//! atomic compare-and-swap have nothing else. `docs/porting.md` has a complete port.
 //!
 //! # Modules
 //!

@@ -8,8 +8,8 @@ pub const LEVELS: usize = 7;
 /// Values above this share of a log segment go to the value log.
 pub const WAL_SEGMENT_SHARE_OF_A_VALUE: usize = 8;
 
-/// The smallest `wal_segment_bytes`: a record with the longest key and the largest inline value fits. (Segments right after a
-/// start are smaller; a record that does not fit is split.)
+/// The smallest `wal_segment_bytes`: a record with the longest key and the largest inline value fits.
+/// (Segments right after a start are smaller; a record that does not fit is split.)
 pub const WAL_SEGMENT_BYTES_MIN: usize = 256 << 10;
 
 const _: () = assert!(

@@ -1,7 +1,7 @@
 //! CPU cache prefetch hints.
 //!
-//! A lookup spends most of its time on cache misses, and prefetching overlaps them. Hints never change a result,
-//! and are no-ops except on x86-64.
+//! A lookup spends most of its time on cache misses, and prefetching overlaps them. Hints never change a
+//! result, and are no-ops except on x86-64.
 #![allow(unsafe_code)]
 
 /// Whether this target supports prefetching. If not, callers skip the preparation too.

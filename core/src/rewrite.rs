@@ -1,8 +1,8 @@
 //! Rewrites file contents that may exist only in the page cache.
 //!
-//! A failed fsync can mark pages clean that never reached the disk: reads still see them, but later syncs skip
-//! them. After an unclean shutdown this cannot be ruled out. Rewriting dirties the pages, so the next sync persists
-//! them.
+//! A failed fsync can mark pages clean that never reached the disk: reads still see them, but later syncs
+//! skip them. After an unclean shutdown this cannot be ruled out. Rewriting dirties the pages, so the next
+//! sync persists them.
 //!
 //! Call it before the first sync of a file that is reused after an unclean shutdown.
 

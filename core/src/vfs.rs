@@ -9,9 +9,9 @@
 //!
 //! After a failed write or sync, the caller must stop using the file. Implementations never retry a sync.
 //!
-//! A write is visible at once through every handle and name of the file. A call on a missing file, and the listing of
-//! a missing directory, fail with [`IoErrorKind::NotFound`]. Names keep their case. The package `nokv-conformance`
-//! checks an implementation.
+//! A write is visible at once through every handle and name of the file. A call on a missing file, and the
+//! listing of a missing directory, fail with [`IoErrorKind::NotFound`]. Names keep their case. The package
+//! `nokv-conformance` checks an implementation.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -97,8 +97,8 @@ pub struct Capabilities {
     pub maps: bool,
     /// A rename over an existing name leaves the old or the new file after a crash, never neither.
     pub atomic_rename: bool,
-    /// Directory entries need [`Vfs::sync_dir`] to become durable. If false, they are durable immediately, and
-    /// `sync_dir` just returns `Ok`.
+    /// Directory entries need [`Vfs::sync_dir`] to become durable. If false, they are durable immediately,
+    /// and `sync_dir` just returns `Ok`.
     pub directory_sync: bool,
     /// [`Vfs::link`] works.
     pub hard_links: bool,
@@ -122,8 +122,8 @@ pub struct DirEntry {
     pub size: u64,
     /// Is it a directory?
     pub is_dir: bool,
-    /// The hard link count; 1 if links are unsupported. The engine does not modify a file with more. A symbolic link
-    /// counts as 2.
+    /// The hard link count; 1 if links are unsupported. The engine does not modify a file with more. A
+    /// symbolic link counts as 2.
     pub links: u32,
 }
 
@@ -138,8 +138,8 @@ pub struct ReadRequest<'a> {
 
 /// A file system. Cheap to clone; clones are the same file system.
 ///
-/// A port needs only the required methods. The defaults are safe on any storage, and the others make it faster. A wrapper
-/// should forward them all.
+/// A port needs only the required methods. The defaults are safe on any storage, and the others make it
+/// faster. A wrapper should forward them all.
 pub trait Vfs: Clone + Send + Sync + 'static {
     /// An open file.
     type File: VfsFile;
@@ -150,7 +150,8 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     const HAS_RAW_STORE: bool = false;
 
-    /// Opens or creates the store named `dir`. A wrapper need not forward it: see `store::channel`. `has_files` is unused.
+    /// Opens or creates the store named `dir`. A wrapper need not forward it: see `store::channel`.
+    /// `has_files` is unused.
     #[doc(hidden)]
     fn open_raw_store(
         &self,
@@ -178,8 +179,8 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// Renames a file, replacing `to`. Open handles stay with their files.
     fn rename(&self, from: &str, to: &str) -> IoResult<()>;
 
-    /// Renames a file; [`IoErrorKind::AlreadyExists`] if `to` is taken, [`IoErrorKind::Unsupported`] if the file system
-    /// cannot do both in one step. The engine then uses [`Vfs::rename`] under its lock.
+    /// Renames a file; [`IoErrorKind::AlreadyExists`] if `to` is taken, [`IoErrorKind::Unsupported`] if the
+    /// file system cannot do both in one step. The engine then uses [`Vfs::rename`] under its lock.
     fn rename_noreplace(&self, _from: &str, _to: &str) -> IoResult<()> {
         Err(IoError::new(IoErrorKind::Unsupported))
     }
@@ -203,34 +204,37 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// Makes the entries of `dir` durable.
     ///
     /// The engine also syncs the ancestors of a new database, up to the first that gives
-    /// [`IoErrorKind::PermissionDenied`]. For the working directory it tries `""`, and after [`IoErrorKind::NotFound`] or
-    /// [`IoErrorKind::InvalidInput`], `"."`.
+    /// [`IoErrorKind::PermissionDenied`]. For the working directory it tries `""`, and after
+    /// [`IoErrorKind::NotFound`] or [`IoErrorKind::InvalidInput`], `"."`.
     fn sync_dir(&self, dir: &str) -> IoResult<()>;
 
-    /// Takes the lock file `path`, made if it is missing; [`IoErrorKind::WouldBlock`] if it is held, even by this
-    /// process.
+    /// Takes the lock file `path`, made if it is missing; [`IoErrorKind::WouldBlock`] if it is held, even by
+    /// this process.
     fn lock(&self, path: &str) -> IoResult<Self::Lock>;
 
-    /// Bytes that can still be written below `dir`; `u64::MAX`, the default, if unknown. The engine takes it as a hint, and
-    /// measures the real space with a file of its own. For that, a full disk must give [`IoErrorKind::NoSpace`].
+    /// Bytes that can still be written below `dir`; `u64::MAX`, the default, if unknown. The engine takes it
+    /// as a hint, and measures the real space with a file of its own. For that, a full disk must give
+    /// [`IoErrorKind::NoSpace`].
     fn free_space(&self, _dir: &str) -> IoResult<u64> {
         Ok(u64::MAX)
     }
 
-    /// The size of the disk that holds `dir`, with the files of other programs; `u64::MAX`, the default, if unknown.
-    /// Databases that share a disk need it to leave one margin together.
+    /// The size of the disk that holds `dir`, with the files of other programs; `u64::MAX`, the default, if
+    /// unknown. Databases that share a disk need it to leave one margin together.
     fn total_space(&self, _dir: &str) -> IoResult<u64> {
         Ok(u64::MAX)
     }
 
-    /// Files take space in multiples of this many bytes, at least 1. [`Store`](crate::Store) sizes its reserve by it.
+    /// Files take space in multiples of this many bytes, at least 1. [`Store`](crate::Store) sizes its
+    /// reserve by it.
     fn allocation_bytes(&self) -> u64 {
         4096
     }
 
-    /// Opens the directory `dir`. Until the [`Anchor`] is dropped, the returned file system resolves `dir` and the paths
-    /// below it in that directory, even if the name comes to mean another one. Once a lock file that it holds there is
-    /// deleted or replaced, its calls and syncs there fail with [`IoErrorKind::Stale`].
+    /// Opens the directory `dir`. Until the [`Anchor`] is dropped, the returned file system resolves `dir`
+    /// and the paths below it in that directory, even if the name comes to mean another one. Once a lock file
+    /// that it holds there is deleted or replaced, its calls and syncs there fail with
+    /// [`IoErrorKind::Stale`].
     ///
     /// The default suits a file system whose directories never move. A wrapper should forward the call.
     fn anchor(&self, _dir: &str) -> IoResult<(Self, Anchor)> {
@@ -272,17 +276,18 @@ pub trait VfsFile: Send + Sync + 'static {
         }
     }
 
-    /// Fills `buf` if that needs no wait, for example from the page cache. Otherwise returns false at once and leaves
-    /// any bytes in `buf`. A failure or a short file is also false: the caller then uses [`VfsFile::read_exact_at`] on a
-    /// thread that may wait, and gets the error there.
+    /// Fills `buf` if that needs no wait, for example from the page cache. Otherwise returns false at once
+    /// and leaves any bytes in `buf`. A failure or a short file is also false: the caller then uses
+    /// [`VfsFile::read_exact_at`] on a thread that may wait, and gets the error there.
     ///
     /// The default always declines. A wrapper that adds no delay should forward the call.
     fn try_read_exact_at(&self, _buf: &mut [u8], _offset: u64) -> bool {
         false
     }
 
-    /// Starts to bring a range into memory without waiting for it, so that the reads of several ranges overlap. Returns
-    /// false if that is unsupported. An empty range only asks for support, and must make no system call that may wait.
+    /// Starts to bring a range into memory without waiting for it, so that the reads of several ranges
+    /// overlap. Returns false if that is unsupported. An empty range only asks for support, and must make no
+    /// system call that may wait.
     ///
     /// The default does nothing. A wrapper should forward the call.
     fn start_read(&self, _offset: u64, _len: u64) -> bool {
@@ -294,8 +299,9 @@ pub trait VfsFile: Send + Sync + 'static {
     /// The default does nothing. A wrapper should forward the call.
     fn expect_random_reads(&self) {}
 
-    /// The whole file as memory, which stays readable as long as this handle. The file must never change again. With `Some`,
-    /// gets and short scans take a table's blocks from there, without a read call. So they cannot report a disk error.
+    /// The whole file as memory, which stays readable as long as this handle. The file must never change
+    /// again. With `Some`, gets and short scans take a table's blocks from there, without a read call. So
+    /// they cannot report a disk error.
     ///
     /// The default is `None`. A wrapper that leaves the bytes as they are should forward the call.
     fn map_for_reading(&self) -> Option<&[u8]> {
@@ -319,38 +325,39 @@ pub trait VfsFile: Send + Sync + 'static {
     fn set_len(&self, len: u64) -> IoResult<()>;
 
     /// Reserves blocks for `len` bytes at `offset` and grows the length to cover them, so that writes and map
-    /// stores there cannot run out of space. Bytes that are added read as zeros. After [`IoErrorKind::Unsupported`], the
-    /// engine uses [`VfsFile::set_len`].
+    /// stores there cannot run out of space. Bytes that are added read as zeros. After
+    /// [`IoErrorKind::Unsupported`], the engine uses [`VfsFile::set_len`].
     fn allocate(&self, _offset: u64, _len: u64) -> IoResult<()> {
         Err(IoError::new(IoErrorKind::Unsupported))
     }
 
-    /// As [`VfsFile::allocate`], but [`IoErrorKind::Unsupported`] if that would have to write the bytes. The engine probes
-    /// the free space with it.
+    /// As [`VfsFile::allocate`], but [`IoErrorKind::Unsupported`] if that would have to write the bytes. The
+    /// engine probes the free space with it.
     ///
     /// The default calls `allocate`. A wrapper should forward the call.
     fn preallocate(&self, offset: u64, len: u64) -> IoResult<()> {
         self.allocate(offset, len)
     }
 
-    /// Waits for the previous write-back of this file, and starts one for the bytes written since. It makes nothing
-    /// durable, but keeps a later [`VfsFile::sync`] short, and with it the syncs of other files that queue behind it. An
-    /// error is that of a failed write, which the sync may not report again.
+    /// Waits for the previous write-back of this file, and starts one for the bytes written since. It makes
+    /// nothing durable, but keeps a later [`VfsFile::sync`] short, and with it the syncs of other files that
+    /// queue behind it. An error is that of a failed write, which the sync may not report again.
     ///
     /// The default does nothing. A wrapper should forward the call.
     fn write_back(&self) -> IoResult<()> {
         Ok(())
     }
 
-    /// Whether this handle is the only way to the file's bytes besides its one name: no hard link, and no other open
-    /// handle or map in any process. False if that is unknown. The WAL recycles only such files.
+    /// Whether this handle is the only way to the file's bytes besides its one name: no hard link, and no
+    /// other open handle or map in any process. False if that is unknown. The WAL recycles only such files.
     ///
     /// The default is false. A wrapper should forward the call.
     fn is_exclusive(&self) -> bool {
         false
     }
 
-    /// As [`VfsFile::is_exclusive`], for a file that has no name any more. Only such a file is freed in steps.
+    /// As [`VfsFile::is_exclusive`], for a file that has no name any more. Only such a file is freed in
+    /// steps.
     #[doc(hidden)]
     fn is_last_reference(&self) -> bool {
         false
@@ -362,8 +369,8 @@ pub trait VfsFile: Send + Sync + 'static {
     /// Length in bytes.
     fn size(&self) -> IoResult<u64>;
 
-    /// Maps the first `len` bytes for writing; they must be allocated. Called only with [`Capabilities::maps`].
-    /// After [`IoErrorKind::Unsupported`], the engine uses positional writes.
+    /// Maps the first `len` bytes for writing; they must be allocated. Called only with
+    /// [`Capabilities::maps`]. After [`IoErrorKind::Unsupported`], the engine uses positional writes.
     fn map(&self, _len: u64) -> IoResult<Box<dyn VfsMap>> {
         Err(IoError::new(IoErrorKind::Unsupported))
     }
@@ -387,12 +394,13 @@ pub trait VfsMap: Send + Sync + 'static {
     /// Copies from `offset` into `buf`. Must lie within the map.
     fn load(&self, offset: u64, buf: &mut [u8]);
 
-    /// Makes `len` bytes at `offset` durable, including file metadata. The WAL passes the entire used range to
-    /// cover both the header and the newest records, so write only what is dirty.
+    /// Makes `len` bytes at `offset` durable, including file metadata. The WAL passes the entire used range
+    /// to cover both the header and the newest records, so write only what is dirty.
     fn flush(&self, offset: u64, len: u64) -> IoResult<()>;
 
-    /// Makes the pages of a range writable now, so that later stores take no page fault. It changes no byte, and may run
-    /// beside stores. Returns false if it is unsupported or failed; an empty range only asks for support.
+    /// Makes the pages of a range writable now, so that later stores take no page fault. It changes no byte,
+    /// and may run beside stores. Returns false if it is unsupported or failed; an empty range only asks for
+    /// support.
     ///
     /// The default does nothing. A wrapper should forward the call.
     fn populate(&self, _offset: u64, _len: u64) -> bool {
@@ -408,7 +416,8 @@ pub trait VfsMap: Send + Sync + 'static {
     }
 }
 
-/// Splits a path into its directory and its last name. The directory of a plain name is empty, and a root has none.
+/// Splits a path into its directory and its last name. The directory of a plain name is empty, and a root has
+/// none.
 ///
 /// On Windows the host's part of a path may also have backslashes, and a drive or a share as its root.
 #[cfg(target_has_atomic = "ptr")]
@@ -433,8 +442,8 @@ fn is_root(path: &str) -> bool {
     return path.is_empty();
 }
 
-/// Makes the entry of `path` in its parent directory durable. Returns false if there is no parent, or if the file
-/// system gives no access to it: it may be searchable but not readable.
+/// Makes the entry of `path` in its parent directory durable. Returns false if there is no parent, or if the
+/// file system gives no access to it: it may be searchable but not readable.
 ///
 /// # Errors
 /// Any other error of [`Vfs::sync_dir`].

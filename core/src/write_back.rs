@@ -1,14 +1,15 @@
 //! Sends a large file to the disk while it is written.
 //!
-//! Left in the page cache, it would push out the pages of readers, and its sync would then occupy the disk in one piece,
-//! with reads and WAL syncs queued behind it.
+//! Left in the page cache, it would push out the pages of readers, and its sync would then occupy the disk in
+//! one piece, with reads and WAL syncs queued behind it.
 
 use crate::sync::{AtomicU64, Ordering};
 use crate::vfs::{IoResult, VfsFile};
 
 /// Counts the bytes of one file that have not started for the disk.
 ///
-/// The system reports a failed write once. So after an error the file must be given up, even if its sync succeeds.
+/// The system reports a failed write once. So after an error the file must be given up, even if its sync
+/// succeeds.
 #[derive(Debug, Default)]
 pub struct WriteBack {
     dirty_bytes: AtomicU64,

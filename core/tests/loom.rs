@@ -1,6 +1,6 @@
-//! All schedules, and all orders that the memory may show, of what everything else stands on: the arena, the list of
-//! entries, the ring that publishes, the cell that is filled once. `RUSTFLAGS="--cfg loom" cargo test --release -p
-//! nokv-core --test loom`; other builds have none of it.
+//! All schedules, and all orders that the memory may show, of what everything else stands on: the arena, the
+//! list of entries, the ring that publishes, the cell that is filled once. `RUSTFLAGS="--cfg loom" cargo test
+//! --release -p nokv-core --test loom`; other builds have none of it.
 #![cfg(loom)]
 #![allow(missing_docs)]
 
@@ -20,8 +20,8 @@ use nokv_core::sync;
 use nokv_core::sync::{AtomicU64, Fixed, Ordering};
 use nokv_core::write::publish::{Publisher, RING};
 
-/// At most so many threads are set aside while they could go on: bugs that need more are not known in practice, and the
-/// schedules without this bound are too many.
+/// At most so many threads are set aside while they could go on: bugs that need more are not known in
+/// practice, and the schedules without this bound are too many.
 fn model(preemptions: usize, run: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(preemptions);

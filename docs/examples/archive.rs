@@ -19,7 +19,8 @@ const ROW_BYTES_MAX: usize = 64 << 10;
 pub struct Archive<V: Vfs>(Arc<Engine<V, Skiplist>>);
 
 impl<V: Vfs> Archive<V> {
-    /// Opens or creates the database. A new one stores `random_id`, which tells its files from those of any other.
+    /// Opens or creates the database. A new one stores `random_id`, which tells its files from those of any
+    /// other.
     pub fn open(fs: V, clock: Arc<dyn Clock>, random_id: u64) -> Result<Self> {
         let options = EngineOptions::new((), random_id); // the skiplist has no settings
         Engine::open(fs, "archive", options, Environment::new(clock)).map(Self)

@@ -1,5 +1,5 @@
-//! A complete file system in RAM, with only the required methods and without `std`. `docs/porting.md` checks it and opens
-//! a database on it. It has a fixed size, and does not say how much of that is free.
+//! A complete file system in RAM, with only the required methods and without `std`. `docs/porting.md` checks
+//! it and opens a database on it. It has a fixed size, and does not say how much of that is free.
 
 extern crate alloc;
 

@@ -1,12 +1,12 @@
-//! The description of a Redis Bloom filter, stored in the element with the empty name. It is also the first chunk
-//! of `BF.SCANDUMP`, as in RedisBloom.
+//! The description of a Redis Bloom filter, stored in the element with the empty name. It is also the first
+//! chunk of `BF.SCANDUMP`, as in RedisBloom.
 //!
 //! ```text
 //! filter := items u64, layers u32, options u32, growth u32, layers x layer, [seed u64]       little-endian
 //! layer  := bytes u64, bits u64, items u64, error f64, bits_per_item f64, hashes u32, capacity u64, power u8
 //! ```
-//! `options` has bit 2 for hashes of 64 bits, bit 3 for a non-scaling filter, bit 31 if there is a seed, and bits 0 and
-//! 1 for how the size was chosen. With a `power` other than 0, a layer has `2^power` usable bits.
+//! `options` has bit 2 for hashes of 64 bits, bit 3 for a non-scaling filter, bit 31 if there is a seed, and
+//! bits 0 and 1 for how the size was chosen. With a `power` other than 0, a layer has `2^power` usable bits.
 
 use alloc::vec::Vec;
 

@@ -1,5 +1,5 @@
-//! Former names of renamed public items, kept so that existing programs compile. Types and functions are re-exported
-//! from the modules that used to define them. Product code never imports this module.
+//! Former names of renamed public items, kept so that existing programs compile. Types and functions are
+//! re-exported from the modules that used to define them. Product code never imports this module.
 
 use core::ops::Range;
 

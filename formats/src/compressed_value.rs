@@ -4,8 +4,9 @@
 //! compressed := head [16], codec u8, value_len u32, frame*
 //! frame      := stored_len u32, bytes
 //! ```
-//! `head` is the start of the value itself, so that a reader of its first bytes needs no codec. The frames hold the rest,
-//! [`FRAME_BYTES`] each and the last one fewer. A frame whose `stored_len` equals its share is not compressed.
+//! `head` is the start of the value itself, so that a reader of its first bytes needs no codec. The frames
+//! hold the rest, [`FRAME_BYTES`] each and the last one fewer. A frame whose `stored_len` equals its share is
+//! not compressed.
 
 use alloc::vec::Vec;
 

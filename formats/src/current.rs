@@ -13,10 +13,10 @@
 //! The CRC covers everything before it.
 //!
 //! 1. Where a rename is atomic there is one file, `CURRENT`, replaced as a whole.
-//! 2. Elsewhere there are two slots, [`SLOTS`], written in place one after the other, each synced before the other
-//!    is touched; both hold the same state but for `generation`. A crash tears at most one of them, so the newer
-//!    valid slot wins. Falling back to the older one is safe: no file that it references is removed before
-//!    both slots are written. See [`newest`].
+//! 2. Elsewhere there are two slots, [`SLOTS`], written in place one after the other, each synced before the
+//!    other is touched; both hold the same state but for `generation`. A crash tears at most one of them, so
+//!    the newer valid slot wins. Falling back to the older one is safe: no file that it references is removed
+//!    before both slots are written. See [`newest`].
 
 use alloc::vec::Vec;
 

@@ -13,8 +13,8 @@
 //!
 //! Invariants
 //! 1. `segment` and `offset` are those of the frame itself, `db_id` that of its database: a stale or foreign
-//!    frame in the right place is noticed. The engine recycles segment files, so stale frames may follow the zeros
-//!    that end a segment's records.
+//!    frame in the right place is noticed. The engine recycles segment files, so stale frames may follow the
+//!    zeros that end a segment's records.
 //! 2. `record_no` grows by one from record to record, across segments: a lost record is noticed.
 //! 3. All of the log before `durable_segment`, `durable_offset` was durable when the record was written.
 
@@ -40,8 +40,8 @@ pub const SECTION_RAFT_ENTRIES: u8 = 2;
 pub const SECTION_RAFT_STATE: u8 = 3;
 /// Snapshot mark of a raft group; opaque to the engine.
 pub const SECTION_RAFT_SNAPSHOT: u8 = 4;
-/// An empty first section that marks a batch as copies of a group's earlier records. The copies are valid only if
-/// the group's pointer refers to this batch; otherwise the originals are.
+/// An empty first section that marks a batch as copies of a group's earlier records. The copies are valid
+/// only if the group's pointer refers to this batch; otherwise the originals are.
 pub const SECTION_COPIES: u8 = 5;
 /// Kinds from here on are for users of the log.
 pub const SECTION_USER: u8 = 128;

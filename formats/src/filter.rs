@@ -3,9 +3,9 @@
 //! ```text
 //! filter := line (64 bytes) *, probes u8 (1..=7), lines u32
 //! ```
-//! A key has one line, `(high half of its hash * lines) >> 32`, and there the bits named by consecutive groups
-//! of nine bits of `hash * 0x9e37_79b9_7f4a_7c15`, from the top. A test reads one cache line. The hash is
-//! [`crate::key::key_hash`].
+//! A key has one line, `(high half of its hash * lines) >> 32`, and there the bits named by consecutive
+//! groups of nine bits of `hash * 0x9e37_79b9_7f4a_7c15`, from the top. A test reads one cache line. The hash
+//! is [`crate::key::key_hash`].
 
 use alloc::vec::Vec;
 
@@ -43,7 +43,8 @@ impl Filter {
     pub fn empty(keys: u64, bits_per_key: u32) -> Self {
         let bits = keys.saturating_mul(u64::from(bits_per_key));
         let lines = bits.div_ceil(8 * LINE_BYTES as u64).clamp(1, u64::from(u32::MAX)) as usize;
-        // About 0.6 probes per bit per key: ln 2 is optimal for a standard filter, and uneven line loads lower that.
+        // About 0.6 probes per bit per key: ln 2 is optimal for a standard filter, and uneven line loads
+        // lower that.
         let probes = (bits_per_key * 3 / 5).clamp(1, u32::from(PROBES_MAX)) as u8;
         Self { lines: alloc::vec![Line([0; 8]); lines], probes }
     }

@@ -120,8 +120,8 @@ pub fn key_hash(key: KeyRef<'_>) -> u64 {
 }
 
 /// An in-memory key fingerprint of two independent hashes: XXH3-64 as in [`key_hash`] but with `seed`, and a
-/// product of the key's ends and length. Never stored. The second is almost free, because the CPU computes both
-/// in parallel.
+/// product of the key's ends and length. Never stored. The second is almost free, because the CPU computes
+/// both in parallel.
 #[inline(always)] // In registers: passing the key through the stack doubles the time of a touch.
 pub fn key_print(key: KeyRef<'_>, seed: u64) -> (u64, u64) {
     let bytes = key.user_key;

@@ -1,4 +1,5 @@
-//! Codecs and display helpers for NoKV's stored formats. No I/O, no clock, no allocation sized by unchecked input.
+//! Codecs and display helpers for NoKV's stored formats. No I/O, no clock, no allocation sized by unchecked
+//! input.
 //!
 //! Who may call it: every other crate; this one depends on none of them.
 //!

@@ -1,6 +1,7 @@
 //! Names of the files that the engine makes, built without allocating.
 //!
-//! Who may call it: the engine and tools. Sorting names of one kind as text sorts their numbers up to the width.
+//! Who may call it: the engine and tools. Sorting names of one kind as text sorts their numbers up to the
+//! width.
 //!
 //! ```text
 //! table   := number in at least 6 digits, ".sst"          in `tables`

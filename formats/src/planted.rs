@@ -1,5 +1,6 @@
-//! Fault injection for tests: with the `planted` feature, one kind of checksum verification can be disabled. This
-//! is the part of `nokv-core`'s planted bugs that lives in this crate. Only `nokv_core::planted` may call it.
+//! Fault injection for tests: with the `planted` feature, one kind of checksum verification can be disabled.
+//! This is the part of `nokv-core`'s planted bugs that lives in this crate. Only `nokv_core::planted` may
+//! call it.
 
 /// A checksum that may be ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,8 +5,9 @@
 //! offset    := bit 63 clear: position
 //!              bit 63 set:   stored_len in bits 33 to 62, position in bits 0 to 32      a compressed value
 //! ```
-//! `position` is that of the record's first byte in the segment file. The two lengths give the sizes of the value and of
-//! its record without a read. The record repeats key and version, so that a pointer to a wrong place is noticed.
+//! `position` is that of the record's first byte in the segment file. The two lengths give the sizes of the
+//! value and of its record without a read. The record repeats key and version, so that a pointer to a wrong
+//! place is noticed.
 
 use alloc::vec::Vec;
 use zerocopy::little_endian::{U16, U32, U64};

@@ -1,20 +1,21 @@
 //! The version number of each stored format.
 //!
 //! # Changing a format
-//! 1. Give every change of the bytes a new number here, even if older code would happen to read them correctly. A
-//!    decoder rejects an unknown number as `Unsupported`. Do not use reserved fields or unknown section kinds to avoid
-//!    a new number.
-//! 2. Keep reading every released number. A number can be retired only if the changelog announced it two minor
-//!    versions earlier and a `nokv` command rewrites the old data. A retired number stays listed here.
-//! 3. Convert nothing in place or at open. Data moves to the new format when its file is next written: tables by
-//!    compaction, segments by rotation, the manifest and `CURRENT` by a rewrite. Both formats may coexist.
-//! 4. Write the new format only when an option enables it, so that a downgrade stays possible until then. Change the
-//!    default one minor version later.
-//! 5. In the same commit, add golden files in a new directory `tests/compat/golden/vN` (written with `NOKV_GOLDEN=write`), a
-//!    test that opens them, and a fuzz target for the decoder. Never rewrite existing golden files.
+//! 1. Give every change of the bytes a new number here, even if older code would happen to read them
+//!    correctly. A decoder rejects an unknown number as `Unsupported`. Do not use reserved fields or unknown
+//!    section kinds to avoid a new number.
+//! 2. Keep reading every released number. A number can be retired only if the changelog announced it two
+//!    minor versions earlier and a `nokv` command rewrites the old data. A retired number stays listed here.
+//! 3. Convert nothing in place or at open. Data moves to the new format when its file is next written: tables
+//!    by compaction, segments by rotation, the manifest and `CURRENT` by a rewrite. Both formats may coexist.
+//! 4. Write the new format only when an option enables it, so that a downgrade stays possible until then.
+//!    Change the default one minor version later.
+//! 5. In the same commit, add golden files in a new directory `tests/compat/golden/vN` (written with
+//!    `NOKV_GOLDEN=write`), a test that opens them, and a fuzz target for the decoder. Never rewrite existing
+//!    golden files.
 //!
-//! `walfs` segments and index files must stay compatible with <https://github.com/ankur-anand/walfs>. A change to
-//! them needs a new kind of file.
+//! `walfs` segments and index files must stay compatible with <https://github.com/ankur-anand/walfs>. A
+//! change to them needs a new kind of file.
 
 /// `walfs` segment header, as walfs writes it.
 pub const WALFS_HEADER: u32 = 1;
@@ -30,17 +31,17 @@ pub const TABLE: u32 = 1;
 pub const MANIFEST: u16 = 1;
 /// `CURRENT` file.
 pub const CURRENT: u16 = 1;
-/// `CURRENT` file of a database that may hold compressed values. The number also stands for their records and pointers:
-/// an earlier release must stop at the open, because its recovery would take such a pointer for a torn write. An exception
-/// to rule 4: the option that enables it is `compression`, which is on by default.
+/// `CURRENT` file of a database that may hold compressed values. The number also stands for their records and
+/// pointers: an earlier release must stop at the open, because its recovery would take such a pointer for a
+/// torn write. An exception to rule 4: the option that enables it is `compression`, which is on by default.
 #[doc(hidden)]
 pub const CURRENT_COMPRESSED_VALUES: u16 = 2;
 /// Value-log segment.
 pub const VALUE_LOG: u32 = 1;
 /// Record of the operation journal.
 pub const JOURNAL: u8 = 1;
-/// Blocks of a store on raw flash: see `core/flash/src/store/block.rs`. The flash file system has number 1. An exception to
-/// rules 3 and 4: firmware has no room for two writers, so the first write converts a store.
+/// Blocks of a store on raw flash: see `core/flash/src/store/block.rs`. The flash file system has number 1.
+/// An exception to rules 3 and 4: firmware has no room for two writers, so the first write converts a store.
 pub const FLASH_STORE: u8 = 2;
 /// Head of a Redis collection.
 pub const REDIS_HEAD: u8 = 1;
@@ -48,11 +49,13 @@ pub const REDIS_HEAD: u8 = 1;
 pub(crate) const REDIS_PACKED: u8 = 2;
 /// Head of a Redis collection with a flag that [`REDIS_HEAD`] lacks.
 pub(crate) const REDIS_EXTENDED_HEAD: u8 = 3;
-/// Counters of Redis keys. An exception to rule 4: earlier releases ignore these rows, and their writes invalidate them.
+/// Counters of Redis keys. An exception to rule 4: earlier releases ignore these rows, and their writes
+/// invalidate them.
 pub(crate) const REDIS_COUNTERS: u8 = 1;
 /// Descriptor, keys and values of a typed table: see `host/db/src/typed`.
 pub const TYPED_TABLE: u8 = 1;
-/// Change in an entry of a Raft log, and all rows of a cluster's store: see `host/proto/proto/nokv/v1/state.proto`.
+/// Change in an entry of a Raft log, and all rows of a cluster's store: see
+/// `host/proto/proto/nokv/v1/state.proto`.
 pub const CLUSTER_CHANGE: u8 = 1;
 /// Change of a region itself in an entry of a Raft log.
 pub const CLUSTER_STEP: u8 = 2;

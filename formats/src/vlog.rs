@@ -1,7 +1,7 @@
 //! Value-log segments: `vlog/bucket-XXX/NNNNN.vlog`.
 //!
-//! Who may call it: the value log, which writes and reads segments, and table builders, which count live bytes
-//! with [`record_len`].
+//! Who may call it: the value log, which writes and reads segments, and table builders, which count live
+//! bytes with [`record_len`].
 //!
 //! ```text
 //! segment := header record*
@@ -9,13 +9,14 @@
 //! record  := crc u32, value_len u32, version u64, cf u32, key_len u16, form u16, key, value     24 bytes + both
 //! form    := 0: the value itself | 1: see `compressed_value`; `value_len` is then the stored length
 //! ```
-//! The header's CRC covers the bytes before it. The record's CRC covers, in this order, bucket u16, segment u32
-//! and the record's own offset u64 (none of them stored), then everything after the CRC field: an intact record
-//! at the wrong location fails the check. There is no seq: garbage collection and recovery follow pointers.
+//! The header's CRC covers the bytes before it. The record's CRC covers, in this order, bucket u16, segment
+//! u32 and the record's own offset u64 (none of them stored), then everything after the CRC field: an intact
+//! record at the wrong location fails the check. There is no seq: garbage collection and recovery follow
+//! pointers.
 //!
 //! Records are contiguous from offset 32 with no padding, so the length of a record follows from the lengths
-//! of its key and value alone. An append that failed or was cut off leaves bytes that no pointer references; a scan
-//! ends there, a read by pointer never sees them.
+//! of its key and value alone. An append that failed or was cut off leaves bytes that no pointer references;
+//! a scan ends there, a read by pointer never sees them.
 
 use alloc::vec::Vec;
 use zerocopy::little_endian::{U16, U32, U64};
@@ -152,8 +153,8 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Appends the stored form of a record that will be stored at `location`. The caller has checked the limits of key
-    /// and value.
+    /// Appends the stored form of a record that will be stored at `location`. The caller has checked the
+    /// limits of key and value.
     pub fn encode(&self, location: RecordLocation, out: &mut Vec<u8>) {
         self.encode_head(location, out);
         out.extend_from_slice(self.value);
@@ -183,8 +184,8 @@ impl<'a> Record<'a> {
         out.extend_from_slice(self.key.user_key);
     }
 
-    /// Decodes the record at the start of `bytes`, read from `location`. Ignores any further bytes. Fails for a
-    /// compressed value.
+    /// Decodes the record at the start of `bytes`, read from `location`. Ignores any further bytes. Fails for
+    /// a compressed value.
     pub fn decode(bytes: &'a [u8], location: RecordLocation) -> Result<Self, Malformed> {
         match Self::decode_stored(bytes, location)? {
             (record, false) => Ok(record),
@@ -217,8 +218,9 @@ impl<'a> Record<'a> {
         Ok((Self { key, version: Version(stored.version.get()), value }, stored.form.get() == 1))
     }
 
-    /// Length of the whole record whose first [`RECORD_HEADER_BYTES`] are `header`, as they claim it: nothing is
-    /// checked but the limit of the value. For scans, which read this much and then call [`Record::decode`].
+    /// Length of the whole record whose first [`RECORD_HEADER_BYTES`] are `header`, as they claim it: nothing
+    /// is checked but the limit of the value. For scans, which read this much and then call
+    /// [`Record::decode`].
     pub fn claimed_len(header: &[u8; RECORD_HEADER_BYTES]) -> Result<u64, Malformed> {
         let (stored, _) = StoredRecord::ref_from_prefix(header)
             .map_err(|_| Malformed::new(0, "value-log record header of 24 bytes"))?;

@@ -4,7 +4,8 @@
 //! cluster_life NOKV DIR GIB VALUE_BYTES SPLIT_MIB [more arguments of nokv serve]
 //! cluster_life target/release/nokv life 10 4096 256
 //! ```
-//! `DIR` must not exist. Reads and writes are checked all the while, and all remaining data at the end. Each phase prints a line:
+//! `DIR` must not exist. Reads and writes are checked all the while, and all remaining data at the end. Each
+//! phase prints a line:
 //! - `moved`: the sizes of the regions that got a replica on another store, as the cluster estimates them;
 //! - `pause`: the longest checked read or write, retries included.
 #![allow(missing_docs, clippy::disallowed_methods, clippy::disallowed_types)]
@@ -219,7 +220,8 @@ impl Life {
         }
     }
 
-    /// Waits until `goal` holds, and every region has a leader and three replicas. Gives since when that is so.
+    /// Waits until `goal` holds, and every region has a leader and three replicas. Gives since when that is
+    /// so.
     fn settle(&self, goal: impl Fn(&OverviewAnswer) -> bool) -> Instant {
         let (mut last, mut since) = ((false, Vec::new()), Instant::now());
         loop {

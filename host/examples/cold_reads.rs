@@ -3,8 +3,9 @@
 //! ```text
 //! cold_reads [SECONDS]
 //! ```
-//! The server runs on a file system whose reads sleep for 200 µs, with twenty times more data than its block cache holds.
-//! The program prints random `GET`s per second with one client and with 50, each for `SECONDS` (2), and their ratio.
+//! The server runs on a file system whose reads sleep for 200 µs, with twenty times more data than its block
+//! cache holds. The program prints random `GET`s per second with one client and with 50, each for `SECONDS`
+//! (2), and their ratio.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::io::{self, Read, Write};

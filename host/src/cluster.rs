@@ -1,7 +1,8 @@
-//! The distributed database. An application that only uses a cluster needs [`Client`], from the feature `client`.
+//! The distributed database. An application that only uses a cluster needs [`Client`], from the feature
+//! `client`.
 //!
-//! The feature `cluster` adds the server: a `Node` is one server process, and `local` runs a whole cluster on this
-//! machine.
+//! The feature `cluster` adds the server: a `Node` is one server process, and `local` runs a whole cluster on
+//! this machine.
 
 #[cfg(feature = "cluster")]
 #[doc(inline)]
@@ -15,8 +16,8 @@ pub use nokv_proto::v1::StoreInfo;
 #[cfg(feature = "cluster")]
 pub use nokv_raftstore::server::{NodeThreads, SnapshotCounters};
 
-/// The Redis server on a cluster. [`Gateway`](redis::Gateway) is its storage backend, and [`Commands`](redis::Commands)
-/// executes its commands at the leader of a region.
+/// The Redis server on a cluster. [`Gateway`](redis::Gateway) is its storage backend, and
+/// [`Commands`](redis::Commands) executes its commands at the leader of a region.
 #[cfg(all(feature = "cluster", feature = "redis"))]
 pub mod redis {
     pub use nokv_redis_cluster::{Commands, Gateway};

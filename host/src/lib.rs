@@ -1,5 +1,5 @@
-//! NoKV is a key-value database: a log-structured merge tree with a value log for large values. [`Db`] is a database in a
-//! directory, used by one process and any number of its threads.
+//! NoKV is a key-value database: a log-structured merge tree with a value log for large values. [`Db`] is a
+//! database in a directory, used by one process and any number of its threads.
 //!
 //! ```
 //! # let dir = std::env::temp_dir().join(format!("nokv-doc-{}", std::process::id()));
@@ -58,8 +58,8 @@
 //!
 //! # Durability
 //!
-//! A write that has returned survives a process crash. With `sync` it also survives a power failure; without `sync`, a
-//! power failure leaves a prefix of the writes in commit order. Batches are atomic.
+//! A write that has returned survives a process crash. With `sync` it also survives a power failure; without
+//! `sync`, a power failure leaves a prefix of the writes in commit order. Batches are atomic.
 #![forbid(unsafe_code)]
 
 /// The program `nokv`.

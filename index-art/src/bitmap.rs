@@ -1,7 +1,7 @@
 //! A cursor's cache of the key bytes of a small node.
 
-/// A bitmap of a small node's key bytes, so that iteration sorts them only once. Nodes are append-only, so the
-/// bitmap is current while the count is unchanged.
+/// A bitmap of a small node's key bytes, so that iteration sorts them only once. Nodes are append-only, so
+/// the bitmap is current while the count is unchanged.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyBitmap {
     count: u16,

@@ -2,19 +2,20 @@
 //!
 //! Cursors that skip deleted keys set and use the marks. Inserts clear them.
 //!
-//! A marked node guarantees that the newest entry of every key below it is a delete at version MAX with a seq of
-//! at most [`TombstoneMarks::up_to`]. A read at or after that seq sees nothing in the subtree.
+//! A marked node guarantees that the newest entry of every key below it is a delete at version MAX with a seq
+//! of at most [`TombstoneMarks::up_to`]. A read at or after that seq sees nothing in the subtree.
 //!
 //! 1. Only one cursor marks at a time. It sets `MARKING` on a node, synchronizes with inserts, and then scans
 //!    the subtree. After the last key it changes the mark to `ALL_DELETED`, unless it was cleared.
-//! 2. An insert links its entry, increments the insert counter, and then clears the marks on the path to its key.
-//!    Both sides update that counter, so either the cursor sees the entry or the insert sees the mark.
+//! 2. An insert links its entry, increments the insert counter, and then clears the marks on the path to its
+//!    key. Both sides update that counter, so either the cursor sees the entry or the insert sees the mark.
 //! 3. A cursor skips marked nodes and may then mark their parent. An insert that is clearing marks may have
-//!    passed the parent without reaching the child yet, so nothing scanned meanwhile is marked. A second counter
-//!    tracks such inserts.
-//! 4. An insert finishes before any read that may see its entry begins, so such a read never finds a stale mark.
-//! 5. A delete clears no marks, since it makes nothing visible. A replacement node starts unmarked, and new reads
-//!    no longer reach the old node (rule 6 in the crate docs).
+//!    passed the parent without reaching the child yet, so nothing scanned meanwhile is marked. A second
+//!    counter tracks such inserts.
+//! 4. An insert finishes before any read that may see its entry begins, so such a read never finds a stale
+//!    mark.
+//! 5. A delete clears no marks, since it makes nothing visible. A replacement node starts unmarked, and new
+//!    reads no longer reach the old node (rule 6 in the crate docs).
 
 use nokv_core::formats::Seq;
 use nokv_core::sync::{AtomicBool, AtomicU64, Ordering};

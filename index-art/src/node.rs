@@ -7,7 +7,8 @@
 //!   48      index of 256 bytes | slots          0: none, else slot + 1
 //!   256     slots
 //! ```
-//! All nodes live in the tree's arenas, which are freed together, so a reference is valid while they are borrowed.
+//! All nodes live in the tree's arenas, which are freed together, so a reference is valid while they are
+//! borrowed.
 #![allow(unsafe_code)]
 
 use core::marker::PhantomData;
@@ -304,8 +305,8 @@ impl<'a> LeafRef<'a> {
         let key_bytes = u16::try_from(user_key.len()).expect("keys end at KEY_BYTES_MAX");
         let leaf = arena.alloc(size_of::<Leaf>() + user_key.len()).cast::<Leaf>();
         let first = NewEntry::new(arena, first);
-        // SAFETY: the block is ours, aligned, and long enough for the head and the key. Leaf and entry lie in one
-        // arena, which outlives every reference into it.
+        // SAFETY: the block is ours, aligned, and long enough for the head and the key. Leaf and entry lie in
+        // one arena, which outlives every reference into it.
         unsafe {
             leaf.write(Leaf {
                 kind: Kind::Leaf,
@@ -471,7 +472,8 @@ impl<'a> InnerRef<'a> {
         self.head().state.fetch_or(MARKING, Ordering::AcqRel);
     }
 
-    /// Marks the subtree as `ALL_DELETED` after a scan found only tombstones. No effect if a key was written meanwhile.
+    /// Marks the subtree as `ALL_DELETED` after a scan found only tombstones. No effect if a key was written
+    /// meanwhile.
     pub fn finish_marking(self) {
         // If the exchange fails, a later scan checks the subtree again.
         let _ = self.head().state.compare_exchange(MARKING, ALL_DELETED, Ordering::AcqRel, Ordering::Relaxed);

@@ -1,7 +1,8 @@
-//! The leaves that prefetches have found lately, so that the lookup and the insert that follow need no descent.
+//! The leaves that prefetches have found lately, so that the lookup and the insert that follow need no
+//! descent.
 //!
-//! A key keeps its leaf for the life of the tree, so no slot is ever invalidated. Slots are written without a lock, and
-//! a tag may belong to another leaf than the one beside it: only the leaf's own key decides.
+//! A key keeps its leaf for the life of the tree, so no slot is ever invalidated. Slots are written without a
+//! lock, and a tag may belong to another leaf than the one beside it: only the leaf's own key decides.
 
 use alloc::boxed::Box;
 use core::ptr;

@@ -27,7 +27,8 @@ struct CachePadded<T>(T);
 /// The adaptive radix tree. See the crate docs.
 pub struct Art {
     root: Slot,
-    /// Inner nodes have their own arena for locality: a search touches several of them, then one leaf and its entry.
+    /// Inner nodes have their own arena for locality: a search touches several of them, then one leaf and its
+    /// entry.
     inners: Arena,
     /// Leaves and entries, a new leaf before its entry.
     leaves: Arena,
@@ -100,8 +101,8 @@ impl Art {
                         at.prefetch();
                         continue;
                     }
-                    // The descent skipped compressed bytes, so compare with a leaf below. It cannot be the key's
-                    // own leaf, or the branch would have a child.
+                    // The descent skipped compressed bytes, so compare with a leaf below. It cannot be the
+                    // key's own leaf, or the branch would have a child.
                     let common = inner.leaf().key().common(key).ok_or(Outdated)?;
                     match branch {
                         Some(branch) if common >= inner.depth() => {
@@ -257,8 +258,8 @@ impl Art {
     }
 
     /// Synchronizes a marking cursor with inserts. It then sees the entries of all counted inserts, and later
-    /// inserts see its earlier marks. Returns false while an insert is clearing marks, because existing marks may
-    /// be stale.
+    /// inserts see its earlier marks. Returns false while an insert is clearing marks, because existing marks
+    /// may be stale.
     pub(crate) fn sync_with_inserts(&self) -> bool {
         self.inserts.0.fetch_add(0, Ordering::AcqRel);
         self.reviving.0.fetch_add(0, Ordering::AcqRel) == 0

@@ -10,7 +10,8 @@ use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
 use nokv_core::{Cursor, MemIndex};
 use nokv_index_art::Art;
 
-/// At most so many threads are set aside while they could go on: the schedules without this bound are too many.
+/// At most so many threads are set aside while they could go on: the schedules without this bound are too
+/// many.
 fn model(preemptions: usize, run: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(preemptions);

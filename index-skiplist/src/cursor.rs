@@ -23,8 +23,8 @@ pub struct SkiplistCursor {
     entry: EntryPosition,
 }
 
-// SAFETY: the pointers lead into the arena of `list`, which is `Send` and `Sync` and which the cursor keeps alive.
-// Its contents are immutable except for atomics.
+// SAFETY: the pointers lead into the arena of `list`, which is `Send` and `Sync` and which the cursor keeps
+// alive. Its contents are immutable except for atomics.
 unsafe impl Send for SkiplistCursor {}
 // SAFETY: as above; moving takes `&mut self`.
 unsafe impl Sync for SkiplistCursor {}

@@ -1,6 +1,7 @@
 //! Search and insert.
 //!
-//! 1. At each level the nodes are in strictly ascending key order, and a level holds a subset of the one below.
+//! 1. At each level the nodes are in strictly ascending key order, and a level holds a subset of the one
+//!    below.
 //! 2. A key has at most one node: level 0 is linked first, and of two writers of one key the one whose CAS at
 //!    level 0 comes second finds the other's node and adds its entry there.
 //! 3. A splice found before stays usable: its left node is never unlinked and stays less than the key, so a

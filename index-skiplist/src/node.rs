@@ -8,8 +8,8 @@
 //! and the start of the key lie in the same one or two cache lines.
 //!
 //! 1. Everything but the links and the entry list is written once, before the node is linked.
-//! 2. `link[i]` is written before the node is linked at level `i`; a reader that reaches a node at level `i` uses only
-//!    links `0..=i` of it, and links are made from level 0 up.
+//! 2. `link[i]` is written before the node is linked at level `i`; a reader that reaches a node at level `i`
+//!    uses only links `0..=i` of it, and links are made from level 0 up.
 //! 3. Linking is a release CAS, following a link an acquire load. A writer loads the link it puts into its
 //!    node with acquire too, so a reader sees a node and all its successors fully initialized.
 //! 4. All nodes and entries of a list lie in the two arenas of its [`Nodes`], which are freed together, so a
@@ -239,7 +239,8 @@ pub struct Nodes {
     head: NonNull<Node>,
 }
 
-// SAFETY: `head` points into the arenas beside it, which are `Send` and `Sync`; nodes change through atomics only.
+// SAFETY: `head` points into the arenas beside it, which are `Send` and `Sync`; nodes change through atomics
+// only.
 unsafe impl Send for Nodes {}
 // SAFETY: as above.
 unsafe impl Sync for Nodes {}

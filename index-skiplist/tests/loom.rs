@@ -1,5 +1,6 @@
 //! All schedules of writers and a reader on the skiplist, and all orders that the memory may show.
-//! `RUSTFLAGS="--cfg loom" cargo test --release -p nokv-index-skiplist --test loom`; other builds have none of it.
+//! `RUSTFLAGS="--cfg loom" cargo test --release -p nokv-index-skiplist --test loom`; other builds have none
+//! of it.
 #![cfg(loom)]
 #![allow(missing_docs)]
 
@@ -10,7 +11,8 @@ use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
 use nokv_core::{Cursor, MemIndex};
 use nokv_index_skiplist::Skiplist;
 
-/// At most so many threads are set aside while they could go on: the schedules without this bound are too many.
+/// At most so many threads are set aside while they could go on: the schedules without this bound are too
+/// many.
 fn model(preemptions: usize, run: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(preemptions);

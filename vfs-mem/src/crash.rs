@@ -1,8 +1,8 @@
 //! What a power cut leaves: an independent disk, made of what was durable and a choice of what was not.
 //!
 //! Each 512-byte sector takes a point in its own history since the last sync; the length of a file is chosen
-//! apart from its data; each change of a name persists or not on its own. A file whose name did not persist is
-//! gone, whatever was synced in it.
+//! apart from its data; each change of a name persists or not on its own. A file whose name did not persist
+//! is gone, whatever was synced in it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -242,8 +242,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Puts stale bytes into a few sectors that were added to the file and not written: right behind the durable
-    /// end, behind the last write, or anywhere.
+    /// Puts stale bytes into a few sectors that were added to the file and not written: right behind the
+    /// durable end, behind the last write, or anywhere.
     fn add_stale(&mut self, content: &mut Content, file: &FileNode, old: &BTreeSet<u64>) {
         let first = file.durable.len().div_ceil(SECTOR);
         let end = content.len() / SECTOR;

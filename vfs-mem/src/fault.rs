@@ -1,10 +1,10 @@
 //! [`FaultFs`]: any file system, failing where rules say so.
 //!
-//! Every call is numbered from 0 and named by an [`Op`]. A call first meets the global "fail call N", then the
-//! rules in the order in which they were added; the first that fires decides. A rule that looks at a call counts
-//! it, whether or not an earlier one fired. A failed call does not reach the file system below, except for the
-//! part of a short write and for rules that fail [`Rule::afterwards`]. Map stores and loads cannot fail
-//! and are not counted.
+//! Every call is numbered from 0 and named by an [`Op`]. A call first meets the global "fail call N", then
+//! the rules in the order in which they were added; the first that fires decides. A rule that looks at a call
+//! counts it, whether or not an earlier one fired. A failed call does not reach the file system below, except
+//! for the part of a short write and for rules that fail [`Rule::afterwards`]. Map stores and loads cannot
+//! fail and are not counted.
 //!
 //! A sync that fails here leaves the bytes below unsynced, and a second try can succeed; the three models of
 //! what a real failed sync leaves are in [`crate::MemFs::set_sync_fault`].
@@ -292,8 +292,9 @@ impl<V: Vfs> FaultFs<V> {
         self.faults.0.lock().fail_call = Some(FailCall { number, sticky, kind });
     }
 
-    /// Calls `observer` with the kind and the (first) path of each call before it is carried out, with no lock
-    /// held: it may count, block, or advance a clock, which makes a slow file system. The one before is let go.
+    /// Calls `observer` with the kind and the (first) path of each call before it is carried out, with no
+    /// lock held: it may count, block, or advance a clock, which makes a slow file system. The one before is
+    /// let go.
     pub fn observe(&self, observer: impl Fn(Op, &str) + Send + Sync + 'static) {
         self.faults.0.lock().observer = Some(Arc::new(observer));
     }
@@ -400,7 +401,8 @@ impl<V: Vfs> Vfs for FaultFs<V> {
     }
 }
 
-/// An open file of a [`FaultFs`]. It declines [`VfsFile::try_read_exact_at`], so that rules and the observer see every read.
+/// An open file of a [`FaultFs`]. It declines [`VfsFile::try_read_exact_at`], so that rules and the observer
+/// see every read.
 pub struct FaultFile<F> {
     inner: F,
     path: Arc<str>,

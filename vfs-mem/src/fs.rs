@@ -1,7 +1,8 @@
 //! [`MemFs`]: the simulated disk behind the [`Vfs`] seam.
 //!
 //! One lock covers the disk; the hook and the caller's code run outside it. Calls that change something are
-//! numbered from 0, and the hook sees each before it starts: an image taken in it is a crash between two calls.
+//! numbered from 0, and the hook sees each before it starts: an image taken in it is a crash between two
+//! calls.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -91,8 +92,8 @@ impl MemFs {
         Self::from_disk(self.shared.disk.read().without_process())
     }
 
-    /// Limits the space to `bytes`, counted in pages of 4 KiB that are written or allocated. May be below what is
-    /// used: then nothing can grow until something is removed. `u64::MAX` is no limit.
+    /// Limits the space to `bytes`, counted in pages of 4 KiB that are written or allocated. May be below
+    /// what is used: then nothing can grow until something is removed. `u64::MAX` is no limit.
     pub fn set_capacity(&self, bytes: u64) {
         self.shared.disk.write().capacity = bytes;
     }
@@ -112,7 +113,8 @@ impl MemFs {
         self.shared.disk.write().sync_fault = fault;
     }
 
-    /// Changing calls (create, write, set_len, allocate, sync, map store and flush, names, directories, lock) so far.
+    /// Changing calls (create, write, set_len, allocate, sync, map store and flush, names, directories, lock)
+    /// so far.
     pub fn calls(&self) -> u64 {
         self.shared.calls.load(Ordering::SeqCst)
     }

@@ -1,7 +1,7 @@
 //! Open files, maps and locks of [`MemFs`].
 //!
-//! A handle keeps its file, also when its last name is gone. A map only takes stores into allocated blocks, as the
-//! real thing would answer others with a signal when the disk is full.
+//! A handle keeps its file, also when its last name is gone. A map only takes stores into allocated blocks,
+//! as the real thing would answer others with a signal when the disk is full.
 
 use alloc::boxed::Box;
 use core::sync::atomic::Ordering;

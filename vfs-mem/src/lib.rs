@@ -1,9 +1,11 @@
-//! A file system in memory that can crash like a disk, and a wrapper that makes any file system fail on demand.
+//! A file system in memory that can crash like a disk, and a wrapper that makes any file system fail on
+//! demand.
 //!
 //! For tests of the engine, tests of programs that embed it, and hosts that keep a database in RAM.
 //!
 //! [`MemFs`] remembers what a real disk would still be free to lose. [`MemFs::crash_clone`] gives an
-//! independent file system as a power cut could leave it, [`MemFs::kill_clone`] one as the death of the process
+//! independent file system as a power cut could leave it, [`MemFs::kill_clone`] one as the death of the
+//! process
 //!
 //! ```
 //! use nokv_core::vfs::{OpenMode, Vfs, VfsFile};

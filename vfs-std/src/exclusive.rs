@@ -8,13 +8,14 @@ use std::os::unix::fs::MetadataExt;
 /// From `asm-generic/fcntl.h`; `libc` lacks it on most targets.
 const F_SETSIG: libc::c_int = 10;
 
-/// See [`nokv_core::vfs::VfsFile::is_exclusive`]. The kernel grants a write lease only if nobody else has the file open
-/// or mapped.
+/// See [`nokv_core::vfs::VfsFile::is_exclusive`]. The kernel grants a write lease only if nobody else has the
+/// file open or mapped.
 pub(crate) fn is_exclusive(file: &File, names: u64) -> bool {
     // SAFETY: these commands take an integer, and `file` keeps the descriptor open.
     let set = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
     file.metadata().is_ok_and(|metadata| metadata.nlink() == names)
-        // An open during the lease signals its holder. The default, SIGIO, would end the process; SIGURG is ignored.
+        // An open during the lease signals its holder. The default, SIGIO, would end the process; SIGURG is
+        // ignored.
         && set(F_SETSIG, libc::SIGURG)
         && set(libc::F_SETLEASE, libc::F_WRLCK)
         && set(libc::F_SETLEASE, libc::F_UNLCK)

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! 1. Interrupted and short transfers go on where they stopped; a sync is called once and never repeated.
-//! 2. A call that ends in [`IoErrorKind::NoSpace`] leaves no length behind that it did not have before, as far as
-//!    the system lets it.
+//! 2. A call that ends in [`IoErrorKind::NoSpace`] leaves no length behind that it did not have before, as
+//!    far as the system lets it.
 
 use std::fs::File;
 use std::io;
@@ -97,8 +97,8 @@ impl StdFile {
         Ok(done)
     }
 
-    /// Reserves by writing zeros: behind the end, and over blocks before it that read as zeros, as those may be
-    /// holes. Nobody else may write there meanwhile.
+    /// Reserves by writing zeros: behind the end, and over blocks before it that read as zeros, as those may
+    /// be holes. Nobody else may write there meanwhile.
     pub(crate) fn write_zeros(&self, offset: u64, end: u64, old_len: u64) -> IoResult<()> {
         let zeros = vec![0u8; ZEROS];
         let mut block = vec![0u8; BLOCK];

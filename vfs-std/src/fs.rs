@@ -40,11 +40,12 @@ impl StdFs {
         Self { maps: false, maps_tables: false, root: None, is_private: false }
     }
 
-    /// The same, but gets and short scans take table blocks from memory maps. That saves a system call for each block that
-    /// the block cache lacks. A failing disk then ends the process with `SIGBUS`, where a read would return an error. No
-    /// other program may change or truncate a table file.
+    /// The same, but gets and short scans take table blocks from memory maps. That saves a system call for
+    /// each block that the block cache lacks. A failing disk then ends the process with `SIGBUS`, where a
+    /// read would return an error. No other program may change or truncate a table file.
     ///
-    /// It needs Linux and the feature `mmap`, and changes nothing elsewhere, or with the environment variable `NOKV_MMAP=0`.
+    /// It needs Linux and the feature `mmap`, and changes nothing elsewhere, or with the environment variable
+    /// `NOKV_MMAP=0`.
     #[must_use]
     pub const fn with_mapped_tables(self) -> Self {
         Self { maps_tables: true, ..self }
@@ -56,8 +57,8 @@ impl StdFs {
         Self { is_private: true, ..Self::new() }
     }
 
-    /// Says who holds the lock file `path`, without taking the lock and without writing: an answer for tools that
-    /// only look. Fine if nobody holds it, or if there is no such file.
+    /// Says who holds the lock file `path`, without taking the lock and without writing: an answer for tools
+    /// that only look. Fine if nobody holds it, or if there is no such file.
     ///
     /// # Errors
     /// [`IoErrorKind::WouldBlock`] if it is held, with the process id as its code, as [`Vfs::lock`] gives it;
@@ -66,8 +67,8 @@ impl StdFs {
         lock::probe(&self.name(path)?)
     }
 
-    /// Adds a note to the lock file `path`, which this process holds: one line that tells others what it does, such as
-    /// the address that it serves. The note goes away with the lock.
+    /// Adds a note to the lock file `path`, which this process holds: one line that tells others what it
+    /// does, such as the address that it serves. The note goes away with the lock.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -75,7 +76,8 @@ impl StdFs {
         lock::set_note(&self.name(path)?, note)
     }
 
-    /// The note of the process that holds the lock file `path`; `None` if it left none, or nobody holds the lock.
+    /// The note of the process that holds the lock file `path`; `None` if it left none, or nobody holds the
+    /// lock.
     pub fn lock_note(&self, path: &str) -> Option<String> {
         lock::note(&self.name(path).ok()?)
     }
@@ -134,9 +136,10 @@ impl Vfs for StdFs {
         sys::rename(&self.name(from)?, &self.name(to)?)
     }
 
-    /// In one step where the system can: by a flag of the rename, or by a second name and the removal of the first. A
-    /// crash between these two leaves both names of one file, which the caller's rules for names cover. exFAT,
-    /// folders that a virtual machine shares and some network drives can do neither: [`IoErrorKind::Unsupported`].
+    /// In one step where the system can: by a flag of the rename, or by a second name and the removal of the
+    /// first. A crash between these two leaves both names of one file, which the caller's rules for names
+    /// cover. exFAT, folders that a virtual machine shares and some network drives can do neither:
+    /// [`IoErrorKind::Unsupported`].
     fn rename_noreplace(&self, from: &str, to: &str) -> IoResult<()> {
         sys::rename_noreplace(&self.name(from)?, &self.name(to)?)
     }
@@ -149,8 +152,8 @@ impl Vfs for StdFs {
         sys::unlink(&self.name(path)?)
     }
 
-    /// Names that are not UTF-8 cannot be the engine's and are left out. On Unix, a symbolic link is listed as a file
-    /// with two links and the length of its target.
+    /// Names that are not UTF-8 cannot be the engine's and are left out. On Unix, a symbolic link is listed
+    /// as a file with two links and the length of its target.
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
         sys::list(&self.dir_name(dir)?)
     }
@@ -159,8 +162,8 @@ impl Vfs for StdFs {
         sys::file_size(&self.name(path)?)?.ok_or(IoError::new(IoErrorKind::InvalidInput))
     }
 
-    /// Where a file system cannot sync a single directory, or the directory is writable but not readable, Linux syncs
-    /// the whole file system instead.
+    /// Where a file system cannot sync a single directory, or the directory is writable but not readable,
+    /// Linux syncs the whole file system instead.
     fn sync_dir(&self, dir: &str) -> IoResult<()> {
         sys::sync_dir(&self.dir_name(dir)?)
     }

@@ -2,8 +2,8 @@
 //!
 //! For POSIX systems and Windows. Maps need Linux and the feature `mmap`.
 //!
-//! Names are only ever joined by the engine. A symbolic link to a file is never followed for writing, and on Windows
-//! not for reading either.
+//! Names are only ever joined by the engine. A symbolic link to a file is never followed for writing, and on
+//! Windows not for reading either.
 #![deny(unsafe_code)]
 #![cfg(any(unix, windows))]
 

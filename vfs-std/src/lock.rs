@@ -1,18 +1,19 @@
 //! [`StdLock`]: a lock file, held through `flock` or `LockFileEx` and released by the system when the process dies.
 //!
-//! The lock belongs to the open file, so it also keeps a second open in the same process out. The holder writes its
-//! process id into the file and removes it when it lets go; a holder that died leaves its id, which means
-//! nothing, as the lock is free then.
+//! The lock belongs to the open file, so it also keeps a second open in the same process out. The holder
+//! writes its process id into the file and removes it when it lets go; a holder that died leaves its id,
+//! which means nothing, as the lock is free then.
 //!
 //! ```text
 //! held := id, line feed
 //!       | id, spaces up to byte 15, line feed, note, line feed
 //! ```
-//! The note says what the holder does, such as the address that it serves. It starts at byte 16, because readers take the
-//! first 16 bytes as the id.
+//! The note says what the holder does, such as the address that it serves. It starts at byte 16, because
+//! readers take the first 16 bytes as the id.
 //!
-//! [`probe`] asks whether the lock is held, and by whom, without writing anything: it shares the lock for an instant.
-//! Who takes the lock tells such an instant from a holder, which shares with nobody, and tries again.
+//! [`probe`] asks whether the lock is held, and by whom, without writing anything: it shares the lock for an
+//! instant. Who takes the lock tells such an instant from a holder, which shares with nobody, and tries
+//! again.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -31,7 +32,8 @@ const NOTE_AT: usize = 16;
 /// A longer note is cut when it is read.
 const NOTE_BYTES_MAX: usize = 256;
 
-/// So many of these tries follow at once, the others after a pause that grows by `PAUSE` each time: 5 s in all.
+/// So many of these tries follow at once, the others after a pause that grows by `PAUSE` each time: 5 s in
+/// all.
 const YIELDS: u32 = 16;
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -70,8 +72,8 @@ impl StdLock {
     }
 }
 
-/// Says who holds the lock at `path`: [`IoErrorKind::WouldBlock`] with the process id; fine if nobody does, or if
-/// there is no such file.
+/// Says who holds the lock at `path`: [`IoErrorKind::WouldBlock`] with the process id; fine if nobody does,
+/// or if there is no such file.
 pub(crate) fn probe(path: &sys::Name) -> IoResult<()> {
     match sys::open(path, Open::Read) {
         Ok(file) => probe_open(&file),
@@ -117,8 +119,9 @@ pub(crate) fn note(path: &sys::Name) -> Option<String> {
 impl Drop for StdLock {
     fn drop(&mut self) {
         let _ = self.file.set_len(0);
-        // Closing is not enough: a process that is just being started from another thread has a copy of the open
-        // file, and with it the lock, until it runs its program. Windows may release the lock of a closed file late.
+        // Closing is not enough: a process that is just being started from another thread has a copy of the
+        // open file, and with it the lock, until it runs its program. Windows may release the lock of a
+        // closed file late.
         let _ = sys::unlock(&self.file);
     }
 }

@@ -3,18 +3,19 @@
 //! Invariants:
 //! 1. No reference into the map is ever made: bytes go in and out by copies through raw pointers, so that
 //!    concurrent stores to disjoint ranges and changes made through the file itself are no aliasing errors.
-//! 2. A map exists only on file systems that are known to keep `fallocate`'s promise, over blocks that the file
-//!    has. Elsewhere a store on a full disk would end the process with SIGBUS, so mapping answers
+//! 2. A map exists only on file systems that are known to keep `fallocate`'s promise, over blocks that the
+//!    file has. Elsewhere a store on a full disk would end the process with SIGBUS, so mapping answers
 //!    [`IoErrorKind::Unsupported`] and callers write positionally.
-//! 3. A page fault on a failing disk also raises SIGBUS. So a store touches only pages that the kernel has just made
-//!    writable through a call that can fail. All other stores, and all during a flush, are positional writes. The risk
-//!    that remains: the kernel writes such a page back within [`WRITABLE_MS`], and the disk fails in that time too.
+//! 3. A page fault on a failing disk also raises SIGBUS. So a store touches only pages that the kernel has
+//!    just made writable through a call that can fail. All other stores, and all during a flush, are
+//!    positional writes. The risk that remains: the kernel writes such a page back within [`WRITABLE_MS`],
+//!    and the disk fails in that time too.
 //! 4. After an error, every store and flush fails.
 //!
-//! Which file systems: ext2, ext3, ext4, f2fs and tmpfs overwrite blocks they have without asking for new ones (f2fs
-//! moves them, out of space that it sets aside). Left out are
-//! - btrfs and xfs: after a copy by reference, which anybody can make at any time, both names share the blocks, and the next
-//!   store to one needs a new block. btrfs copies on write at all times;
+//! Which file systems: ext2, ext3, ext4, f2fs and tmpfs overwrite blocks they have without asking for new
+//! ones (f2fs moves them, out of space that it sets aside). Left out are
+//! - btrfs and xfs: after a copy by reference, which anybody can make at any time, both names share the
+//!   blocks, and the next store to one needs a new block. btrfs copies on write at all times;
 //! - overlayfs, found in containers, as the layer that files are in may be one of these;
 //! - network and FUSE file systems, of which nothing can be known.
 #![allow(unsafe_code)]
@@ -35,8 +36,9 @@ const SUPPORTED_FILE_SYSTEMS: [u64; 3] = [0xef53, 0xf2f5_2010, 0x0102_1994];
 
 /// A flush of no more than this is small beside the pieces that are cached.
 const SMALL_FLUSH_BYTES: u64 = 64 << 10;
-/// So many stores behind a flush are positional writes. A flush takes the right to write from each page of the map, and
-/// interrupts the other processors for it; where flushes follow closely, these calls cost less than that.
+/// So many stores behind a flush are positional writes. A flush takes the right to write from each page of
+/// the map, and interrupts the other processors for it; where flushes follow closely, these calls cost less
+/// than that.
 const POSITIONAL_STORES: u8 = 64;
 /// How long pages count as writable after they were populated.
 const WRITABLE_MS: u64 = 10;
@@ -50,7 +52,8 @@ pub(crate) fn is_turned_off() -> bool {
     std::env::var_os("NOKV_MMAP").is_some_and(|value| value == "0")
 }
 
-/// The coarse clock costs a few nanoseconds. It is read through libc, because rustix's way crashes under Valgrind.
+/// The coarse clock costs a few nanoseconds. It is read through libc, because rustix's way crashes under
+/// Valgrind.
 fn now_ms() -> u64 {
     let mut now = std::mem::MaybeUninit::<libc::timespec>::zeroed();
     // SAFETY: the call writes only to `now`, and zeros are a valid `timespec`. Linux always has this clock.
@@ -147,8 +150,9 @@ impl StdMap {
         is_populated
     }
 
-    /// Linux caches pages that are touched one behind the other in pieces, up to megabytes: quick to store to, but a piece is
-    /// written whole. So where one small flush (`len` bytes) follows another, pages are to be cached each by itself.
+    /// Linux caches pages that are touched one behind the other in pieces, up to megabytes: quick to store
+    /// to, but a piece is written whole. So where one small flush (`len` bytes) follows another, pages are to
+    /// be cached each by itself.
     fn advise(&self, len: u64) {
         let before = self.small_flushes.load(Ordering::Relaxed);
         let now = if len <= SMALL_FLUSH_BYTES { (before + 1).min(2) } else { 0 };
@@ -158,8 +162,8 @@ impl StdMap {
         }
     }
 
-    /// A positional store. The kernel caches what one call writes as one piece, so zeros, which reserve space for small
-    /// stores, are written page by page.
+    /// A positional store. The kernel caches what one call writes as one piece, so zeros, which reserve space
+    /// for small stores, are written page by page.
     fn write(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
         let piece =
             if nokv_core::formats::bytes::used_len(bytes) == 0 { PAGE_BYTES as usize } else { bytes.len() };
@@ -167,10 +171,11 @@ impl StdMap {
         pieces.try_for_each(|(bytes, at)| crate::file::write_all(&self.file, bytes, at))
     }
 
-    /// Takes the pages of a range out of the map in one step. A flush would do it page by page, in up to ten times the time.
+    /// Takes the pages of a range out of the map in one step. A flush would do it page by page, in up to ten
+    /// times the time.
     fn drop_pages(&self, offset: u64, len: u64) {
-        // SAFETY: the map is shared and of a file, so the bytes stay in the page cache, marked as changed, and the next access
-        // finds them there. The range lies within the map, whose length is a `usize`.
+        // SAFETY: the map is shared and of a file, so the bytes stay in the page cache, marked as changed,
+        // and the next access finds them there. The range lies within the map, whose length is a `usize`.
         let _ = unsafe {
             self.map.unchecked_advise_range(UncheckedAdvice::DontNeed, offset as usize, len as usize)
         };
@@ -181,8 +186,8 @@ impl StdMap {
     }
 }
 
-/// Memory that bytes are copied into and out of. Apart from the mapping, so that Miri, which has no maps of files, can
-/// look at the copies.
+/// Memory that bytes are copied into and out of. Apart from the mapping, so that Miri, which has no maps of
+/// files, can look at the copies.
 #[derive(Clone, Copy)]
 struct Memory {
     start: *mut u8,
@@ -205,10 +210,12 @@ impl Memory {
     /// Copies `bytes` to `offset`.
     ///
     /// # Safety
-    /// The memory is alive and writable, no slice of it exists, and nobody else copies to or from these bytes meanwhile.
+    /// The memory is alive and writable, no slice of it exists, and nobody else copies to or from these bytes
+    /// meanwhile.
     unsafe fn store(self, offset: u64, bytes: &[u8]) {
         let address = self.address(offset, bytes.len());
-        // SAFETY: `address` checked that the range lies within; `bytes` cannot overlap memory that no slice of exists.
+        // SAFETY: `address` checked that the range lies within; `bytes` cannot overlap memory that no slice
+        // of exists.
         unsafe { core::ptr::copy_nonoverlapping(bytes.as_ptr(), address, bytes.len()) }
     }
 
@@ -225,7 +232,8 @@ impl Memory {
 
 impl VfsMap for StdMap {
     fn store(&self, offset: u64, bytes: &[u8]) {
-        // Reached through a wrapper that does not forward `try_store`. Returning would acknowledge a lost write.
+        // Reached through a wrapper that does not forward `try_store`. Returning would acknowledge a lost
+        // write.
         self.try_store(offset, bytes)
             .unwrap_or_else(|error| panic!("a store to a mapped file failed: {error}"));
     }
@@ -238,20 +246,21 @@ impl VfsMap for StdMap {
             // Both ways lead to the same page cache.
             return self.write(offset, bytes).map_err(|error| self.fail(error));
         }
-        // SAFETY: `self` keeps the mapping, which is writable, and hands out no slice of it. Callers store no overlapping
-        // ranges at once (contract of `VfsMap`), so no other copy touches these bytes.
+        // SAFETY: `self` keeps the mapping, which is writable, and hands out no slice of it. Callers store no
+        // overlapping ranges at once (contract of `VfsMap`), so no other copy touches these bytes.
         unsafe { self.memory().store(offset, bytes) };
         Ok(())
     }
 
     fn load(&self, offset: u64, buf: &mut [u8]) {
-        // SAFETY: as in `store`. Callers load bytes that nobody stores at the same time: they read behind a published
-        // position.
+        // SAFETY: as in `store`. Callers load bytes that nobody stores at the same time: they read behind a
+        // published position.
         unsafe { self.memory().load(offset, buf) }
     }
 
-    /// `msync`. On Linux it ends in the same call of the file system as `fdatasync`, for a range: it covers positional writes
-    /// too, and the metadata that reading needs, and it reports write-back errors of the whole file.
+    /// `msync`. On Linux it ends in the same call of the file system as `fdatasync`, for a range: it covers
+    /// positional writes too, and the metadata that reading needs, and it reports write-back errors of the
+    /// whole file.
     fn flush(&self, offset: u64, len: u64) -> IoResult<()> {
         let end = offset.checked_add(len).filter(|end| *end <= self.len());
         let end = end.ok_or(IoError::new(IoErrorKind::InvalidInput))?;

@@ -1,7 +1,8 @@
 //! Reads that are served only if they need not wait for the disk.
 //!
-//! Linux answers exactly, through `preadv2(RWF_NOWAIT)`, on ext4, XFS, btrfs and f2fs. Without that call, declining every
-//! read would send each page-cache hit to another thread, at many times its cost. So the kind of file system decides:
+//! Linux answers exactly, through `preadv2(RWF_NOWAIT)`, on ext4, XFS, btrfs and f2fs. Without that call,
+//! declining every read would send each page-cache hit to another thread, at many times its cost. So the kind
+//! of file system decides:
 //!
 //! | file system | the read is served |
 //! |---|---|

@@ -22,9 +22,10 @@ fn map(file: &File) -> Option<Mmap> {
     if crate::map::is_turned_off() {
         return None;
     }
-    // SAFETY: the file must not change while it is mapped, which `VfsFile::map_for_reading` demands of its caller. The engine
-    // maps only finished tables. It never writes to one, and truncates a deleted one only after a lease has proved that no
-    // process has it open or mapped. Other programs are excluded by `StdFs::with_mapped_tables`.
+    // SAFETY: the file must not change while it is mapped, which `VfsFile::map_for_reading` demands of its
+    // caller. The engine maps only finished tables. It never writes to one, and truncates a deleted one only
+    // after a lease has proved that no process has it open or mapped. Other programs are excluded by
+    // `StdFs::with_mapped_tables`.
     let map = unsafe { Mmap::map(file) }.ok()?;
     // Without the hint, a page fault also reads its neighbours from the disk.
     let _ = map.advise(Advice::Random);

@@ -1,10 +1,11 @@
 //! Directories that a [`StdFs`](crate::StdFs) is anchored in.
 //!
-//! `StdFs` is `Copy`, so it cannot own a directory. It holds a [`RootRef`] instead: a weak reference to a slot that the
-//! [`Anchor`] owns. Slots are recycled and never freed, and a generation number tells their users apart.
+//! `StdFs` is `Copy`, so it cannot own a directory. It holds a [`RootRef`] instead: a weak reference to a
+//! slot that the [`Anchor`] owns. Slots are recycled and never freed, and a generation number tells their
+//! users apart.
 //!
-//! An open directory alone does not notice that it was emptied and given to another database. The lock file does: its
-//! name must still lead to the file that this process has locked.
+//! An open directory alone does not notice that it was emptied and given to another database. The lock file
+//! does: its name must still lead to the file that this process has locked.
 
 use std::fs::File;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
@@ -70,7 +71,8 @@ struct Slot {
     root: Option<Arc<Root>>,
 }
 
-/// Unused slots. No thread waits for this lock, because a forked child may inherit it locked. Contention leaks a slot.
+/// Unused slots. No thread waits for this lock, because a forked child may inherit it locked. Contention
+/// leaks a slot.
 static FREE: Mutex<Vec<&RwLock<Slot>>> = Mutex::new(Vec::new());
 
 /// A weak reference to a [`Root`].

@@ -8,7 +8,8 @@ use std::os::fd::AsRawFd;
 /// See [`nokv_core::vfs::VfsFile::write_back`].
 pub(crate) fn write_back(file: &File) -> io::Result<()> {
     let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
-    // SAFETY: the call takes no pointer, and `file` keeps the descriptor open. A length of 0 means the whole file.
+    // SAFETY: the call takes no pointer, and `file` keeps the descriptor open. A length of 0 means the whole
+    // file.
     if unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } == 0 {
         return Ok(());
     }

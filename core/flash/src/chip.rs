@@ -122,7 +122,8 @@ impl<D: Driver + ?Sized> Chip<D> {
         Ok(())
     }
 
-    /// Reads bytes that may be torn. False if they are unreadable while the driver works, as after an ECC error.
+    /// Reads bytes that may be torn. False if they are unreadable while the driver works, as after an ECC
+    /// error.
     pub fn try_read(&mut self, block: u16, offset: usize, buf: &mut [u8]) -> IoResult<bool> {
         let Err(error) = self.read(block, offset, buf) else { return Ok(true) };
         for _ in 0..2 {

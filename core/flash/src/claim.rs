@@ -1,8 +1,9 @@
 //! Taking ownership of blank blocks.
 //!
-//! Every header records the size of the chip. Blocks beyond all recorded sizes are new, and must be blank. A torn erase can
-//! leave anything, so before they are used a mount programs a *claim*: a header without data. Claims are erased once another
-//! header is durable. The traces of an interrupted claim must differ from foreign data:
+//! Every header records the size of the chip. Blocks beyond all recorded sizes are new, and must be blank. A
+//! torn erase can leave anything, so before they are used a mount programs a *claim*: a header without data.
+//! Claims are erased once another header is durable. The traces of an interrupted claim must differ from
+//! foreign data:
 //!
 //! | chip | steps | a power cut leaves |
 //! |---|---|---|

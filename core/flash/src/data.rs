@@ -1,7 +1,7 @@
 //! The content of files, and wear levelling.
 //!
-//! Appends are programmed in place. Any other change to a block copies it, and so does the first append after a mount or a
-//! truncation. The old block stays intact until the next commit.
+//! Appends are programmed in place. Any other change to a block copies it, and so does the first append after
+//! a mount or a truncation. The old block stays intact until the next commit.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -154,8 +154,8 @@ impl Volume {
         Ok(bytes.len())
     }
 
-    /// Overwrites bytes of one block, and returns their length. Recovery writes bytes again that are there already, which
-    /// costs no erase.
+    /// Overwrites bytes of one block, and returns their length. Recovery writes bytes again that are there
+    /// already, which costs no erase.
     fn overwrite_block(&mut self, slot: usize, offset: usize, bytes: &[u8]) -> IoResult<usize> {
         let mut old = [0; HEAD_BYTES];
         for (index, new) in bytes.chunks(old.len()).enumerate() {
@@ -233,7 +233,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Moves data that does not change out of the least worn blocks, once all free blocks are well ahead of them.
+    /// Moves data that does not change out of the least worn blocks, once all free blocks are well ahead of
+    /// them.
     pub fn level_wear(&mut self) -> IoResult<()> {
         while self.moves_allowed > 0 {
             self.moves_allowed -= 1;

@@ -2,7 +2,8 @@
 //!
 //! The content of a file is `end` bytes in blocks, then `tail`, then zeros up to `len`. Invariants
 //! 1. `end` is a multiple of the write unit, and is 0 or at least [`HEAD_BYTES`].
-//! 2. `tail` is shorter than a write unit. While `end` is 0 it may hold [`HEAD_BYTES`], so that tiny files need no block.
+//! 2. `tail` is shorter than a write unit. While `end` is 0 it may hold [`HEAD_BYTES`], so that tiny files
+//!    need no block.
 //! 3. A `head` exists only while `end` is not 0.
 
 use alloc::boxed::Box;

@@ -11,12 +11,12 @@
 //! pad     := FF up to a whole write unit
 //! op      := (tag | arg_len << 4 | has_data << 7) u8, arg (arg_len <= 4 bytes), [data_len u8, data]
 //! ```
-//! The header lists the blocks of its journal in order. Records continue in the next one when fewer than 256 bytes
-//! remain. The records up to the one with [`DONE`] are the checkpoint, which describes the whole volume. Each later record is
-//! one atomic change.
+//! The header lists the blocks of its journal in order. Records continue in the next one when fewer than 256
+//! bytes remain. The records up to the one with [`DONE`] are the checkpoint, which describes the whole
+//! volume. Each later record is one atomic change.
 //!
-//! Only a header starts with 00, so no file content can be mistaken for one. A later version must keep the magic, the
-//! version and the checksum of the header where they are.
+//! Only a header starts with 00, so no file content can be mistaken for one. A later version must keep the
+//! magic, the version and the checksum of the header where they are.
 
 use nokv_core::formats::crc::{crc32c, extend};
 use nokv_core::formats::versions::FLASH_STORE;
@@ -58,7 +58,8 @@ pub(crate) const END: u8 = 6;
 pub(crate) const TAIL: u8 = 7;
 /// `data` is a u16 for each block of the file from index `arg` on.
 pub(crate) const BLOCKS: u8 = 8;
-/// `data` is a u64 mask and a byte for each set bit. They change the head, which replaces the first 64 bytes of the file.
+/// `data` is a u64 mask and a byte for each set bit. They change the head, which replaces the first 64 bytes
+/// of the file.
 pub(crate) const HEAD: u8 = 9;
 /// Block `arg >> 8` has the erase count `arg & 255`, and may be in use just before or after this change.
 pub(crate) const HOLD: u8 = 10;
@@ -102,8 +103,8 @@ impl Header {
         bytes
     }
 
-    /// The geometry that `bytes` were written for, and the block that they were written to. `None` if they are no intact
-    /// header.
+    /// The geometry that `bytes` were written for, and the block that they were written to. `None` if they
+    /// are no intact header.
     pub fn parse_location(bytes: &[u8; HEADER_BYTES]) -> Result<Option<(Geometry, usize)>, MountError> {
         if bytes[..4] != MAGIC || crc32c(&bytes[..HEADER_CRC_AT]) != number(&bytes[HEADER_CRC_AT..]) {
             return Ok(None);

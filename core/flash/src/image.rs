@@ -37,7 +37,8 @@ impl Driver for Memory {
     }
 }
 
-/// The contents of a chip in memory, mounted: one to be programmed into a device, or one that was read from a device.
+/// The contents of a chip in memory, mounted: one to be programmed into a device, or one that was read from a
+/// device.
 ///
 /// ```
 /// use nokv_core::Store;
@@ -70,8 +71,8 @@ impl Image {
     /// Mounts the contents of a whole chip. The geometry is taken from the header of a block.
     ///
     /// # Errors
-    /// As [`FlashVfs::mount`]. A blank chip is [`MountError::Foreign`]. An image that is shorter or longer than the chip, or
-    /// starts elsewhere, is [`MountError::GeometryChanged`].
+    /// As [`FlashVfs::mount`]. A blank chip is [`MountError::Foreign`]. An image that is shorter or longer
+    /// than the chip, or starts elsewhere, is [`MountError::GeometryChanged`].
     pub fn from_bytes(bytes: Vec<u8>) -> Result<Self, MountError> {
         let mut refusal = None;
         for at in (0..bytes.len()).filter(|at| resembles_header(&bytes[*at..])) {

@@ -1,8 +1,8 @@
 //! Making the state in RAM durable. A commit covers all files and names at once.
 //!
-//! A torn program may read as erased, as complete, or differently each time. So a mount never appends to a block that it
-//! found: its first commit is a checkpoint in new blocks, which also settles whether the last change happened. Until then
-//! it leaves alone the blocks of both outcomes.
+//! A torn program may read as erased, as complete, or differently each time. So a mount never appends to a
+//! block that it found: its first commit is a checkpoint in new blocks, which also settles whether the last
+//! change happened. Until then it leaves alone the blocks of both outcomes.
 //!
 //! | Step of a change | After a power cut in it |
 //! |---|---|
@@ -106,7 +106,8 @@ impl Volume {
             return Ok(());
         }
         if self.journal.header.count == 0 {
-            // ORDER: a mount ignores the first generation, and takes an incomplete journal without it for damage.
+            // ORDER: a mount ignores the first generation, and takes an incomplete journal without it for
+            // damage.
             self.checkpoint()?;
             return self.checkpoint();
         }

@@ -1,7 +1,8 @@
 //! Finding and replaying the journal.
 //!
-//! The newest journal with a complete checkpoint counts. Its first invalid record is a torn program if nothing follows it,
-//! and damage otherwise. The first generation is never replayed: it only shows that the second may be incomplete.
+//! The newest journal with a complete checkpoint counts. Its first invalid record is a torn program if
+//! nothing follows it, and damage otherwise. The first generation is never replayed: it only shows that the
+//! second may be incomplete.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -65,8 +66,9 @@ impl Volume {
         Ok(())
     }
 
-    /// Each checkpoint that may be torn keeps all blocks of its predecessors, so repeated cuts can leave none for the next one.
-    /// Only the oldest of those journals was acknowledged. Another one must give way, and not the blocks of files.
+    /// Each checkpoint that may be torn keeps all blocks of its predecessors, so repeated cuts can leave none
+    /// for the next one. Only the oldest of those journals was acknowledged. Another one must give way, and
+    /// not the blocks of files.
     fn release_unproven(&mut self, headers: &[Header]) {
         let pool = &self.pool;
         let kept = headers
@@ -100,8 +102,9 @@ impl Volume {
                 for block in &newer {
                     self.pool.set(*block, NEWER);
                 }
-                // A header whose erase was torn may be unreadable now and readable later. If a running mount wrote it, it
-                // has the generation that is skipped here. If it was a mount's first, the next checkpoint takes its block.
+                // A header whose erase was torn may be unreadable now and readable later. If a running mount
+                // wrote it, it has the generation that is skipped here. If it was a mount's first, the next
+                // checkpoint takes its block.
                 self.journal.header = Header { generation: generation_max.saturating_add(1), ..header };
                 let damaged = MountError::Damaged { offset: self.chip.address(header.list[0], 0) };
                 return self.claim_blocks().ok_or(damaged);
@@ -134,7 +137,8 @@ impl Volume {
         let mut record = Record::new();
         let mut slot = usize::MAX;
         let mut is_complete = false;
-        // Until a record proves the checkpoint, an earlier mount may have read it as incomplete and begun to erase it.
+        // Until a record proves the checkpoint, an earlier mount may have read it as incomplete and begun to
+        // erase it.
         let mut may_be_half_erased = has_older;
         while let Some(&block) = header.blocks().get(at.index) {
             let damaged = MountError::Damaged { offset: self.chip.address(block, at.offset) };
@@ -186,7 +190,8 @@ impl Volume {
         Some(())
     }
 
-    /// Marks the blocks of the replayed state as used. `None` if an entry is invalid or a block has two owners.
+    /// Marks the blocks of the replayed state as used. `None` if an entry is invalid or a block has two
+    /// owners.
     fn claim_blocks(&mut self) -> Option<()> {
         let files = self.entries.iter().flat_map(|entry| &entry.blocks);
         for block in files.chain(self.journal.header.blocks()) {

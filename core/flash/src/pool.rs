@@ -12,7 +12,8 @@ use crate::reserve::Reserves;
 pub(crate) const USED: u8 = 1;
 /// Released since the last commit. The durable state still needs it.
 pub(crate) const HELD: u8 = 2;
-/// Free, but a later mount needs it if the last program before this mount was torn and then reads differently.
+/// Free, but a later mount needs it if the last program before this mount was torn and then reads
+/// differently.
 pub(crate) const AVOIDED: u8 = 4;
 /// Erased or taken since the last commit.
 pub(crate) const TOUCHED: u8 = 8;
@@ -40,7 +41,8 @@ pub(crate) struct Pool {
     pub wear_min: u32,
     /// Blocks of equal wear are taken in turn, from this one on.
     pub turn: u16,
-    /// An open has erased it. It is taken first, so that a write after a reset needs no more erases than before.
+    /// An open has erased it. It is taken first, so that a write after a reset needs no more erases than
+    /// before.
     pub next: Option<u16>,
     /// Journals up to this generation are void. Every block of a store records it.
     pub journal_floor: u32,
@@ -114,9 +116,11 @@ impl Pool {
         self.wear_min.saturating_add(self.excess(block).into())
     }
 
-    /// Data that does not change should leave blocks with at most this excess: all free blocks are well ahead of them.
+    /// Data that does not change should leave blocks with at most this excess: all free blocks are well ahead
+    /// of them.
     pub fn cold_excess(&self) -> Option<u8> {
-        // A quarter keeps the most worn block within 1.3 times the mean, and makes moves rarer as the chip ages.
+        // A quarter keeps the most worn block within 1.3 times the mean, and makes moves rarer as the chip
+        // ages.
         let lead = (self.wear_min / 4).clamp(4, 64) as u8;
         let free = self.blocks().filter(|block| !self.has(*block, USED));
         free.map(|block| self.excess(block)).min()?.checked_sub(lead)
@@ -142,7 +146,8 @@ impl Pool {
             .try_for_each(|block| if self.has(block, flags) { self.erase(chip, block) } else { Ok(()) })
     }
 
-    /// Returns an erased block. One that only reads as erased may hold a torn program or erase, so it is erased again.
+    /// Returns an erased block. One that only reads as erased may hold a torn program or erase, so it is
+    /// erased again.
     pub fn take(&mut self, chip: &mut Chip<impl Driver + ?Sized>, prefer: Prefer) -> IoResult<u16> {
         let cost = |block: &u16| {
             let wear = i32::from(self.excess(*block)) - i32::from(self.has(*block, CLEAN));

@@ -1,4 +1,5 @@
-//! The free blocks that stores need in order to delete keys. Files and other stores leave them free, also while a store is closed.
+//! The free blocks that stores need in order to delete keys. Files and other stores leave them free, also
+//! while a store is closed.
 
 use alloc::vec::Vec;
 

@@ -23,8 +23,9 @@ mod cell {
     }
 }
 
-/// Without compare-and-swap the holder takes the value out of its slot, so interrupts are masked only for that move. The last
-/// owner drops the value. Safe code cannot free the slot, so its three words stay allocated.
+/// Without compare-and-swap the holder takes the value out of its slot, so interrupts are masked only for
+/// that move. The last owner drops the value. Safe code cannot free the slot, so its three words stay
+/// allocated.
 #[cfg(not(target_has_atomic = "ptr"))]
 mod cell {
     use alloc::boxed::Box;

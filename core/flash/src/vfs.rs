@@ -27,53 +27,57 @@ fn boxed<F: NorFlash + Send + 'static>(driver: F, is_multiwrite: bool) -> Result
 
 /// A NOR flash chip for [`Store`](nokv_core::Store)s and files. Clones share the chip.
 ///
-/// A store takes erase blocks directly, so its directory is only a name. Files are optional: the first one costs four blocks
-/// or more for a journal. A `Store` on a wrapper of this file system opens the same store. A closed store also appears as
-/// the read-only files of a database. Locking its directory, as a writable `Db` does, converts it to real files.
+/// A store takes erase blocks directly, so its directory is only a name. Files are optional: the first one
+/// costs four blocks or more for a journal. A `Store` on a wrapper of this file system opens the same store.
+/// A closed store also appears as the read-only files of a database. Locking its directory, as a writable
+/// `Db` does, converts it to real files.
 ///
-/// It uses the driver's whole capacity. Paths are relative to the root of the chip, and have up to 96 bytes. A sync of any
-/// file or directory makes all changes durable; dropping the value does not. After a driver error during a change, all
-/// changes fail with that error until the chip is mounted again.
+/// It uses the driver's whole capacity. Paths are relative to the root of the chip, and have up to 96 bytes.
+/// A sync of any file or directory makes all changes durable; dropping the value does not. After a driver
+/// error during a change, all changes fail with that error until the chip is mounted again.
 ///
-/// Files and other stores leave free what a store's deletes need. Until a store is opened, they assume batches of at
-/// most 8 KiB.
+/// Files and other stores leave free what a store's deletes need. Until a store is opened, they assume
+/// batches of at most 8 KiB.
 ///
-/// A write that finds its key range's block full merges or splits it. That erases up to 3 blocks, or 5 in a full store;
-/// more if an entry is larger than a third of a block, or the chip has files too. A batch can do that for each range
-/// that it touches.
+/// A write that finds its key range's block full merges or splits it. That erases up to 3 blocks, or 5 in a
+/// full store; more if an entry is larger than a third of a block, or the chip has files too. A batch can do
+/// that for each range that it touches.
 ///
 /// # Wrappers and `Db`
 ///
-/// A `Store` on a wrapper of `FlashVfs`, such as `FaultFs`, opens the same store with the same wear. It takes heap
-/// beyond `ram_bytes`, for two copies of a batch.
+/// A `Store` on a wrapper of `FlashVfs`, such as `FaultFs`, opens the same store with the same wear. It takes
+/// heap beyond `ram_bytes`, for two copies of a batch.
 ///
-/// A wrapper that encrypts, compresses or caches WAL segments is detected, and its store uses files. So does one that
-/// finds files in the directory. Files wear the chip two to four times as much; `Store::writes_files` tells which you
-/// have.
+/// A wrapper that encrypts, compresses or caches WAL segments is detected, and its store uses files. So does
+/// one that finds files in the directory. Files wear the chip two to four times as much;
+/// `Store::writes_files` tells which you have.
 ///
-/// A read-only `Db` opens a closed store without converting it, and holds all its keys in RAM. Open one at a time.
-/// After a power cut, that open may write to finish the recovery. A writable `Db`, or a caching wrapper, first converts
-/// the store to files. That survives power cuts, and needs free space for a copy: keys and values may fill about a
-/// third of the chip. Otherwise the open fails with `is_no_space()`, and the store stays. The next write of an
-/// unwrapped `Store` converts the files back.
+/// A read-only `Db` opens a closed store without converting it, and holds all its keys in RAM. Open one at a
+/// time. After a power cut, that open may write to finish the recovery. A writable `Db`, or a caching
+/// wrapper, first converts the store to files. That survives power cuts, and needs free space for a copy:
+/// keys and values may fill about a third of the chip. Otherwise the open fails with `is_no_space()`, and the
+/// store stays. The next write of an unwrapped `Store` converts the files back.
 #[derive(Clone)]
 pub struct FlashVfs {
     pub(crate) files: Files,
 }
 
 impl FlashVfs {
-    /// Opens the chip. A blank chip is formatted, and so are blank blocks by which a partition has grown at its end.
+    /// Opens the chip. A blank chip is formatted, and so are blank blocks by which a partition has grown at
+    /// its end.
     ///
-    /// A torn word may read as erased, and must not be programmed again. So the first write to each key range after a store is
-    /// opened copies that range, which costs an erase.
+    /// A torn word may read as erased, and must not be programmed again. So the first write to each key range
+    /// after a store is opened copies that range, which costs an erase.
     ///
     /// # Errors
-    /// [`MountError::Foreign`] and [`MountError::Damaged`] leave the chip as it is. [`FlashVfs::format`] discards its contents.
+    /// [`MountError::Foreign`] and [`MountError::Damaged`] leave the chip as it is. [`FlashVfs::format`]
+    /// discards its contents.
     pub fn mount(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
         Volume::mount(boxed(flash, false)?).map(Self::new)
     }
 
-    /// As [`FlashVfs::mount`], for a chip whose words may be programmed twice. A reset then costs a store no erase.
+    /// As [`FlashVfs::mount`], for a chip whose words may be programmed twice. A reset then costs a store no
+    /// erase.
     ///
     /// # Errors
     /// As [`FlashVfs::mount`].
@@ -89,8 +93,8 @@ impl FlashVfs {
         Self::format_chip(boxed(flash, false)?)
     }
 
-    /// Mounts the chip, or else formats it if `may_discard` agrees. [`FlashStore`](crate::FlashStore) gives the driver back
-    /// instead.
+    /// Mounts the chip, or else formats it if `may_discard` agrees. [`FlashStore`](crate::FlashStore) gives
+    /// the driver back instead.
     ///
     /// # Errors
     /// The error that `may_discard` has declined, or one of [`FlashVfs::format`].
@@ -110,14 +114,15 @@ impl FlashVfs {
         Volume::mount(chip).map(Self::new)
     }
 
-    /// How often each block was erased since the chip was formatted. Erases just before a power cut may be missing.
+    /// How often each block was erased since the chip was formatted. Erases just before a power cut may be
+    /// missing.
     pub fn erase_counts(&self) -> Vec<u32> {
         let pool = &self.files.shared.lock().pool;
         pool.blocks().map(|block| pool.erase_count(block)).collect()
     }
 
-    /// The address of the last flipped bit that a store has corrected since the mount. Later writes and `maintain` replace
-    /// the block.
+    /// The address of the last flipped bit that a store has corrected since the mount. Later writes and
+    /// `maintain` replace the block.
     pub fn corrected_bit(&self) -> Option<u32> {
         self.files.shared.lock().pool.corrected
     }

@@ -1,8 +1,9 @@
 //! A mounted chip, and the accounting of its space.
 //!
-//! Files never get the last blocks. Those are kept for the journal, for two more journals (the next checkpoint, and the
-//! one after a power cut in it), and for one block that is being copied. So syncing, overwriting and unlinking never run
-//! out of space. A chip that never had a file has no journal, and its stores get all blocks.
+//! Files never get the last blocks. Those are kept for the journal, for two more journals (the next
+//! checkpoint, and the one after a power cut in it), and for one block that is being copied. So syncing,
+//! overwriting and unlinking never run out of space. A chip that never had a file has no journal, and its
+//! stores get all blocks.
 //!
 //! Files also leave what stores (`reserve.rs`) and databases on files need in order to delete keys.
 
@@ -80,7 +81,8 @@ impl Volume {
         self.unclaimed_beside(self.journal_blocks(0))
     }
 
-    /// Blocks that databases on files need to flush and merge deletes, except for those in a directory that `is_own`.
+    /// Blocks that databases on files need to flush and merge deletes, except for those in a directory that
+    /// `is_own`.
     pub fn merge_reserve(&self, is_own: &dyn Fn(&str) -> bool) -> usize {
         let named = || self.entries.iter().filter(|entry| entry.has_name());
         let needs = |dir| {
@@ -91,7 +93,8 @@ impl Volume {
             };
             let log: usize = sizes(WAL_DIR).sum();
             let tables: usize = sizes(TABLE_DIR).sum();
-            // A run replaces the log, and the runs are copied into the base. Neither exceeds an eighth of the storage.
+            // A run replaces the log, and the runs are copied into the base. Neither exceeds an eighth of the
+            // storage.
             let eighth = self.chip.geometry.blocks / 8;
             let copies = log.min(eighth) + (tables / 2).min(eighth) + sizes(TABLE_DIR).max().unwrap_or(0);
             // A new log, a new manifest, and the last blocks of two tables.

@@ -1,4 +1,5 @@
-//! The RAM number bounds the heap of a store and its `FlashVfs`. One test, because the allocator counts all threads.
+//! The RAM number bounds the heap of a store and its `FlashVfs`. One test, because the allocator counts all
+//! threads.
 
 #[path = "flash/chip.rs"]
 #[expect(dead_code, reason = "power cuts are not used here")]

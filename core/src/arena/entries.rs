@@ -9,8 +9,9 @@
 //!    before the new entry.
 //! 3. The usual write is the newest of its key and costs one CAS at the head. An older one walks past those
 //!    that are newer.
-//! 4. One entry in eight also has skip links, as in a skiplist, so that a search is logarithmic. They are hints: each is
-//!    null or points to a linked entry further down. A race between writers can only make a search longer.
+//! 4. One entry in eight also has skip links, as in a skiplist, so that a search is logarithmic. They are
+//!    hints: each is null or points to a linked entry further down. A race between writers can only make a
+//!    search longer.
 #![allow(unsafe_code)]
 
 use core::marker::PhantomData;

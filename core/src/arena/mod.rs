@@ -7,7 +7,8 @@
 //! 2. `used` of a chunk may pass its end (the claim that did not fit); it never decreases, so no two claims
 //!    overlap. A thread passes the end of a chunk at most once before it goes through the lock, where it
 //!    finds or makes a new chunk; so `used` cannot wrap.
-//! 3. A chunk's header is written before the release store that makes it current; claims load it with acquire.
+//! 3. A chunk's header is written before the release store that makes it current; claims load it with
+//!    acquire.
 #![allow(unsafe_code)]
 
 pub mod entries;
@@ -191,7 +192,8 @@ impl Drop for Arena {
     fn drop(&mut self) {
         let mut chunk = self.chunks.lock().last;
         while !chunk.is_null() {
-            // SAFETY: `add_chunk` made it, as a page or with this layout; `&mut self` says that no block is in use.
+            // SAFETY: `add_chunk` made it, as a page or with this layout; `&mut self` says that no block is
+            // in use.
             unsafe {
                 let Chunk { bytes, prev, is_page, .. } = chunk.read();
                 if is_page {

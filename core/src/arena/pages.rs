@@ -1,10 +1,10 @@
 //! Transparent huge pages for large arena chunks.
 //!
-//! Memtable lookups chase pointers, and with 4 KiB pages each hop costs a TLB miss on top of the cache miss. Linux
-//! provides huge pages through `madvise` if they are enabled.
+//! Memtable lookups chase pointers, and with 4 KiB pages each hop costs a TLB miss on top of the cache miss.
+//! Linux provides huge pages through `madvise` if they are enabled.
 //!
-//! They are mapped directly. For this alignment, an allocator may reserve as much again, which the kernel may back
-//! with huge pages too.
+//! They are mapped directly. For this alignment, an allocator may reserve as much again, which the kernel may
+//! back with huge pages too.
 #![allow(unsafe_code)]
 
 use core::ptr::NonNull;
@@ -58,8 +58,8 @@ mod system {
         let whole = unsafe { mmap_anonymous(null_mut(), 2 * LARGE_PAGE_BYTES, access, flags) };
         let whole = whole.ok()?.cast::<u8>();
         let before = whole.align_offset(LARGE_PAGE_BYTES);
-        // SAFETY: `before` is less than a huge page, so the aligned page lies within the mapping. The trimmed ends
-        // are whole, unused normal pages. The advice changes no content, and its failure is harmless.
+        // SAFETY: `before` is less than a huge page, so the aligned page lies within the mapping. The trimmed
+        // ends are whole, unused normal pages. The advice changes no content, and its failure is harmless.
         unsafe {
             let page = whole.add(before);
             if before > 0 {

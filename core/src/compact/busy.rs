@@ -100,7 +100,8 @@ impl BusySet {
     }
 
     /// Whether `smallest..=largest` may move from `from` to `to`. False if a running compaction writes an
-    /// overlapping range between the two, which would put older data above newer, or into the same sorted level.
+    /// overlapping range between the two, which would put older data above newer, or into the same sorted
+    /// level.
     pub(super) fn allows_move(
         &self,
         from: LevelSet,

@@ -116,7 +116,8 @@ pub struct PickOptions {
     pub dead_percent: u64,
     /// Tables of level 0 that move into an ingest set in one step at most; at least 1.
     pub ingest_batch: usize,
-    /// Score of an ingest set, in thousandths, from which its tables are merged among themselves if they cannot drain.
+    /// Score of an ingest set, in thousandths, from which its tables are merged among themselves if they
+    /// cannot drain.
     pub ingest_merge_score: u64,
     /// Compactions that take tables from one ingest set at once; at least 1.
     pub ingest_parallel: usize,

@@ -15,8 +15,9 @@ pub(crate) struct Cut {
     pub(crate) bytes_min: u64,
 }
 
-/// The keys that divide `range` of `level` into pieces which each overlap about `base_bytes` of the next level, and
-/// at least two tables. They are table boundaries there, so compacting the pieces costs no more than the whole would.
+/// The keys that divide `range` of `level` into pieces which each overlap about `base_bytes` of the next
+/// level, and at least two tables. They are table boundaries there, so compacting the pieces costs no more
+/// than the whole would.
 pub(crate) fn overlap_cuts<'a, T: TableInfo>(
     version: &'a Version<T>,
     level: u8,
@@ -39,8 +40,8 @@ pub(crate) fn overlap_cuts<'a, T: TableInfo>(
     })
 }
 
-/// Whether a table of `level` with this range must be split before it moves down. A piece of a split may still have one
-/// cut, because a range delete that ends at a boundary touches the next table.
+/// Whether a table of `level` with this range must be split before it moves down. A piece of a split may
+/// still have one cut, because a range delete that ends at a boundary touches the next table.
 pub(super) fn is_too_wide<'a, T: TableInfo>(
     version: &'a Version<T>,
     level: u8,
@@ -55,8 +56,8 @@ pub(super) fn is_too_wide<'a, T: TableInfo>(
 pub(crate) struct Cuts {
     /// Ascending.
     pub(crate) keys: Vec<Cut>,
-    /// Ascending key ranges that each get outputs of their own. The output around them continues. No range delete
-    /// may touch them, and there may be no other limits.
+    /// Ascending key ranges that each get outputs of their own. The output around them continues. No range
+    /// delete may touch them, and there may be no other limits.
     pub(crate) separate: Vec<RangeInclusive<KeyBuf>>,
     /// The size at which an output in such a range ends.
     pub(crate) separate_bytes: u64,

@@ -1,17 +1,18 @@
-//! Decides which entries a flush or compaction may drop. Applies the rules of `read::resolve` for all snapshots at
-//! once.
+//! Decides which entries a flush or compaction may drop. Applies the rules of `read::resolve` for all
+//! snapshots at once.
 //!
-//! The snapshot seqs (the horizon) divide commit order into *stripes*. Two seqs share a stripe if no snapshot lies
-//! between them, so a read that sees the older also sees the newer. A key's entries arrive by descending version,
-//! then descending seq.
+//! The snapshot seqs (the horizon) divide commit order into *stripes*. Two seqs share a stripe if no snapshot
+//! lies between them, so a read that sees the older also sees the newer. A key's entries arrive by descending
+//! version, then descending seq.
 //!
-//! 1. An entry is *dead* if a higher seq in its stripe shadows it: an entry of the same version, a tombstone (or an
-//!    entry expired at the cutoff) of the same or a higher version, or a range tombstone.
-//! 2. A dead entry is dropped, unless it shadows more than the entry that shadows it. Tombstones also shadow lower
-//!    versions, as do entries once they expire, so both are kept while a lower version may exist.
+//! 1. An entry is *dead* if a higher seq in its stripe shadows it: an entry of the same version, a tombstone
+//!    (or an entry expired at the cutoff) of the same or a higher version, or a range tombstone.
+//! 2. A dead entry is dropped, unless it shadows more than the entry that shadows it. Tombstones also shadow
+//!    lower versions, as do entries once they expire, so both are kept while a lower version may exist.
 //! 3. An entry that has expired at the cutoff becomes a tombstone.
-//! 4. A tombstone or purge in the oldest stripe is dropped if no older source can hold anything it shadows; rule 1
-//!    handles the inputs. A purge is kept if rule 2 keeps an entry of its version, which would otherwise reappear.
+//! 4. A tombstone or purge in the oldest stripe is dropped if no older source can hold anything it shadows;
+//!    rule 1 handles the inputs. A purge is kept if rule 2 keeps an entry of its version, which would
+//!    otherwise reappear.
 //! 5. A tombstone or purge in a newer stripe is kept, because older transactions need it to detect conflicts.
 
 use alloc::vec::Vec;

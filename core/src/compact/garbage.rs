@@ -1,7 +1,8 @@
 //! Estimates of the bytes that compacting a table would free. Pure.
 //!
-//! Metadata gives only an upper bound: it tells neither what a tombstone hides nor how many entries expire. When that
-//! bound would justify a compaction, the engine first samples the table, and keeps the result as a [`Survey`].
+//! Metadata gives only an upper bound: it tells neither what a tombstone hides nor how many entries expire.
+//! When that bound would justify a compaction, the engine first samples the table, and keeps the result as a
+//! [`Survey`].
 
 use alloc::vec::Vec;
 
@@ -50,8 +51,8 @@ impl Garbage {
         }
     }
 
-    /// A guess for callers that cannot read tables: each delete hides an entry of the mean size, and all entries have
-    /// expired halfway through the table's expiry times.
+    /// A guess for callers that cannot read tables: each delete hides an entry of the mean size, and all
+    /// entries have expired halfway through the table's expiry times.
     pub(super) fn guess<T: TableInfo>(version: &Version<T>, now_ms: u64) -> impl Fn(&T) -> Self + use<T> {
         let entries = sum(version.tables().map(|table| table.meta().props.entries()));
         let entry_bytes = sum(version.tables().map(stored_bytes)) / entries.max(1);
@@ -133,8 +134,8 @@ impl Expiries {
         self.0.iter().rfind(|(at, _)| *at <= now_ms).map_or(0, |(_, bytes)| *bytes)
     }
 
-    /// Whether half of the bytes will soon have expired. Waiting for that rewrites a table of evenly spread times once in
-    /// total, instead of four times.
+    /// Whether half of the bytes will soon have expired. Waiting for that rewrites a table of evenly spread
+    /// times once in total, instead of four times.
     fn is_half_near(&self, now_ms: u64) -> bool {
         let (Some((first, _)), Some((_, total))) = (self.0.first(), self.0.last()) else { return false };
         let half = self.0.iter().find(|(_, bytes)| *bytes >= total / 2).map_or(0, |(at, _)| *at);
@@ -142,8 +143,8 @@ impl Expiries {
     }
 }
 
-/// The garbage that counts when a value of `new` bytes replaces one of `old`. Values of a similar size do not count,
-/// because the level targets already bound their garbage.
+/// The garbage that counts when a value of `new` bytes replaces one of `old`. Values of a similar size do not
+/// count, because the level targets already bound their garbage.
 pub(crate) const fn shrinkage(old: u64, new: u64) -> u64 {
     old.saturating_sub(new.saturating_mul(2))
 }

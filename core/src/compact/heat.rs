@@ -2,10 +2,10 @@
 //!
 //! A pure function of a version and a list of keys.
 //!
-//! A lookup probes every level set whose range covers its key until it finds it, so a set with hot keys costs more
-//! than its size suggests. Its score rises by up to a quarter ([`Scores::heated`]). The hotter of two similar sets
-//! is compacted first, and a sorted level that covers all hot keys shrinks to 4/5 of its target. This terminates:
-//! each compaction moves data down, until the raw score is below 4/5.
+//! A lookup probes every level set whose range covers its key until it finds it, so a set with hot keys costs
+//! more than its size suggests. Its score rises by up to a quarter ([`Scores::heated`]). The hotter of two
+//! similar sets is compacted first, and a sorted level that covers all hot keys shrinks to 4/5 of its target.
+//! This terminates: each compaction moves data down, until the raw score is below 4/5.
 
 use nokv_formats::KeyBuf;
 

@@ -1,7 +1,8 @@
 //! Compaction: what to merge next, and what is being merged.
 //!
-//! [`pick::pick`] is a pure function of a version, a busy set, a time and options. The engine claims the choice in
-//! the [`BusySet`] under the same lock, runs it unlocked, installs the result and releases the claim.
+//! [`pick::pick`] is a pure function of a version, a busy set, a time and options. The engine claims the
+//! choice in the [`BusySet`] under the same lock, runs it unlocked, installs the result and releases the
+//! claim.
 
 mod busy;
 mod choice;

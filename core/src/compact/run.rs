@@ -1,7 +1,7 @@
 //! Running a flush or a compaction: merge, filter, write tables. It installs nothing.
 //!
-//! Outputs are cut between user keys, so a key never straddles two tables. A range delete is cut where an output
-//! ends: each output holds the part of it between its own first key and the next output's first key.
+//! Outputs are cut between user keys, so a key never straddles two tables. A range delete is cut where an
+//! output ends: each output holds the part of it between its own first key and the next output's first key.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -118,7 +118,8 @@ impl<V: Vfs> OlderTables<V> {
         Self { tables, is_sorted: false, started: 0, near: Vec::new() }
     }
 
-    /// Makes `near` include every table whose range holds `key`. For ascending keys, each table is passed once.
+    /// Makes `near` include every table whose range holds `key`. For ascending keys, each table is passed
+    /// once.
     fn sweep_to(&mut self, key: KeyRef<'_>) {
         if !core::mem::replace(&mut self.is_sorted, true) {
             self.tables.sort_by(|a, b| a.meta().props.smallest.cmp(&b.meta().props.smallest));
@@ -398,7 +399,8 @@ impl<O: Outputs> Writer<'_, O> {
         Ok(())
     }
 
-    /// Applies the cuts at or before `key`, or all. They also divide range deletes where there are no entries.
+    /// Applies the cuts at or before `key`, or all. They also divide range deletes where there are no
+    /// entries.
     #[inline]
     fn cut_up_to(&mut self, key: Option<KeyRef<'_>>) -> Result<()> {
         while let Some((cut, rest)) = self.cuts.split_first()

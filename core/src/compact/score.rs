@@ -3,9 +3,9 @@
 //! Pure. Used by the picker, backpressure and statistics.
 //!
 //! Targets are dynamic. The last level is unbounded, and each level above targets `1 / multiplier` of the one
-//! below, up to the *base level*: the first whose target is at most `base_bytes`. Level 0 compacts into the base
-//! level, and the levels between are empty. With a multiplier of 10, the upper levels hold at most 1/10 + 1/100 +
-//! ... < 1/8 of the last, which bounds space amplification.
+//! below, up to the *base level*: the first whose target is at most `base_bytes`. Level 0 compacts into the
+//! base level, and the levels between are empty. With a multiplier of 10, the upper levels hold at most
+//! 1/10 + 1/100 + ... < 1/8 of the last, which bounds space amplification.
 
 use super::busy::BusySet;
 use super::choice::PickOptions;
@@ -90,10 +90,10 @@ pub fn scores<T: TableInfo>(version: &Version<T>, busy: &BusySet, opts: &PickOpt
     scores
 }
 
-/// The score bonus for a level's referenced value-log bytes. Pointer tables are small, so by size alone they would
-/// rarely be compacted, and the values they shadow would stay live. The bonus is `weight` (in thousandths) x the
-/// level's value density x its share of all values in tenths, capped at two. A level with a fifth of all values and
-/// little else gets twice the weight.
+/// The score bonus for a level's referenced value-log bytes. Pointer tables are small, so by size alone they
+/// would rarely be compacted, and the values they shadow would stay live. The bonus is `weight` (in
+/// thousandths) x the level's value density x its share of all values in tenths, capped at two. A level with
+/// a fifth of all values and little else gets twice the weight.
 pub fn value_score(value_bytes: u64, table_bytes: u64, all_value_bytes: u64, weight: u64) -> u64 {
     let density = density_of(value_bytes, table_bytes);
     let tenths = u128::from(per_mille(value_bytes, all_value_bytes)).min(200);

@@ -49,9 +49,10 @@ fn show(choice: &Choice) -> String {
     }
 }
 
-/// Runs the commands of a script against its tree and compares each answer. A case is `define`, a tree, `----`, and
-/// commands: `pick`, `wait` (pick while writers wait), `hot KEY ...` (these are read most), `at MS`, `snapshot SEQ`, `range A B`, `run` (picks and keeps running),
-/// each followed by the expected answer.
+/// Runs the commands of a script against its tree and compares each answer. A case is `define`, a tree,
+/// `----`, and commands: `pick`, `wait` (pick while writers wait), `hot KEY ...` (these are read most),
+/// `at MS`, `snapshot SEQ`, `range A B`, `run` (picks and keeps running), each followed by the expected
+/// answer.
 fn script(text: &str) {
     let mut wrong = String::new();
     for case in text.split("define").skip(1) {

@@ -1,9 +1,9 @@
 //! Chooses which small files to merge, so that few files remain and little is rewritten.
 //!
-//! Suppose that a file of `u` bytes arrives again and again, and is merged into a neighbour each time. When that
-//! neighbour has reached `c` bytes, the merges have cost about `c * c / u`. Once this exceeds the size of the next file,
-//! it pays to merge that file too, which frees a place for a small one. With `k` files and `n` arrivals, each byte is then
-//! rewritten on the order of `n^(1/k)` times.
+//! Suppose that a file of `u` bytes arrives again and again, and is merged into a neighbour each time. When
+//! that neighbour has reached `c` bytes, the merges have cost about `c * c / u`. Once this exceeds the size
+//! of the next file, it pays to merge that file too, which frees a place for a small one. With `k` files and
+//! `n` arrivals, each byte is then rewritten on the order of `n^(1/k)` times.
 
 use core::ops::Range;
 

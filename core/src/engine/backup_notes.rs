@@ -1,14 +1,18 @@
-//! The notes that a continuous backup keeps in the database's directory, so that it can go on after a restart.
+//! The notes that a continuous backup keeps in the database's directory, so that it can go on after a
+//! restart.
 //!
 //! ```text
 //! BACKUP-NOTES := note*        note := length u32  seq u64  payload  crc u32
 //! ```
 //! The payloads are the backup's. The first seq is the last write that is known to be stored.
 //!
-//! 1. The file exists only while the database has every write that a note names. An open that finds fewer removes it, before
-//!    their seqs are used again, and so does a repair. So neither the log nor the notes need a sync for the other.
-//! 2. An open keeps the log after the first seq. If no backup claims that soon, the log is released, and the file is removed.
-//! 3. An open also adds an empty note, which the backup removes. If one is left, nobody has recorded the time of later writes.
+//! 1. The file exists only while the database has every write that a note names. An open that finds fewer
+//!    removes it, before their seqs are used again, and so does a repair. So neither the log nor the notes
+//!    need a sync for the other.
+//! 2. An open keeps the log after the first seq. If no backup claims that soon, the log is released, and the
+//!    file is removed.
+//! 3. An open also adds an empty note, which the backup removes. If one is left, nobody has recorded the time
+//!    of later writes.
 
 use alloc::vec::Vec;
 
@@ -23,7 +27,8 @@ use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 pub const NOTES_FILE: &str = "BACKUP-NOTES";
 /// Says which of the database's files are stored. A repair removes it.
 pub const STORED_FILES_FILE: &str = "BACKUP-FILES";
-/// The most that is kept for an absent destination, of the log and its values. The next open reads all of that log.
+/// The most that is kept for an absent destination, of the log and its values. The next open reads all of
+/// that log.
 pub const RETAINED_BYTES: u64 = 1 << 30;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const CLAIM_NS: u64 = 60_000_000_000;
@@ -121,7 +126,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// The values that a backup keeps get what its part of the log leaves of the limit. Called when either has grown.
+    /// The values that a backup keeps get what its part of the log leaves of the limit. Called when either
+    /// has grown.
     pub(super) fn limit_backup_values(&self) {
         let limit = self.wal.retention.backup_bytes();
         if let Some(log) = self.wal.log()

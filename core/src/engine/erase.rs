@@ -1,4 +1,5 @@
-//! Erasure: removes from all files what was deleted or overwritten before it began, while the database is in use.
+//! Erasure: removes from all files what was deleted or overwritten before it began, while the database is in
+//! use.
 //!
 //! | stage | what may still hold such data |
 //! |---|---|
@@ -10,8 +11,8 @@
 //! | values | all value-log segments so far; their garbage counts are only estimates |
 //! | files | retired files that are being read, orphans of a crash, older log segments, and the boundary keys in the manifest's history |
 //!
-//! Each step is an ordinary flush, compaction, collection or manifest edit, with the crash behaviour of those. The
-//! progress is not stored: after a crash, begin again.
+//! Each step is an ordinary flush, compaction, collection or manifest edit, with the crash behaviour of
+//! those. The progress is not stored: after a crash, begin again.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -47,8 +48,8 @@ enum Stage {
 pub struct Erasure {
     stage: Stage,
     up_to: Seq,
-    /// The merges choose tables by their seqs. If a later write replaced the entry that hides an old value, they would
-    /// miss its table.
+    /// The merges choose tables by their seqs. If a later write replaced the entry that hides an old value,
+    /// they would miss its table.
     hold: Option<Hold>,
     first_log_segment: u32,
     /// The last write that an older file may hold.

@@ -3,17 +3,19 @@
 //! The host calls reads and writes from any number of threads, and runs the background [`Work`] that
 //! [`Engine::next_work`] hands out. Nothing here waits: a step that cannot go on says [`Error::Busy`].
 //!
-//! The types in `state` and `gc::Collector` own the state, each with its contract in its header. [`Engine`] runs the
-//! operations that span several of them, and holds the three locks that order those operations.
+//! The types in `state` and `gc::Collector` own the state, each with its contract in its header. [`Engine`]
+//! runs the operations that span several of them, and holds the three locks that order those operations.
 //!
-//! Lock order, outer first. `install` is held while the manifest is synced; only background steps and family changes wait
-//! for it. Only the writer of a logged batch holds `commit` across a file system call. Reads take none of the first three, and
-//! writes that bypass the WAL take only `commit`, so neither waits for the append of a typed record.
+//! Lock order, outer first. `install` is held while the manifest is synced; only background steps and family
+//! changes wait for it. Only the writer of a logged batch holds `commit` across a file system call. Reads
+//! take none of the first three, and writes that bypass the WAL take only `commit`, so neither waits for the
+//! append of a typed record.
 //! 1. `install`: the manifest, the busy set
 //! 2. `appending`: the order of the WAL's records
 //! 3. `commit`: seqs, tickets
 //! 4. `view`: replacing the view
-//! 5. the locks inside `snapshots`, `retired`, `in_flight`, `health`, `directory`, `gc`, `catalog`: leaves, never two at once
+//! 5. the locks inside `snapshots`, `retired`, `in_flight`, `health`, `directory`, `gc`, `catalog`: leaves,
+//!    never two at once
 
 use nokv_formats::Seq;
 
@@ -280,7 +282,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.panics.check().is_err()
     }
 
-    /// Makes the database read-only if its directory was deleted or replaced. Writes to open files do not notice that.
+    /// Makes the database read-only if its directory was deleted or replaced. Writes to open files do not
+    /// notice that.
     fn check_directory(&self) -> Result<()> {
         self.directory.check_exists().inspect_err(|error| self.health.poison(error))
     }
@@ -289,8 +292,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         gc::Segments::new(&self.vlog, &self.retired)
     }
 
-    /// Verifies all tables, all referenced value-log records and the LSM tree invariants. `progress` receives the
-    /// bytes read since its last call.
+    /// Verifies all tables, all referenced value-log records and the LSM tree invariants. `progress` receives
+    /// the bytes read since its last call.
     ///
     /// # Errors
     /// An I/O error or [`Error::Closed`]. Corruption goes into the report instead.

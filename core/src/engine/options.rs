@@ -60,8 +60,8 @@ pub struct EngineOptions<C> {
     pub level0_stop_tables: usize,
     /// The manifest is rewritten when it is larger than this, in bytes; 0 = never.
     pub manifest_rewrite_bytes: u64,
-    /// Bytes that are read or written at once by flushes and compactions: one such buffer for each table that they
-    /// read or write. Tables are written in pieces of at most 64 KiB.
+    /// Bytes that are read or written at once by flushes and compactions: one such buffer for each table that
+    /// they read or write. Tables are written in pieces of at most 64 KiB.
     pub io_buffer_bytes: usize,
     /// WAL cleanup and warning thresholds.
     pub watchdog: WatchdogOptions,

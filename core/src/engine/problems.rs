@@ -1,6 +1,8 @@
-//! What is wrong with the storage. Hosts poll [`Engine::problems`] from any thread, and judge nothing themselves.
+//! What is wrong with the storage. Hosts poll [`Engine::problems`] from any thread, and judge nothing
+//! themselves.
 //!
-//! 1. A read or write that fails because of the storage records that before it returns. One that succeeds records nothing.
+//! 1. A read or write that fails because of the storage records that before it returns. One that succeeds
+//!    records nothing.
 //! 2. Each poll checks the causes again, so a problem ends without another read or write.
 
 use alloc::string::{String, ToString};
@@ -45,7 +47,8 @@ pub enum Problem {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// What is wrong now; at most one problem of each kind. Asks the file system for its free space, but reads no file.
+    /// What is wrong now; at most one problem of each kind. Asks the file system for its free space, but
+    /// reads no file.
     #[doc(hidden)]
     pub fn problems(&self) -> Vec<Problem> {
         if let Err(closed) = self.health.check_open() {
@@ -135,7 +138,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let lacks_space = free_bytes <= last.bytes
             || self.probe_wal().is_err()
             || (last.bytes > 0 && self.check_free_space(last.bytes).is_err());
-        // A quota or a lack of file descriptors does not show in the free space, so its end needs another sign.
+        // A quota or a lack of file descriptors does not show in the free space, so its end needs another
+        // sign.
         let may_have_ended = last.is_confirmed
             || self.published() > last.seq
             || free_bytes > last.free_bytes
@@ -153,7 +157,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.wal_reserve_error().map_or(Ok(()), Err)
     }
 
-    /// If writes are stopped, the milliseconds since the first call that found them so. A waiting writer calls it too.
+    /// If writes are stopped, the milliseconds since the first call that found them so. A waiting writer
+    /// calls it too.
     #[doc(hidden)]
     pub fn watch_stall(&self) -> Option<u64> {
         let is_stopped = self.health.check_writable().is_ok() && self.stall_after_flushes() == Stall::Stop;

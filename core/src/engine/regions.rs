@@ -28,8 +28,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Inserts or replaces regions atomically and durably, as a split or merge requires.
     ///
     /// # Errors
-    /// [`crate::Error::InvalidArgument`] if keys are out of order or the epoch or state regresses, in which case
-    /// nothing changes; manifest write errors.
+    /// [`crate::Error::InvalidArgument`] if keys are out of order or the epoch or state regresses, in which
+    /// case nothing changes; manifest write errors.
     pub fn set_regions(&self, regions: &[RegionMeta]) -> Result<()> {
         self.record_regions(regions.iter().cloned().map(Edit::Region).collect())
     }

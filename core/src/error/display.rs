@@ -7,7 +7,8 @@ use super::Error;
 /// Follows the file name in the message of [`Error::Corrupt`].
 const DAMAGED: &str = " is damaged";
 
-/// Whether corruption has made the database read-only. The released variant keeps only the message of its cause.
+/// Whether corruption has made the database read-only. The released variant keeps only the message of its
+/// cause.
 pub fn is_read_only_after_corruption(error: &Error) -> bool {
     matches!(error, Error::ReadOnly(cause) if cause.contains(DAMAGED))
 }

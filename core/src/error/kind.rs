@@ -5,19 +5,21 @@ use crate::vfs::IoErrorKind;
 
 /// What a program should do about an error.
 ///
-/// Kinds are stable: none is removed or changes its meaning, and a failure keeps its kind in later releases. New failures
-/// can get new kinds.
+/// Kinds are stable: none is removed or changes its meaning, and a failure keeps its kind in later releases.
+/// New failures can get new kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// Another writer came first, or the cluster rolled the transaction back. Nothing was written. Run the transaction
-    /// again, with its reads.
+    /// Another writer came first, or the cluster rolled the transaction back. Nothing was written. Run the
+    /// transaction again, with its reads.
     Conflict,
-    /// Overload, throttling, a passed deadline, or nodes that do not answer. Nothing was written. Retry later.
+    /// Overload, throttling, a passed deadline, or nodes that do not answer. Nothing was written. Retry
+    /// later.
     Unavailable,
     /// The storage is full. Nothing was written. Free space or delete data, then retry.
     NoSpace,
-    /// The write may or may not have been applied. Reopen an embedded database, and read the keys before a retry.
+    /// The write may or may not have been applied. Reopen an embedded database, and read the keys before a
+    /// retry.
     OutcomeUnknown,
     /// Stored bytes are damaged. Restore a backup or repair the database.
     Corrupt,
@@ -33,7 +35,8 @@ pub enum ErrorKind {
     TooLarge,
     /// The call or an option is wrong.
     InvalidArgument,
-    /// A column family, log record or other thing that the call needs does not exist. A missing key is not an error.
+    /// A column family, log record or other thing that the call needs does not exist. A missing key is not an
+    /// error.
     NotFound,
     /// A typed table holds other types than the program asked for.
     WrongType,

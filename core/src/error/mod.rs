@@ -41,8 +41,8 @@ pub enum Error {
         /// The underlying error.
         source: IoError,
     },
-    /// Stored data failed a format or checksum check. Nothing was changed. `nokv check` lists all corruption, and
-    /// `nokv repair` plans a repair.
+    /// Stored data failed a format or checksum check. Nothing was changed. `nokv check` lists all corruption,
+    /// and `nokv repair` plans a repair.
     Corrupt {
         /// The file.
         file: String,
@@ -92,8 +92,8 @@ pub enum Error {
     DeadlineExceeded,
     /// Too much is in flight; nothing was done. Wait for background work and retry.
     Busy(&'static str),
-    /// A key of the batch was written as often as `write_hot_key_limit` allows. Nothing was written; the key's count
-    /// falls with time.
+    /// A key of the batch was written as often as `write_hot_key_limit` allows. Nothing was written; the
+    /// key's count falls with time.
     HotKeyWriteThrottle,
     /// The write may or may not survive: its sync failed. The database is read-only until it is reopened.
     OutcomeUnknown(String),
@@ -166,10 +166,11 @@ pub enum Error {
     GcRejected,
     /// No value-log segment has enough dead bytes.
     NothingToCollect,
-    /// The operation would wait, or exceed its work limit, and was asked not to. Nothing failed and nothing was changed:
-    /// repeat it in its blocking form.
+    /// The operation would wait, or exceed its work limit, and was asked not to. Nothing failed and nothing
+    /// was changed: repeat it in its blocking form.
     WouldBlock,
-    /// An error without a variant of its own, such as a cluster's denied access or a typed table's wrong types.
+    /// An error without a variant of its own, such as a cluster's denied access or a typed table's wrong
+    /// types.
     Other {
         /// What [`Error::kind`] returns.
         kind: ErrorKind,
@@ -213,8 +214,8 @@ impl Error {
             || matches!(self, Self::Io { source, .. } if source.kind == crate::vfs::IoErrorKind::TooManyFiles)
     }
 
-    /// Whether this is a disk-full error, which leaves no partial effect. A sync that runs out of space counts as a
-    /// failed sync instead.
+    /// Whether this is a disk-full error, which leaves no partial effect. A sync that runs out of space
+    /// counts as a failed sync instead.
     pub fn is_no_space(&self) -> bool {
         self.kind() == ErrorKind::NoSpace
     }

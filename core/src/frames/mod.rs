@@ -1,10 +1,10 @@
-//! A streaming reader of record frames. Memory use depends on the size of valid records, never on the file size or
-//! an unverified length field. Results match `frame_at` and `find_whole_record` on the entire file.
+//! A streaming reader of record frames. Memory use depends on the size of valid records, never on the file
+//! size or an unverified length field. Results match `frame_at` and `find_whole_record` on the entire file.
 //!
 //! Used to open logs and manifests.
 //! 1. The file length is fixed at open. If the file shrinks, the missing bytes read as end of file.
-//! 2. A record larger than the window is loaded only after its trailer and checksum are verified. It is verified
-//!    again in memory, so the returned bytes are the checked ones.
+//! 2. A record larger than the window is loaded only after its trailer and checksum are verified. It is
+//!    verified again in memory, so the returned bytes are the checked ones.
 //!
 //! Known limit: the search for a valid record after a corrupt one is slow on crafted files of many MiB.
 
@@ -266,7 +266,8 @@ impl<F: VfsFile> Frames<F> {
         Ok(read == stored.len() && stored == TRAILER)
     }
 
-    /// Counts valid records at or after `from`, excluding those nested in another record and those that `skip` names.
+    /// Counts valid records at or after `from`, excluding those nested in another record and those that
+    /// `skip` names.
     pub fn count_from(
         &mut self,
         from: u64,

@@ -2,15 +2,16 @@
 //!
 //! Used by `ring`. Thread-safe.
 //!
-//! **Insertion.** A bucket's slots fill in a fixed order. A new key claims the first free one with a CAS on its
-//! tag; the loser of a race checks the winner's key and continues. Only [`Bucket::clear`] frees slots, so all
-//! threads agree on the first free one and no key gets two.
+//! **Insertion.** A bucket's slots fill in a fixed order. A new key claims the first free one with a CAS on
+//! its tag; the loser of a race checks the winner's key and continues. Only [`Bucket::clear`] frees slots, so
+//! all threads agree on the first free one and no key gets two.
 //!
-//! **Replacement** happens only with a node cap; otherwise the bucket grows. An untracked key replaces the coldest
-//! node, of rank `m`, with probability `1 / (m + 1)` and starts at rank `m + 1`. This is Space-Saving with
-//! randomized admission (Ben Basat et al., INFOCOM 2017): a hot key is admitted quickly, while a long tail of cold
-//! keys causes little churn. The random value mixes the bucket's draw count with the tag, so results are
-//! deterministic. One thread at a time replaces a node in a bucket; the others drop their touch instead of waiting.
+//! **Replacement** happens only with a node cap; otherwise the bucket grows. An untracked key replaces the
+//! coldest node, of rank `m`, with probability `1 / (m + 1)` and starts at rank `m + 1`. This is Space-Saving
+//! with randomized admission (Ben Basat et al., INFOCOM 2017): a hot key is admitted quickly, while a long
+//! tail of cold keys causes little churn. The random value mixes the bucket's draw count with the tag, so
+//! results are deterministic. One thread at a time replaces a node in a bucket; the others drop their touch
+//! instead of waiting.
 
 use alloc::boxed::Box;
 
@@ -261,7 +262,8 @@ fn scan<'r>(group: &'r Group, ways: usize, fingerprint: Fingerprint) -> Option<P
             return Some(Probe::Free(at));
         }
         let check = at.node().check.load(Ordering::Acquire);
-        // 0 means that an insert is in progress. Assume a match instead of waiting to rule out a tag collision.
+        // 0 means that an insert is in progress. Assume a match instead of waiting to rule out a tag
+        // collision.
         if check == fingerprint.check || check == 0 {
             return Some(Probe::Here(at));
         }

@@ -9,18 +9,20 @@
 //!                                               free:   take the slot
 //!                                               full:   maybe replace the coldest (see `bucket`)
 //! ```
-//! 1. A count never exceeds the key's true touches in the window since its admission, except for touches that race
-//!    with a node replacement.
+//! 1. A count never exceeds the key's true touches in the window since its admission, except for touches that
+//!    race with a node replacement.
 //! 2. Without a cap counts are exact. With one they miss what came before the key entered: a key that is
-//!    touched `t` times while the coldest node of its bucket has rank `m` stays outside with a probability of at
-//!    most `e^(-t / (m + 1))`, and `m` is at most touches per node of the bucket.
-//! 3. The number of nodes never passes the cap; a node holds at most [`REPORTED_KEY_BYTES_MAX`] bytes of its key.
+//!    touched `t` times while the coldest node of its bucket has rank `m` stays outside with a probability of
+//!    at most `e^(-t / (m + 1))`, and `m` is at most touches per node of the bucket.
+//! 3. The number of nodes never passes the cap; a node holds at most [`REPORTED_KEY_BYTES_MAX`] bytes of its
+//!    key.
 //! 4. Touching a tracked key neither allocates nor blocks.
 //!
 //! # Memory
-//! A bucket takes 72 bytes, plus about 100 once it is in use. A tracked key takes 72 bytes, 8 per window slot, and its
-//! length plus 4. A full ring with the defaults (4,096 buckets, 65,536 keys, 8 slots) and 24-byte keys therefore takes
-//! about 11 MiB, and rotation doubles that. Without a cap, memory grows with the number of distinct keys.
+//! A bucket takes 72 bytes, plus about 100 once it is in use. A tracked key takes 72 bytes, 8 per window
+//! slot, and its length plus 4. A full ring with the defaults (4,096 buckets, 65,536 keys, 8 slots) and
+//! 24-byte keys therefore takes about 11 MiB, and rotation doubles that. Without a cap, memory grows with the
+//! number of distinct keys.
 
 mod bucket;
 mod node;

@@ -5,15 +5,15 @@
 //!           group: 8 tags | 8 nodes | 8 windows      tag = half of the key's print; 0: the slot is free
 //! ```
 //! Used by `bucket` and `report`.
-//! 1. Nodes live as long as their ring, so references cannot dangle. If a node is reassigned concurrently, at worst
-//!    one touch is counted for the wrong key.
-//! 2. A touch is one increment. Without a window it increments `touches`; the count is `touches - base`, and decay
-//!    and removal write only `base`. With a window it increments a window word, and `touches` accumulates expired
-//!    counts for the ring's total.
-//! 3. `base == REMOVED` marks a removed key. Its tag remains, so that the key cannot get a second slot. The mark
-//!    changes under the bucket's `claim` lock, so a reassigned slot is never marked for its old key.
-//! 4. Key bytes are kept only for reports; touches compare 128-bit fingerprints. Touching a tracked key never locks
-//!    `key`.
+//! 1. Nodes live as long as their ring, so references cannot dangle. If a node is reassigned concurrently, at
+//!    worst one touch is counted for the wrong key.
+//! 2. A touch is one increment. Without a window it increments `touches`; the count is `touches - base`, and
+//!    decay and removal write only `base`. With a window it increments a window word, and `touches`
+//!    accumulates expired counts for the ring's total.
+//! 3. `base == REMOVED` marks a removed key. Its tag remains, so that the key cannot get a second slot. The
+//!    mark changes under the bucket's `claim` lock, so a reassigned slot is never marked for its old key.
+//! 4. Key bytes are kept only for reports; touches compare 128-bit fingerprints. Touching a tracked key never
+//!    locks `key`.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -57,7 +57,8 @@ pub(super) struct Node {
     pub(super) check: AtomicU64,
     pub(super) touches: AtomicU64,
     pub(super) base: AtomicU64,
-    /// The rank inherited from the replaced key, as a window word (tick 0 without a window). Affects only eviction.
+    /// The rank inherited from the replaced key, as a window word (tick 0 without a window). Affects only
+    /// eviction.
     pub(super) head_start: AtomicU64,
     /// Family and user key; empty when too long.
     pub(super) key: Mutex<Box<[u8]>>,
@@ -208,7 +209,8 @@ impl<'r> At<'r> {
         *self.node().key.lock() = encoded(key);
     }
 
-    /// Calls `visit` with the key of `fingerprint`, unless the slot was reassigned or the key was too long to store.
+    /// Calls `visit` with the key of `fingerprint`, unless the slot was reassigned or the key was too long to
+    /// store.
     pub(super) fn with_key<T>(
         &self,
         fingerprint: Fingerprint,

@@ -2,8 +2,8 @@
 //!
 //! Links the blocks of a ring.
 //! 1. The pointer is null, or came from `Box::into_raw` and is owned by the cell.
-//! 2. It changes once, from null, by a compare-and-swap; so a reference to what it points to is good for as long
-//!    as the cell is borrowed.
+//! 2. It changes once, from null, by a compare-and-swap; so a reference to what it points to is good for as
+//!    long as the cell is borrowed.
 //! 3. Release stores and acquire loads ensure that a thread that sees the pointer sees the initialized value.
 #![allow(unsafe_code)]
 
@@ -20,7 +20,8 @@ pub(super) struct OnceBox<T> {
     owns: PhantomData<Box<T>>,
 }
 
-// SAFETY: the cell hands out `&T` to all threads that share it, and may be filled by one and dropped by another.
+// SAFETY: the cell hands out `&T` to all threads that share it, and may be filled by one and dropped by
+// another.
 unsafe impl<T: Send + Sync> Sync for OnceBox<T> {}
 // SAFETY: it moves as the box that it owns does.
 unsafe impl<T: Send> Send for OnceBox<T> {}
@@ -34,8 +35,8 @@ impl<T> OnceBox<T> {
     #[inline]
     pub(super) fn get(&self) -> Option<&T> {
         let at = self.filled.load(Ordering::Acquire);
-        // SAFETY: null, or a box that this cell owns and that nobody changes or frees while it is borrowed (rule 2);
-        // its writes are seen (rule 3).
+        // SAFETY: null, or a box that this cell owns and that nobody changes or frees while it is borrowed
+        // (rule 2); its writes are seen (rule 3).
         unsafe { at.as_ref() }
     }
 

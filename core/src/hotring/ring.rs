@@ -103,8 +103,8 @@ impl HotRing {
         }
     }
 
-    /// Counts a touch unless the key has reached `limit` (0 = no limit). Returns the count and whether the touch
-    /// was rejected. Concurrent touches cannot exceed the limit. Untracked keys are not limited.
+    /// Counts a touch unless the key has reached `limit` (0 = no limit). Returns the count and whether the
+    /// touch was rejected. Concurrent touches cannot exceed the limit. Untracked keys are not limited.
     #[inline]
     pub fn touch_and_clamp(&self, key: KeyRef<'_>, limit: u64, now_ns: u64) -> (u64, bool) {
         self.clamp_fingerprint(self.fingerprint(key), key, limit, now_ns)
@@ -182,8 +182,8 @@ impl HotRing {
         report::above(&[self], threshold, now_ns)
     }
 
-    /// Removes a key; false if it was not tracked. Its slot stays reserved until another key replaces it at the
-    /// cap.
+    /// Removes a key; false if it was not tracked. Its slot stays reserved until another key replaces it at
+    /// the cap.
     pub fn remove(&self, key: KeyRef<'_>) -> bool {
         let fingerprint = self.fingerprint(key);
         let bucket = self.bucket(fingerprint);
@@ -202,8 +202,8 @@ impl HotRing {
         was_there
     }
 
-    /// Runs a decay if one is due; call it periodically. `unix_s`: the time for [`RingStats::last_decay_unix`].
-    /// Intervals that were missed are made up for.
+    /// Runs a decay if one is due; call it periodically. `unix_s`: the time for
+    /// [`RingStats::last_decay_unix`]. Intervals that were missed are made up for.
     pub fn maintain(&self, now_ns: u64, unix_s: u64) {
         let interval = self.options.decay_interval_ns;
         let due = self.decay_at_ns.load(Ordering::Relaxed);

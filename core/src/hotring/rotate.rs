@@ -5,8 +5,8 @@
 //! - frequency of a key: the larger of its two counts;
 //! - lists: the sum of the two, key by key.
 //!
-//! Thread-safe. Both rings have fixed addresses, so a touch needs no reference counting. A touch that races with a
-//! rotation lands in the warm ring and still counts.
+//! Thread-safe. Both rings have fixed addresses, so a touch needs no reference counting. A touch that races
+//! with a rotation lands in the warm ring and still counts.
 
 use alloc::vec::Vec;
 
@@ -69,7 +69,8 @@ impl RotatingRing {
         self.generations().0.record(key, now_ns);
     }
 
-    /// Counts a touch unless the key's frequency is at `limit` (0 = no limit): as [`HotRing::touch_and_clamp`].
+    /// Counts a touch unless the key's frequency is at `limit` (0 = no limit): as
+    /// [`HotRing::touch_and_clamp`].
     #[inline]
     pub fn touch_and_clamp(&self, key: KeyRef<'_>, limit: u64, now_ns: u64) -> (u64, bool) {
         let (active, warm) = self.generations();
@@ -144,7 +145,8 @@ impl RotatingRing {
         self.rotations.fetch_add(1, Ordering::Release);
     }
 
-    /// Returns the active generation's size statistics, with the operation counters summed over both generations.
+    /// Returns the active generation's size statistics, with the operation counters summed over both
+    /// generations.
     pub fn stats(&self) -> RingStats {
         let (active, warm) = self.generations();
         let mut stats = active.stats();

@@ -231,7 +231,8 @@ fn memory_stays_at_the_cap_whatever_is_touched() {
             assert!(ring.stats().nodes <= cap);
         }
     }
-    // Each bucket has its nodes, rounded up to whole groups, with a window each, and 13 bytes of key for a node.
+    // Each bucket has its nodes, rounded up to whole groups, with a window each, and 13 bytes of key for a
+    // node.
     let buckets = ring.stats().buckets;
     let places = (cap / buckets).next_multiple_of(8) * buckets;
     let each = size_of::<super::node::Group>() / 8 + 4 * 8;

@@ -5,10 +5,10 @@
 //! ```
 //! Pure arithmetic on words, and the loops that apply it.
 //! 1. A word whose tick lies outside of the window counts nothing; nobody has to clear it.
-//! 2. A touch adds one to the word of its tick, or starts that word anew. No touch is lost, also when two threads
-//!    start the word at once. A count stops at [`COUNT_MAX`].
-//! 3. Tick comparison tolerates wraparound. A word untouched for exactly 2^32 ticks counts again for one window:
-//!    after 49 days with 1 ms slots.
+//! 2. A touch adds one to the word of its tick, or starts that word anew. No touch is lost, also when two
+//!    threads start the word at once. A count stops at [`COUNT_MAX`].
+//! 3. Tick comparison tolerates wraparound. A word untouched for exactly 2^32 ticks counts again for one
+//!    window: after 49 days with 1 ms slots.
 
 use crate::sync::{AtomicU64, Ordering};
 
@@ -81,8 +81,8 @@ impl<'r> Window<'r> {
         }
     }
 
-    /// Counts a touch unless the sum has reached `limit`. Returns the sum, whether it was rejected, and the expired
-    /// count.
+    /// Counts a touch unless the sum has reached `limit`. Returns the sum, whether it was rejected, and the
+    /// expired count.
     #[inline]
     pub(super) fn add_below(self, tick: u32, limit: u64) -> (u64, bool, u32) {
         let Some(word) = self.word_of(tick) else { return (0, false, 0) };

@@ -1,5 +1,5 @@
-//! Checks the [source invariant](super::rules) against the entries: for each key, a table that is read first has only
-//! higher seqs. Only pairs of tables whose metadata allows a violation are read.
+//! Checks the [source invariant](super::rules) against the entries: for each key, a table that is read first
+//! has only higher seqs. Only pairs of tables whose metadata allows a violation are read.
 
 use core::cmp::Ordering;
 
@@ -65,8 +65,8 @@ fn has_older_entry<V: Vfs>(
     Ok(false)
 }
 
-/// Whether a range delete of `deleting` covers a key of `other` for which `is_wrong` holds. That gets the seq of the
-/// delete, and the lowest and highest seq of the key.
+/// Whether a range delete of `deleting` covers a key of `other` for which `is_wrong` holds. That gets the seq
+/// of the delete, and the lowest and highest seq of the key.
 fn any_covered<V: Vfs>(
     deleting: &Table<V>,
     other: &Arc<Table<V>>,

@@ -2,13 +2,14 @@
 //!
 //! Checked before each install, after each open, and by `check`.
 //!
-//! The *source invariant* is per key: for one (cf, user key), every seq in a source is higher than every seq in the
-//! next source. Metadata knows ranges, not keys, and two tables whose ranges overlap may have no key in common, with
-//! any seqs. So the invariant itself cannot be checked here. What can be:
-//! - tables of level 0 were each flushed from one memtable, and no batch spans two: their seq ranges are disjoint
-//!   (tables with a global seq were installed with a seq of their own, so that holds for them as well);
-//! - a move changes no data, so no table of `old` may move below an overlapping table that has only lower seqs and
-//!   was below it before.
+//! The *source invariant* is per key: for one (cf, user key), every seq in a source is higher than every seq
+//! in the next source. Metadata knows ranges, not keys, and two tables whose ranges overlap may have no key
+//! in common, with any seqs. So the invariant itself cannot be checked here. What can be:
+//! - tables of level 0 were each flushed from one memtable, and no batch spans two: their seq ranges are
+//!   disjoint (tables with a global seq were installed with a seq of their own, so that holds for them as
+//!   well);
+//! - a move changes no data, so no table of `old` may move below an overlapping table that has only lower
+//!   seqs and was below it before.
 
 use alloc::format;
 use alloc::string::String;
@@ -28,8 +29,8 @@ pub struct Install {
     pub flushed_seq_old: Seq,
     /// The flushed seq after the install.
     pub flushed_seq_new: Seq,
-    /// Table numbers below this were given out before the work of this install began; a table that is new in the
-    /// version has a number at or above it. `TableId(0)` if that is not known.
+    /// Table numbers below this were given out before the work of this install began; a table that is new in
+    /// the version has a number at or above it. `TableId(0)` if that is not known.
     pub first_new_id: TableId,
 }
 
@@ -91,8 +92,8 @@ fn levels_disjoint(_: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), Stri
         for pair in level.tables.windows(2) {
             let [a, b] = pair else { continue };
             let (a, b) = (Meta::meta(*a), Meta::meta(*b));
-            // Equal ends are one user key in two tables, unless the one is the end of a range delete, which does
-            // not cover it.
+            // Equal ends are one user key in two tables, unless the one is the end of a range delete, which
+            // does not cover it.
             let touch_only = a.props.largest == b.props.smallest && a.props.range_deletes > 0;
             if a.props.largest >= b.props.smallest && !touch_only {
                 return Err(format!("level {n}: table {} overlaps table {}", a.id, b.id));
@@ -173,8 +174,8 @@ fn moves_keep_order(old: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), S
         let at = before.binary_search_by_key(&id, |(id, _, _)| *id).ok()?;
         Some(before[at].1)
     };
-    // Level 0 and ingest sets are read by seq. Tables of a sorted level have no key in common, although their ranges
-    // touch where one ends with a range delete that ends where the other starts.
+    // Level 0 and ingest sets are read by seq. Tables of a sorted level have no key in common, although their
+    // ranges touch where one ends with a range delete that ends where the other starts.
     let has_order = |depth: u16| depth <= 1 || depth.is_multiple_of(2);
     for source in new.sources() {
         let meta = Meta::meta(*source.table);
@@ -184,7 +185,8 @@ fn moves_keep_order(old: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), S
         let end = meta.props.largest.as_ref();
         for other in new.sources() {
             let older = Meta::meta(*other.table);
-            // An older table that was already above shares no key with this one, even if their ranges overlap.
+            // An older table that was already above shares no key with this one, even if their ranges
+            // overlap.
             let stood_below = |depth: u16| depth > was || (depth == was && has_order(was));
             if depth(other.level, other.ingest) < now
                 && older.id != meta.id

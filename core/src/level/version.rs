@@ -3,10 +3,10 @@
 //! A version is cheap to share behind an `Arc`.
 //!
 //! Order of sources, newest first: level 0 by seq, then for each level its ingest set, then the level.
-//! 1. `Level::tables` of level 0 and every `Level::ingest` are ordered by highest seq, descending, then by number,
-//!    descending. Their key ranges may overlap.
-//! 2. `Level::tables` of the other levels are ordered by smallest key and disjoint: no user key is in two of them. The
-//!    end of a range delete, which it does not cover, may be the first key of the next table.
+//! 1. `Level::tables` of level 0 and every `Level::ingest` are ordered by highest seq, descending, then by
+//!    number, descending. Their key ranges may overlap.
+//! 2. `Level::tables` of the other levels are ordered by smallest key and disjoint: no user key is in two of
+//!    them. The end of a range delete, which it does not cover, may be the first key of the next table.
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -218,8 +218,8 @@ impl<T: TableInfo> Version<T> {
 }
 
 impl<T: TableInfo> Level<T> {
-    /// The tables of the set of level `n` that may hold `key`: all that do in level 0, else one, or two where a
-    /// range delete of the one ends at the first key of the other.
+    /// The tables of the set of level `n` that may hold `key`: all that do in level 0, else one, or two where
+    /// a range delete of the one ends at the first key of the other.
     #[inline]
     fn at_key<'a>(&'a self, n: u8, key: KeyRef<'a>) -> impl Iterator<Item = &'a T> {
         let from = match n {

@@ -1,7 +1,7 @@
 //! Reads what follows the valid prefix of a damaged manifest, for repair.
 //!
-//! 1. A frame with one wrong bit is corrected: CRC-32C tells all such errors apart, and from any with two wrong bits. The
-//!    caller still validates the group, which exposes a chance match after wider damage.
+//! 1. A frame with one wrong bit is corrected: CRC-32C tells all such errors apart, and from any with two
+//!    wrong bits. The caller still validates the group, which exposes a chance match after wider damage.
 //! 2. Of a frame with wider damage, only the names of column families are used.
 
 use alloc::collections::BTreeMap;
@@ -40,7 +40,8 @@ pub(super) fn read_rest<F: VfsFile>(frames: &mut Frames<F>, at: u64) -> Result<V
     Ok(rest)
 }
 
-/// If exactly one bit of the frame at the start of `bytes` is wrong, returns its correct data and the frame's length.
+/// If exactly one bit of the frame at the start of `bytes` is wrong, returns its correct data and the frame's
+/// length.
 pub(super) fn corrected(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
     let (crc, rest) = bytes.split_first_chunk::<CRC_BYTES>()?;
     let crc = u32::from_le_bytes(*crc);
@@ -82,8 +83,8 @@ fn wrong_bit(syndrome: u32, len: usize) -> Option<usize> {
     })
 }
 
-/// Searches unchecked bytes for edits that create families. The first one for each id counts, because a group lists its
-/// families before any key.
+/// Searches unchecked bytes for edits that create families. The first one for each id counts, because a group
+/// lists its families before any key.
 pub(super) fn family_names(bytes: &[u8]) -> BTreeMap<CfId, String> {
     let edit = |at: usize| {
         let mut reader = Reader::new(bytes.get(at..)?.strip_prefix(&[CREATE_FAMILY])?);

@@ -20,12 +20,13 @@ const SLOT_PIECE_BYTES: usize = 2048;
 /// Upper bound on the manifest size of a newly created database.
 const FRESH_MANIFEST_BYTES_MAX: u64 = 4096;
 
-/// Is there a database in `dir`? `false` means that one may be made there: `dir` is missing or empty, or holds
-/// only what an unfinished [`super::Manifest::create`] leaves. Empty directories, lock files (`LOCK`, `*.lock`),
-/// hidden names, `*.tmp` and dumps for the Redis server (`*.rdb`) do not count. Writes nothing.
+/// Is there a database in `dir`? `false` means that one may be made there: `dir` is missing or empty, or
+/// holds only what an unfinished [`super::Manifest::create`] leaves. Empty directories, lock files (`LOCK`,
+/// `*.lock`), hidden names, `*.tmp` and dumps for the Redis server (`*.rdb`) do not count. Writes nothing.
 ///
 /// # Errors
-/// `Corrupt` if `CURRENT` is missing, empty or damaged beside other files: that is a damaged database, not a new one.
+/// `Corrupt` if `CURRENT` is missing, empty or damaged beside other files: that is a damaged database, not a
+/// new one.
 pub fn probe<V: Vfs>(fs: &V, dir: &str) -> Result<bool> {
     let entries = match fs.list(dir) {
         Ok(entries) => entries,
@@ -35,8 +36,8 @@ pub fn probe<V: Vfs>(fs: &V, dir: &str) -> Result<bool> {
     let damage = match read_from(fs, dir, &entries) {
         Ok(Some(_)) => return Ok(true),
         Ok(None) => Error::corrupt(join(dir, NAME), 0, missing::CURRENT_AMONG_FILES),
-        // A single file is replaced by a rename, so it is whole or it is damaged. Slots may be torn by a crash
-        // of `create`.
+        // A single file is replaced by a rename, so it is whole or it is damaged. Slots may be torn by a
+        // crash of `create`.
         Err(error) if entries.iter().any(|e| e.name == NAME) => return Err(error),
         Err(error) if error.is_corrupt() => error,
         Err(error) => return Err(error),
@@ -144,8 +145,8 @@ fn next_generation(current: &Current, dir: &str) -> Result<u64> {
 /// Replaces `CURRENT`, durably. `current.generation` is raised to be the highest.
 ///
 /// # Errors
-/// A full disk while the temporary file is written changed nothing. After any other error it is not known which
-/// state is there.
+/// A full disk while the temporary file is written changed nothing. After any other error it is not known
+/// which state is there.
 pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u16) -> Result<()> {
     if fs.capabilities().atomic_rename {
         current.generation = next_generation(current, dir)?;
@@ -179,7 +180,8 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
         [Some(_), None] => 1,
         _ => 0,
     };
-    // ORDER: sync the newer slot before overwriting the older one. Its writer may have crashed before syncing it.
+    // ORDER: sync the newer slot before overwriting the older one. Its writer may have crashed before syncing
+    // it.
     let stays = join(dir, SLOTS[1 - older]);
     match fs.open(&stays, OpenMode::ReadWrite) {
         Ok(file) => {

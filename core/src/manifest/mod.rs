@@ -5,12 +5,12 @@
 //! Files in the database directory: `MANIFEST-NNNNNN` (see `formats::manifest`), and `CURRENT`, or the slots
 //! `CURRENT-A` and `CURRENT-B` where the file system cannot rename atomically (see `formats::current`).
 //!
-//! 1. [`Manifest::open`] and [`probe`] write nothing. [`Manifest::begin_writes`] is the first write of an open, and
-//!    the caller makes it after it has checked that every named file is there.
-//! 2. [`ManifestState`] is the fold of the edits. [`ManifestState::apply`] checks each against the rules; an edit that breaks
-//!    one is refused before it is written, and is damage when it is read.
-//! 3. A failed write or sync poisons the manifest until the database is reopened. On a full disk, the partial write
-//!    is durably rolled back instead, and the next append may succeed.
+//! 1. [`Manifest::open`] and [`probe`] write nothing. [`Manifest::begin_writes`] is the first write of an
+//!    open, and the caller makes it after it has checked that every named file is there.
+//! 2. [`ManifestState`] is the fold of the edits. [`ManifestState::apply`] checks each against the rules; an
+//!    edit that breaks one is refused before it is written, and is damage when it is read.
+//! 3. A failed write or sync poisons the manifest until the database is reopened. On a full disk, the partial
+//!    write is durably rolled back instead, and the next append may succeed.
 //!
 //! # Append
 //!
@@ -28,8 +28,8 @@
 //! | c. `CURRENT` names the new file, durably | the new state; the old file is an orphan |
 //! | d. the old file is unlinked | nothing to do |
 //!
-//! After an unclean shutdown the bytes that were read may live in the page cache only, even if a sync of them failed.
-//! They are therefore not trusted to be on the disk: they are written anew, into a new file.
+//! After an unclean shutdown the bytes that were read may live in the page cache only, even if a sync of them
+//! failed. They are therefore not trusted to be on the disk: they are written anew, into a new file.
 //!
 //! # `CURRENT`, with atomic rename
 //!
@@ -56,10 +56,10 @@
 //!
 //! # Known limit
 //!
-//! After an unclean stop, recovery cannot always detect a manifest that lost its end exactly at a group boundary. This
-//! requires a disk that loses synced bytes. If the lost groups only dropped a column family, the family reappears. If
-//! they only added tables of writes that bypassed the WAL, those writes vanish without an error. Recording the
-//! manifest's length in the WAL would close this gap.
+//! After an unclean stop, recovery cannot always detect a manifest that lost its end exactly at a group
+//! boundary. This requires a disk that loses synced bytes. If the lost groups only dropped a column family,
+//! the family reappears. If they only added tables of writes that bypassed the WAL, those writes vanish
+//! without an error. Recording the manifest's length in the WAL would close this gap.
 
 mod correct;
 pub(crate) mod current_file;

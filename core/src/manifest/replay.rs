@@ -128,8 +128,8 @@ pub(crate) fn check_group_identity(
     Ok(())
 }
 
-/// Replays the longest prefix that [`replay`] would accept, for repair. Without `db_id`, uses the id in group 0.
-/// A group with one wrong bit is corrected.
+/// Replays the longest prefix that [`replay`] would accept, for repair. Without `db_id`, uses the id in
+/// group 0. A group with one wrong bit is corrected.
 ///
 /// # Errors
 /// `Unsupported` for groups of a later format.

@@ -51,8 +51,8 @@ pub struct VlogSegmentState {
 
 /// The database state recorded in the manifest.
 ///
-/// A value-log segment above its bucket's head may exist without being named here: it was started after the last
-/// edit. Its number is then higher than the head's.
+/// A value-log segment above its bucket's head may exist without being named here: it was started after the
+/// last edit. Its number is then higher than the head's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ManifestState {
     /// The database id; 0 before the first edit.
@@ -71,15 +71,15 @@ pub struct ManifestState {
     pub expiry_cut: u64,
     /// File numbers below this were given out. Always above every table's number.
     pub next_file_id: u64,
-    /// The segment of each value-log bucket that took appends when the head was last recorded. It may be sealed since:
-    /// the next append starts a new one.
+    /// The segment of each value-log bucket that took appends when the head was last recorded. It may be
+    /// sealed since: the next append starts a new one.
     pub vlog_heads: BTreeMap<u16, u32>,
     /// The value-log segments, by (bucket, segment).
     pub vlog_segments: BTreeMap<(u16, u32), VlogSegmentState>,
     /// The WAL pointers of Raft groups.
     pub raft: BTreeMap<u64, RaftPointer>,
-    /// The removal positions of Raft groups, before which their WAL records are obsolete. An entry is dropped once
-    /// the WAL floor passes it.
+    /// The removal positions of Raft groups, before which their WAL records are obsolete. An entry is dropped
+    /// once the WAL floor passes it.
     pub raft_removed: BTreeMap<u64, Position>,
     /// The regions of this store.
     pub regions: BTreeMap<u64, RegionMeta>,

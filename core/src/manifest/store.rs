@@ -43,8 +43,8 @@ pub struct Opened<V: Vfs> {
     pub manifest: Manifest<V>,
     /// The clean shutdown record; `None` after an unclean shutdown.
     pub clean: Option<CleanClose>,
-    /// The offset of a torn last group, which was ignored. The state must still match the files, and no orphan may
-    /// be deleted.
+    /// The offset of a torn last group, which was ignored. The state must still match the files, and no
+    /// orphan may be deleted.
     pub torn_at: Option<u64>,
 }
 
@@ -127,8 +127,8 @@ impl<V: Vfs> Manifest<V> {
         Ok(manifest)
     }
 
-    /// Writes `state` into a new manifest and makes `CURRENT` name it, whatever is there. For repair: the files that
-    /// `state` names are durable already. Removes no other manifest.
+    /// Writes `state` into a new manifest and makes `CURRENT` name it, whatever is there. For repair: the
+    /// files that `state` names are durable already. Removes no other manifest.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the state breaks a rule; nothing was changed then.
@@ -216,9 +216,9 @@ impl<V: Vfs> Manifest<V> {
         Ok(Opened { manifest, clean, torn_at })
     }
 
-    /// The first write of an open: marks the database as not closed cleanly, and after an unclean shutdown writes the
-    /// manifest anew. The caller has checked that the files are as the state says, and writes to none of them
-    /// before. Does nothing the second time.
+    /// The first write of an open: marks the database as not closed cleanly, and after an unclean shutdown
+    /// writes the manifest anew. The caller has checked that the files are as the state says, and writes to
+    /// none of them before. Does nothing the second time.
     ///
     /// # Errors
     /// A full disk leaves everything as it was.
@@ -276,8 +276,8 @@ impl<V: Vfs> Manifest<V> {
     /// Adds a group of edits, durably.
     ///
     /// # Errors
-    /// `InvalidArgument` for an invalid edit, and `NoSpace`; neither changes anything. Other write errors poison
-    /// the manifest and leave the outcome unknown.
+    /// `InvalidArgument` for an invalid edit, and `NoSpace`; neither changes anything. Other write errors
+    /// poison the manifest and leave the outcome unknown.
     pub fn append(&mut self, edits: &[Edit]) -> Result<()> {
         self.append_with(edits, true)
     }
@@ -370,15 +370,16 @@ impl<V: Vfs> Manifest<V> {
         self.write_whole()
     }
 
-    /// As [`Manifest::rewrite`], and removes all older files, even those that were kept because of a torn tail.
+    /// As [`Manifest::rewrite`], and removes all older files, even those that were kept because of a torn
+    /// tail.
     pub(crate) fn erase_history(&mut self) -> Result<()> {
         self.rewrite()?;
         self.torn = false;
         self.sweep().map(drop)
     }
 
-    /// Marks the database as closed cleanly. The caller has synced log and value log, states where they end, and
-    /// writes nothing afterwards; `manifest_bytes` and `manifest_crc` are filled in here.
+    /// Marks the database as closed cleanly. The caller has synced log and value log, states where they end,
+    /// and writes nothing afterwards; `manifest_bytes` and `manifest_crc` are filled in here.
     ///
     /// # Errors
     /// After an error the database counts as not closed cleanly.
@@ -389,8 +390,8 @@ impl<V: Vfs> Manifest<V> {
         self.write_current()
     }
 
-    /// Deletes orphan manifests left by interrupted rewrites and returns their count. Does nothing if this open
-    /// found a torn tail.
+    /// Deletes orphan manifests left by interrupted rewrites and returns their count. Does nothing if this
+    /// open found a torn tail.
     ///
     /// # Errors
     /// `Io`; the remaining files are left in place.
@@ -504,8 +505,8 @@ impl<V: Vfs> Manifest<V> {
         self.crc = crc::crc32c(&frame);
         self.next_group = 1;
         self.state.forget_retired();
-        // ORDER: delete the old file only once CURRENT durably names the new one. If this fails, a later sweep
-        // deletes it.
+        // ORDER: delete the old file only once CURRENT durably names the new one. If this fails, a later
+        // sweep deletes it.
         if let Some(old) = old
             && !self.torn
         {

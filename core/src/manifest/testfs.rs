@@ -1,4 +1,5 @@
-//! A file system in memory for the unit tests of this crate: fails a chosen call, and loses what was not synced.
+//! A file system in memory for the unit tests of this crate: fails a chosen call, and loses what was not
+//! synced.
 //!
 //! The full-grown one is `nokv-vfs-mem`, which depends on this crate and so cannot serve its unit tests.
 
@@ -69,7 +70,8 @@ impl TestFs {
         self.0.lock().stop_at = Some(nth);
     }
 
-    /// The disk after a power cut: with `keep_unsynced` all that was written is there, else only what was synced.
+    /// The disk after a power cut: with `keep_unsynced` all that was written is there, else only what was
+    /// synced.
     pub(crate) fn crash(&self, keep_unsynced: bool) -> Self {
         let disk = self.0.lock();
         let names = if keep_unsynced { &disk.names } else { &disk.durable_names };

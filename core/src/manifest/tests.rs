@@ -333,7 +333,8 @@ fn a_manifest_of_another_database_is_refused_also_with_a_torn_tail() {
     }
 }
 
-/// Found by hostile bytes: a database without the family that everybody writes to opened, and showed nothing of it.
+/// Found by hostile bytes: a database without the family that everybody writes to opened, and showed nothing
+/// of it.
 #[test]
 fn a_manifest_without_a_family_that_every_database_has_is_refused() {
     let (fs, path, _) = appended();

@@ -13,7 +13,8 @@ use crate::sync::Arc;
 
 /// The number of keys from one fence to the next.
 pub(crate) const FENCE_STRIDE: usize = 128;
-/// A rebuild waits until it costs at most this many steps for each write since the last one, plus a stride for each use.
+/// A rebuild waits until it costs at most this many steps for each write since the last one, plus a stride
+/// for each use.
 const STEPS_PER_WRITE: usize = 16;
 
 #[derive(Default)]

@@ -1,7 +1,8 @@
-//! The memtable Bloom filter. It rejects most absent keys with one cache line access instead of an index descent.
+//! The memtable Bloom filter. It rejects most absent keys with one cache line access instead of an index
+//! descent.
 //!
-//! Each key sets four bits of one word. Inserts and lookups may be concurrent; a lookup sees all inserts completed
-//! before it.
+//! Each key sets four bits of one word. Inserts and lookups may be concurrent; a lookup sees all inserts
+//! completed before it.
 //!
 //! A large filter is allocated only after [`FIRST_WRITES`], so that an idle database stays small.
 

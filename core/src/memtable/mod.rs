@@ -41,7 +41,8 @@ pub struct Memtable<I> {
     version_max: AtomicU64,
     /// Holds an entry of a version below MAX.
     has_versions: AtomicBool,
-    /// Number of bookkeeping rows; see [`WriteBatch::put_bookkeeping`](crate::write::WriteBatch::put_bookkeeping).
+    /// Number of bookkeeping rows; see
+    /// [`WriteBatch::put_bookkeeping`](crate::write::WriteBatch::put_bookkeeping).
     bookkeeping: AtomicU64,
     fences: Mutex<Fences>,
     /// Number of point deletes.

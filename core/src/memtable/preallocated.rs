@@ -1,5 +1,5 @@
-//! Estimates the fill of an index that allocates its capacity up front. By its own count it would be full at once, and
-//! every write would seal a memtable.
+//! Estimates the fill of an index that allocates its capacity up front. By its own count it would be full at
+//! once, and every write would seal a memtable.
 
 use crate::sync::{AtomicUsize, Ordering};
 

@@ -1,6 +1,7 @@
 //! A sample of a memtable's writes, from which the engine estimates how much they hide in the tables.
 //!
-//! It takes about [`PER_DOUBLING`] writes each time their number doubles, so it costs next to nothing at any size.
+//! It takes about [`PER_DOUBLING`] writes each time their number doubles, so it costs next to nothing at any
+//! size.
 
 use alloc::vec::Vec;
 
@@ -31,7 +32,8 @@ impl SampledWrite {
     }
 }
 
-/// The stored length of an entry's value, if that is in the value log. Reads and compactions report a malformed pointer.
+/// The stored length of an entry's value, if that is in the value log. Reads and compactions report a
+/// malformed pointer.
 pub(crate) fn separated_bytes(entry: &EntryRef<'_>) -> u64 {
     match entry.kind {
         Kind::Pointer => ValuePtr::decode(entry.value).map_or(0, |ptr| ptr.stored_len().into()),

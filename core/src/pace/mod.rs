@@ -1,15 +1,15 @@
 //! The pace of background work: as slow as it can be, so that requests find the disk and the CPU free. Pure.
 //!
-//! Each kind of work has a *debt*, the bytes that it has yet to write, and a *runway*, the bytes that writers may add
-//! until it should be done. Work that writes
+//! Each kind of work has a *debt*, the bytes that it has yet to write, and a *runway*, the bytes that writers
+//! may add until it should be done. Work that writes
 //!
 //! ```text
 //! write rate * debt / runway
 //! ```
 //!
-//! bytes a second ends just in time. Debt and runway then shrink in proportion, so its speed is even. If it falls
-//! behind, the runway shrinks faster and the speed rises, without limit as the runway ends. Every runway ends well
-//! before a writer would be delayed.
+//! bytes a second ends just in time. Debt and runway then shrink in proportion, so its speed is even. If it
+//! falls behind, the runway shrinks faster and the speed rises, without limit as the runway ends. Every
+//! runway ends well before a writer would be delayed.
 //!
 //! The engine measures the [`Backlog`]. The host owns a [`Pacer`], gives it the time, and sleeps.
 
@@ -54,7 +54,8 @@ impl Backlog {
         self.debts().iter().map(|debt| debt.bytes).fold(0, u64::saturating_add)
     }
 
-    /// The bytes a second that all background work may write, while writers add `write_rate`. `None` is no limit.
+    /// The bytes a second that all background work may write, while writers add `write_rate`. `None` is no
+    /// limit.
     pub fn pace(&self, write_rate: u64) -> Option<u64> {
         if self.is_urgent || write_rate == 0 {
             return None;

@@ -1,4 +1,5 @@
-//! Turns the pace into sleeps. A job reports what it has written, and then waits until the pace has covered that.
+//! Turns the pace into sleeps. A job reports what it has written, and then waits until the pace has covered
+//! that.
 //!
 //! 1. The pace covers flushes first, so their waits do not depend on other jobs.
 //! 2. A sleep is short. The job then asks again, and so follows a change of the pace.
@@ -82,7 +83,8 @@ pub struct Pacer {
 }
 
 impl Pacer {
-    /// The current pace: see [`Backlog::pace`]. Call it about once a second while no job runs, to keep the rate current.
+    /// The current pace: see [`Backlog::pace`]. Call it about once a second while no job runs, to keep the
+    /// rate current.
     pub fn pace(&mut self, now_ns: u64, backlog: &Backlog) -> Option<u64> {
         backlog.pace(self.write_rate.update(Sample { at_ns: now_ns, written_bytes: backlog.written_bytes }))
     }

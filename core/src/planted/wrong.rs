@@ -1,5 +1,5 @@
-//! The wrong implementations behind planted bugs. Each is named after its [`Bug`](super::Bug), and the engine calls
-//! it from one line guarded by [`is`](super::is).
+//! The wrong implementations behind planted bugs. Each is named after its [`Bug`](super::Bug), and the engine
+//! calls it from one line guarded by [`is`](super::is).
 
 use alloc::vec::Vec;
 

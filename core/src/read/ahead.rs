@@ -1,7 +1,7 @@
 //! Batched CPU cache prefetching for point lookups.
 //!
-//! Each step is taken for all keys before the next one, so their misses overlap. It reads no file, counts nothing and changes nothing
-//! in any cache of the engine: a read that follows does the same as without it.
+//! Each step is taken for all keys before the next one, so their misses overlap. It reads no file, counts
+//! nothing and changes nothing in any cache of the engine: a read that follows does the same as without it.
 
 use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, KeyRef};

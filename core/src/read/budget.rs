@@ -1,8 +1,8 @@
 //! Limits of non-blocking reads: where they may get bytes, and how much work they may do.
 //!
 //! A non-blocking read fails with [`Error::WouldBlock`] instead of waiting or exceeding its budget.
-//! 1. The only file-system call that it makes is [`VfsFile::try_read_exact_at`], on a file that is already open. It
-//!    may also ask whether that file supports [`VfsFile::start_read`].
+//! 1. The only file-system call that it makes is [`VfsFile::try_read_exact_at`], on a file that is already
+//!    open. It may also ask whether that file supports [`VfsFile::start_read`].
 //! 2. It takes no lock that any thread holds across I/O.
 //! 3. Its failure changes nothing but statistics, and the blocking read then loads what was missing.
 
@@ -74,7 +74,8 @@ pub(crate) fn read_from_memory<L: Loader + Clone>(
     }))
 }
 
-/// Fills `buf` from a closed file, if a fetch has loaded those bytes. `loader` returns `None` if it cannot load them.
+/// Fills `buf` from a closed file, if a fetch has loaded those bytes. `loader` returns `None` if it cannot
+/// load them.
 #[cold]
 pub(crate) fn read_closed<L: Loader>(
     id: FileId,
@@ -106,9 +107,11 @@ pub(crate) fn unnamed_miss() -> Error {
     Error::WouldBlock
 }
 
-/// The work that non-blocking reads may still do. After one has exceeded it, all fail until [`ReadBudget::refill`].
+/// The work that non-blocking reads may still do. After one has exceeded it, all fail until
+/// [`ReadBudget::refill`].
 ///
-/// It is meant for one thread at a time and uses only plain loads and stores. Concurrent use is safe but undercounts.
+/// It is meant for one thread at a time and uses only plain loads and stores. Concurrent use is safe but
+/// undercounts.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct ReadBudget {
@@ -119,8 +122,8 @@ pub struct ReadBudget {
 }
 
 impl ReadBudget {
-    /// A full budget. A row is a point read, the creation of a scan, a source with range deletes in its range, or a key that it
-    /// visits, whether or not it returns it.
+    /// A full budget. A row is a point read, the creation of a scan, a source with range deletes in its
+    /// range, or a key that it visits, whether or not it returns it.
     pub fn new(rows: u64, value_bytes: u64) -> Self {
         Self {
             rows_max: rows,

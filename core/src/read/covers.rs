@@ -1,8 +1,8 @@
 //! The range deletes that cover the keys of a scan.
 //!
-//! Each source is binary-searched, and the result is cached for the key span over which it holds in all sources. A
-//! scan therefore pays only for the range tombstones it crosses. Concurrent memtable writes are harmless: they have
-//! higher seqs and only split fragments.
+//! Each source is binary-searched, and the result is cached for the key span over which it holds in all
+//! sources. A scan therefore pays only for the range tombstones it crosses. Concurrent memtable writes are
+//! harmless: they have higher seqs and only split fragments.
 
 use alloc::vec::Vec;
 
@@ -86,8 +86,8 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
         self.newest.map(|cover| cover.seq)
     }
 
-    /// Counts steps over hidden keys for the source of the range delete over `key`, so that it is flushed or compacted
-    /// sooner. It is that merge which drops the keys.
+    /// Counts steps over hidden keys for the source of the range delete over `key`, so that it is flushed or
+    /// compacted sooner. It is that merge which drops the keys.
     pub(crate) fn add_skipped(&self, key: KeyRef<'_>, steps: u64) {
         let Some(Cover { source, .. }) = self.newest else { return };
         if !self.is_cached(key) {

@@ -1,11 +1,12 @@
-//! Key spans in which tables and sealed memtables hold nothing visible. A queue is scanned from its head again and again,
-//! and would otherwise step over all its tombstones until a compaction drops them.
+//! Key spans in which tables and sealed memtables hold nothing visible. A queue is scanned from its head
+//! again and again, and would otherwise step over all its tombstones until a compaction drops them.
 //!
-//! 1. The spans belong to the active memtable, and say nothing about its own entries. So no write invalidates them.
-//!    While a memtable is active, the other sources gain no entries: flushes and compactions only move or drop them.
-//! 2. A span is recorded by a scan that sees all versions and all entries of those sources. What is hidden at a seq and a
-//!    time stays hidden, so the span holds for all scans at that seq and time, or later. It does not hold for an earlier
-//!    view, which may still have expired entries that a compaction has dropped since.
+//! 1. The spans belong to the active memtable, and say nothing about its own entries. So no write invalidates
+//!    them. While a memtable is active, the other sources gain no entries: flushes and compactions only move
+//!    or drop them.
+//! 2. A span is recorded by a scan that sees all versions and all entries of those sources. What is hidden at
+//!    a seq and a time stays hidden, so the span holds for all scans at that seq and time, or later. It does
+//!    not hold for an earlier view, which may still have expired entries that a compaction has dropped since.
 //! 3. Spans are sorted and disjoint, and include both their ends.
 
 use alloc::vec::Vec;

@@ -1,7 +1,9 @@
-//! The files of one database in which reads have failed. Any thread may call it; a read that succeeds never does.
+//! The files of one database in which reads have failed. Any thread may call it; a read that succeeds never
+//! does.
 //!
 //! 1. Corruption is kept while its file is part of the database.
-//! 2. Any other error also ends after [`QUIET_NS`] without another one: only a read could show that the disk works again.
+//! 2. Any other error also ends after [`QUIET_NS`] without another one: only a read could show that the disk
+//!    works again.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -59,7 +61,8 @@ impl ReadFaults {
         self.by_file.lock().is_empty()
     }
 
-    /// One error for each file that still has one. `live` lists the files of the database, and runs without the lock.
+    /// One error for each file that still has one. `live` lists the files of the database, and runs without
+    /// the lock.
     pub(crate) fn current(&self, live: impl FnOnce() -> Vec<DataFile>) -> Vec<Error> {
         // ORDER: before the listing, which would lack a file that is created and fails meanwhile.
         let mut gone = self.by_file.lock().clone();

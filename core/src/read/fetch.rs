@@ -4,12 +4,15 @@
 //! enter   until the scope ends, the thread's non-blocking reads record their misses, and find the loaded blocks
 //! load    starts the reads of all missed blocks, then waits for them; it may run on any thread
 //! ```
-//! The caller repeats both until its reads succeed. So it waits once for each level of index, data block and value log,
-//! however many keys it reads.
+//! The caller repeats both until its reads succeed. So it waits once for each level of index, data block and
+//! value log, however many keys it reads.
 //!
-//! 1. Blocks are stored bytes of immutable file ranges. They cannot become stale, and the retry verifies them.
-//! 2. A fetch reports no error. After a failure it names no more blocks, and the caller's blocking read reports the cause.
-//! 3. The scope is thread-local, because the reads below one command pass through cursors that outlive any borrow.
+//! 1. Blocks are stored bytes of immutable file ranges. They cannot become stale, and the retry verifies
+//!    them.
+//! 2. A fetch reports no error. After a failure it names no more blocks, and the caller's blocking read
+//!    reports the cause.
+//! 3. The scope is thread-local, because the reads below one command pass through cursors that outlive any
+//!    borrow.
 
 use core::cell::RefCell;
 use core::marker::PhantomData;
@@ -105,8 +108,8 @@ impl Fetch {
         !self.missed.is_empty() && !self.has_failed
     }
 
-    /// Reads the missed blocks of all `fetches`, with one wait for the disk. Each keeps up to `kept_bytes_max` for its
-    /// retries; the operating system probably caches the rest.
+    /// Reads the missed blocks of all `fetches`, with one wait for the disk. Each keeps up to
+    /// `kept_bytes_max` for its retries; the operating system probably caches the rest.
     pub fn load(fetches: &mut [Self], kept_bytes_max: usize) {
         Self::load_while(fetches, kept_bytes_max, &|_| true);
     }
@@ -180,8 +183,8 @@ pub(super) fn note_unnamed() {
     with_current(|fetch| fetch.status = fetch.status.max(Missed::Unnamed));
 }
 
-/// Calls `read` for each of `0..count` until it has succeeded once, so that the disk reads overlap. `read` may wait
-/// only if it gets no budget.
+/// Calls `read` for each of `0..count` until it has succeeded once, so that the disk reads overlap. `read`
+/// may wait only if it gets no budget.
 pub fn overlapped(
     count: usize,
     read: &mut dyn FnMut(usize, Option<&ReadBudget>) -> Result<()>,

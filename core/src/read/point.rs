@@ -35,8 +35,9 @@ struct Loan(Arc<Block>);
 /// Larger blocks are not lent.
 const LENT_BLOCK_BYTES_MAX: usize = 16 << 10;
 
-/// Lets the small values of one iterator share their block. It lends one block at a time, and copies while rows of an
-/// earlier one are kept. So kept rows pin at most one block, and none before [`PINNED_BYTES_MIN`] bytes were read.
+/// Lets the small values of one iterator share their block. It lends one block at a time, and copies while
+/// rows of an earlier one are kept. So kept rows pin at most one block, and none before [`PINNED_BYTES_MIN`]
+/// bytes were read.
 #[doc(hidden)]
 #[derive(Default)]
 pub struct Lender {
@@ -56,7 +57,8 @@ impl Lender {
             return Value(Repr::Lent(loan.clone(), range));
         }
         self.copied_bytes = self.copied_bytes.saturating_add(value.len());
-        // Changing the block costs as much as a copy, which does not pay while the rows alternate between runs.
+        // Changing the block costs as much as a copy, which does not pay while the rows alternate between
+        // runs.
         if last_block == self.last_block {
             self.lend_next_values_of(value, block);
         }

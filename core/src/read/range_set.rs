@@ -139,7 +139,8 @@ impl RangeSet {
         self.fragments.splice(from..to, merged);
     }
 
-    /// The fragments of the range deletes of one batch. No read sees part of a batch, so each keeps only its newest seq.
+    /// The fragments of the range deletes of one batch. No read sees part of a batch, so each keeps only its
+    /// newest seq.
     pub(crate) fn fragments_of_batch(mut deletes: Vec<BatchedDelete<'_>>) -> Vec<Fragment> {
         deletes.sort_unstable_by_key(|(start, ..)| *start);
         let mut fragments = Vec::<Fragment>::with_capacity(deletes.len());

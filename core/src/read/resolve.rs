@@ -1,8 +1,8 @@
-//! The visibility rules for point reads and iterators. `compact::filter` applies the same rules for all snapshots
-//! at once.
+//! The visibility rules for point reads and iterators. `compact::filter` applies the same rules for all
+//! snapshots at once.
 //!
-//! An entry is *visible* at (seq S, time T) when it has a value, its seq is at most S, it has not expired at T,
-//! and no entry or range delete with a higher seq, up to S, hides it:
+//! An entry is *visible* at (seq S, time T) when it has a value, its seq is at most S, it has not expired at
+//! T, and no entry or range delete with a higher seq, up to S, hides it:
 //! - any entry of the same version hides it;
 //! - a delete of the same or a higher version hides it, also a delete that was itself overwritten;
 //! - an expired entry counts as a delete of its version, also one that was overwritten;
@@ -104,9 +104,9 @@ impl Resolver {
         self.best.is_none_or(|best| version_max > best)
     }
 
-    /// Starts the next older source. `range_delete` is its newest visible range tombstone over the key. `is_plain`
-    /// means that all its entries up to the read's seq have version MAX. False is always correct, but a deleted key
-    /// then costs a walk over all its entries.
+    /// Starts the next older source. `range_delete` is its newest visible range tombstone over the key.
+    /// `is_plain` means that all its entries up to the read's seq have version MAX. False is always correct,
+    /// but a deleted key then costs a walk over all its entries.
     #[inline]
     pub fn begin_source(&mut self, range_delete: Option<Seq>, is_plain: bool) {
         self.is_plain = is_plain;
@@ -139,8 +139,8 @@ impl Resolver {
         if entry.kind == Kind::Delete || expired {
             self.delete_seq = self.delete_seq.max(entry.seq);
             self.delete_version = self.delete_version.max(Some(entry.version));
-            // In a plain source, all remaining entries are older, so the tombstone covers them. Otherwise a lower
-            // version with a higher seq may follow.
+            // In a plain source, all remaining entries are older, so the tombstone covers them. Otherwise a
+            // lower version with a higher seq may follow.
             return if self.is_plain { Next::Done } else { Next::Entry };
         }
         if entry.kind == Kind::Purge {
@@ -158,7 +158,8 @@ impl Resolver {
         if entry.version == self.bounds.version { Next::Done } else { Next::Source }
     }
 
-    /// After [`Next::Entry`] for `entry`: the entries that sort before this version and seq cannot change the answer.
+    /// After [`Next::Entry`] for `entry`: the entries that sort before this version and seq cannot change the
+    /// answer.
     #[inline]
     pub(crate) fn next_wanted(&self, entry: &EntryRef<'_>) -> (Version, Seq) {
         // The older entries of a deleted version hide no more than the delete does.
@@ -173,8 +174,8 @@ impl Resolver {
         if done { Next::Done } else { Next::Source }
     }
 
-    /// Ends the current source, for callers that passed all range tombstones with the first source. Returns true if
-    /// no older source can change the result.
+    /// Ends the current source, for callers that passed all range tombstones with the first source. Returns
+    /// true if no older source can change the result.
     #[inline]
     pub fn end_hidden(&mut self) -> bool {
         self.hidden_to = self.hidden_to.max(self.delete_version);

@@ -1,6 +1,7 @@
 //! A position in a sorted run: tables that are sorted by key and share none, or a single table.
 //!
-//! It is given the run's tables with each move, and must always be given the same ones. After an error it is invalid.
+//! It is given the run's tables with each move, and must always be given the same ones. After an error it is
+//! invalid.
 
 use nokv_formats::KeyRef;
 

@@ -1,7 +1,7 @@
 //! Read views: a fixed set of memtables and tables, like RocksDB's `SuperVersion`.
 //!
-//! Sources, newest first: the active memtable, the sealed ones, level 0 by seq, then for each level its ingest
-//! set by seq and its sorted tables.
+//! Sources, newest first: the active memtable, the sealed ones, level 0 by seq, then for each level its
+//! ingest set by seq and its sorted tables.
 
 use alloc::vec::Vec;
 
@@ -65,8 +65,8 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         core::iter::once(&self.active).chain(&self.sealed)
     }
 
-    /// The merged range tombstones of all sources; `None` if there are none. Coverage depends only on seq, so their
-    /// sources do not matter. Each fragment counts as a skipped key of its source.
+    /// The merged range tombstones of all sources; `None` if there are none. Coverage depends only on seq, so
+    /// their sources do not matter. Each fragment counts as a skipped key of its source.
     pub fn ranges(&self) -> Result<Option<RangeSet>> {
         let mut all: Option<RangeSet> = None;
         let mut add = |set: &RangeSet| all.get_or_insert_default().merge(set.fragments().to_vec());

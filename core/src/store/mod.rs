@@ -1,8 +1,8 @@
 //! [`Store`]: a key-value store for one thread and a few dozen KiB of RAM.
 //!
-//! On the `FlashVfs` of the crate `nokv-flash` it keeps its keys directly in erase blocks. On any other file system it
-//! writes the files of the engine, which opens and checks them. It has none of the engine's concurrency, snapshots, value
-//! log or statistics, and a program that uses only `Store` does not link them.
+//! On the `FlashVfs` of the crate `nokv-flash` it keeps its keys directly in erase blocks. On any other file
+//! system it writes the files of the engine, which opens and checks them. It has none of the engine's
+//! concurrency, snapshots, value log or statistics, and a program that uses only `Store` does not link them.
 //!
 //! It reaches a `FlashVfs` below a wrapper through `channel`.
 
@@ -54,21 +54,22 @@ enum Backend<V: Vfs> {
 impl<V: Vfs> Store<V> {
     /// Opens the store in `dir`, or creates it.
     ///
-    /// `ram_bytes` is at least 16 KiB. On flash it bounds the heap of the store and of its `FlashVfs`; on files it is what
-    /// the store plans with. `storage_bytes` is the space that it may fill: at least 32 KiB on flash and 128 KiB on files.
-    /// Storage above 1 MiB needs more RAM: 12 times the square root of its size, which is 24 KiB for 4 MiB. Both numbers may
-    /// differ at the next open.
+    /// `ram_bytes` is at least 16 KiB. On flash it bounds the heap of the store and of its `FlashVfs`; on
+    /// files it is what the store plans with. `storage_bytes` is the space that it may fill: at least 32 KiB
+    /// on flash and 128 KiB on files. Storage above 1 MiB needs more RAM: 12 times the square root of its
+    /// size, which is 24 KiB for 4 MiB. Both numbers may differ at the next open.
     ///
-    /// `Store` refuses a database once the engine has stored expiry times, other column families or a value log in it,
-    /// or has moved tables to intermediate levels.
+    /// `Store` refuses a database once the engine has stored expiry times, other column families or a value
+    /// log in it, or has moved tables to intermediate levels.
     ///
-    /// Avoid lowering `ram_bytes`: a 4 KiB value written with 64 KiB of RAM may not fit in 16 KiB, and calls that must
-    /// read it then fail with `TooLarge`.
+    /// Avoid lowering `ram_bytes`: a 4 KiB value written with 64 KiB of RAM may not fit in 16 KiB, and calls
+    /// that must read it then fail with `TooLarge`.
     ///
     /// # Errors
     /// [`InvalidArgument`](crate::Error::InvalidArgument) for numbers that are too small,
     /// [`Corrupt`](crate::Error::Corrupt), [`Locked`](crate::Error::Locked), [`Io`](crate::Error::Io).
-    /// [`Unsupported`](crate::Error::Unsupported) if the engine has stored more than plain keys and values in the database.
+    /// [`Unsupported`](crate::Error::Unsupported) if the engine has stored more than plain keys and values in
+    /// the database.
     pub fn open(fs: V, dir: &str, ram_bytes: usize, storage_bytes: u64) -> Result<Self> {
         let limits = Limits::new(ram_bytes, storage_bytes, true);
         let raw = match limits {
@@ -85,8 +86,9 @@ impl<V: Vfs> Store<V> {
         Ok(Self { limits, backend })
     }
 
-    /// Do writes go to files? On flash, that wears the chip several times as much. It happens there only below a `Vfs` wrapper:
-    /// one that transforms or caches bytes, or whose directory already has the files of a database.
+    /// Do writes go to files? On flash, that wears the chip several times as much. It happens there only
+    /// below a `Vfs` wrapper: one that transforms or caches bytes, or whose directory already has the files
+    /// of a database.
     pub const fn writes_files(&self) -> bool {
         matches!(self.backend, Backend::Files(_))
     }
@@ -95,8 +97,8 @@ impl<V: Vfs> Store<V> {
     ///
     /// # Errors
     /// [`Corrupt`](crate::Error::Corrupt) or [`Io`](crate::Error::Io) if it cannot be read.
-    /// [`TooLarge`](crate::ErrorKind::TooLarge) on flash if the heap is exhausted, or if a neighbouring entry was written with
-    /// a larger RAM number and does not fit this one.
+    /// [`TooLarge`](crate::ErrorKind::TooLarge) on flash if the heap is exhausted, or if a neighbouring entry
+    /// was written with a larger RAM number and does not fit this one.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         match &self.backend {
             Backend::Raw(raw) => raw.get(key),
@@ -127,12 +129,14 @@ impl<V: Vfs> Store<V> {
     /// Applies all operations of `batch`, or none. Background work that cannot wait any longer is done first.
     ///
     /// # Errors
-    /// - [`is_no_space`](crate::Error::is_no_space): the storage is full and nothing was written. Deletes are still accepted,
-    ///   and on flash also overwrites with values that are no longer.
-    /// - [`TooLarge`](crate::ErrorKind::TooLarge) for a key above 1/128 or a value above 1/16 of the RAM, and for a
-    ///   batch above 1/4, counting 20 bytes more for each operation. RAM above 1/8 of the storage does not count.
-    /// - [`OutcomeUnknown`](crate::Error::OutcomeUnknown) if the batch could not be written. After that or any other I/O
-    ///   error, and on files after corruption, writes give [`ReadOnly`](crate::Error::ReadOnly) until the store is reopened.
+    /// - [`is_no_space`](crate::Error::is_no_space): the storage is full and nothing was written. Deletes are
+    ///   still accepted, and on flash also overwrites with values that are no longer.
+    /// - [`TooLarge`](crate::ErrorKind::TooLarge) for a key above 1/128 or a value above 1/16 of the RAM, and
+    ///   for a batch above 1/4, counting 20 bytes more for each operation. RAM above 1/8 of the storage does
+    ///   not count.
+    /// - [`OutcomeUnknown`](crate::Error::OutcomeUnknown) if the batch could not be written. After that or
+    ///   any other I/O error, and on files after corruption, writes give [`ReadOnly`](crate::Error::ReadOnly)
+    ///   until the store is reopened.
     pub fn batch(&mut self, batch: &Batch) -> Result<()> {
         let bytes = self.limits.check_batch(batch)?;
         if batch.is_empty() {
@@ -145,8 +149,8 @@ impl<V: Vfs> Store<V> {
         }
     }
 
-    /// The keys from `start` up to, but not including, `end`, in ascending order with their values. `scan(b"", None)` gives
-    /// all.
+    /// The keys from `start` up to, but not including, `end`, in ascending order with their values.
+    /// `scan(b"", None)` gives all.
     ///
     /// # Errors
     /// As [`Store::get`]. The iterator ends after it has given an error.
@@ -158,8 +162,8 @@ impl<V: Vfs> Store<V> {
         }
     }
 
-    /// Does work that is nearly due, so that the next write only appends. Returns whether there was any. On flash one call
-    /// rewrites one key range, so call it until it returns false. Calling it is optional.
+    /// Does work that is nearly due, so that the next write only appends. Returns whether there was any. On
+    /// flash one call rewrites one key range, so call it until it returns false. Calling it is optional.
     ///
     /// # Errors
     /// As [`Store::batch`].

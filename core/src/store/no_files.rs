@@ -1,4 +1,5 @@
-//! Stands in for `on_files` on targets without atomic compare-and-swap, which the code for tables and manifests needs.
+//! Stands in for `on_files` on targets without atomic compare-and-swap, which the code for tables and
+//! manifests needs.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,4 +1,5 @@
-//! Scans a source that cannot be borrowed between calls, one page at a time. `page := (len varint, key, len varint, value)*`
+//! Scans a source that cannot be borrowed between calls, one page at a time.
+//! `page := (len varint, key, len varint, value)*`
 
 use alloc::vec::Vec;
 

@@ -1,12 +1,13 @@
-//! The locks of the feature `fork-safe`, with which a forked child can open databases of its own. The Python extension
-//! uses them. They have the methods of `parking_lot` that the engine calls.
+//! The locks of the feature `fork-safe`, with which a forked child can open databases of its own. The Python
+//! extension uses them. They have the methods of `parking_lot` that the engine calls.
 //!
-//! `parking_lot` queues all sleeping threads in one table per process, linked through their thread-local storage. A
-//! forked child inherits the entries of the parent's background threads, and the C library frees that storage when the
-//! child starts a thread. The locks of `std` have no state outside themselves, so new ones work after a fork.
+//! `parking_lot` queues all sleeping threads in one table per process, linked through their thread-local
+//! storage. A forked child inherits the entries of the parent's background threads, and the C library frees
+//! that storage when the child starts a thread. The locks of `std` have no state outside themselves, so new
+//! ones work after a fork.
 //!
-//! As in `parking_lot`, a panic poisons nothing. Unlike there, a wait may end without a notification; the engine's waits
-//! check their condition again.
+//! As in `parking_lot`, a panic poisons nothing. Unlike there, a wait may end without a notification; the
+//! engine's waits check their condition again.
 #![forbid(unsafe_code)]
 #![allow(
     clippy::disallowed_types,
@@ -76,8 +77,8 @@ impl<T: ?Sized> DerefMut for MutexGuard<'_, T> {
 #[derive(Debug, Default)]
 pub struct Condvar {
     inner: sync::Condvar,
-    /// Saves the system call of a notification that nobody waits for. A waiter counts itself while it holds the mutex,
-    /// so a notifier that changed the condition under that mutex sees it.
+    /// Saves the system call of a notification that nobody waits for. A waiter counts itself while it holds
+    /// the mutex, so a notifier that changed the condition under that mutex sees it.
     waiters: AtomicUsize,
 }
 
@@ -117,8 +118,8 @@ impl Condvar {
     }
 }
 
-/// In `std`, a queued writer blocks new readers, so a recursive read would deadlock. Here a writer queues only while
-/// there is no recursive reader, and admits none until it has the lock.
+/// In `std`, a queued writer blocks new readers, so a recursive read would deadlock. Here a writer queues
+/// only while there is no recursive reader, and admits none until it has the lock.
 #[derive(Debug, Default)]
 pub struct RwLock<T> {
     inner: sync::RwLock<T>,

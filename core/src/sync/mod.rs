@@ -1,8 +1,8 @@
-//! Locks and cells: `parking_lot` and `arc-swap` with `std`, spin locks without. The feature `fork-safe` replaces
-//! `parking_lot` by locks that work in a forked child.
+//! Locks and cells: `parking_lot` and `arc-swap` with `std`, spin locks without. The feature `fork-safe`
+//! replaces `parking_lot` by locks that work in a forked child.
 //!
-//! Built with `--cfg loom` or `--cfg shuttle` they are those of the checker of that name instead (`model`): the tests
-//! that run the engine over all or many schedules are built so, nothing else is.
+//! Built with `--cfg loom` or `--cfg shuttle` they are those of the checker of that name instead (`model`):
+//! the tests that run the engine over all or many schedules are built so, nothing else is.
 
 pub use alloc::sync::Arc;
 

@@ -1,10 +1,10 @@
-//! Synchronization primitives for the model checkers `loom` (exhaustive, small tests) and `shuttle` (randomized,
-//! large tests). Compiled only with `--cfg loom` or `--cfg shuttle`.
+//! Synchronization primitives for the model checkers `loom` (exhaustive, small tests) and `shuttle`
+//! (randomized, large tests). Compiled only with `--cfg loom` or `--cfg shuttle`.
 //!
 //! The workspace's crates use these through their own `sync` modules. Invariants:
 //! 1. Nothing depends on the clock or the OS thread, so the schedule alone determines a run.
-//! 2. A timed wait yields a few times and then times out. Code that relies on a timeout is thus never reported as
-//!    deadlocked, and code that relies on a wakeup must use an untimed wait.
+//! 2. A timed wait yields a few times and then times out. Code that relies on a timeout is thus never
+//!    reported as deadlocked, and code that relies on a wakeup must use an untimed wait.
 
 #[cfg(loom)]
 use loom as checker;
@@ -166,8 +166,8 @@ impl<T> ArcSlot<T> {
     }
 }
 
-/// A field written once before it is published. Under `loom`, a read that does not happen after the write fails the
-/// test.
+/// A field written once before it is published. Under `loom`, a read that does not happen after the write
+/// fails the test.
 pub struct Fixed<T> {
     value: T,
     #[cfg(loom)]

@@ -10,7 +10,8 @@ use portable_atomic::{AtomicBool, Ordering};
 use super::{Arc, Mutex, MutexGuard};
 use crate::error::{Error, ErrorKind, Result};
 
-/// Whether the thread is unwinding. A destructor must not call the `Vfs` then: a second panic would abort the process.
+/// Whether the thread is unwinding. A destructor must not call the `Vfs` then: a second panic would abort the
+/// process.
 #[inline]
 pub(crate) fn is_unwinding() -> bool {
     #[cfg(feature = "std")]

@@ -1,5 +1,5 @@
-//! Production primitives: `parking_lot` and `arc-swap` with `std`, spin locks without. Miri also uses spin locks,
-//! because `parking_lot` casts integers to pointers under contention, which strict provenance forbids.
+//! Production primitives: `parking_lot` and `arc-swap` with `std`, spin locks without. Miri also uses spin
+//! locks, because `parking_lot` casts integers to pointers under contention, which strict provenance forbids.
 
 use super::Arc;
 
@@ -23,8 +23,8 @@ pub use parking_lot::{Mutex, MutexGuard, RwLock};
 #[cfg(any(not(feature = "std"), miri))]
 pub use spin::{Mutex, MutexGuard, RwLock};
 
-/// A field written once before it is published. A plain value here; `loom` checks that each read happens after the
-/// write.
+/// A field written once before it is published. A plain value here; `loom` checks that each read happens
+/// after the write.
 #[repr(transparent)]
 pub struct Fixed<T>(T);
 
@@ -132,7 +132,8 @@ impl<T> ArcCell<T> {
     }
 }
 
-/// An atomically replaceable `Option<Arc<T>>`, initially empty. With `std`, loads write to no shared cache line.
+/// An atomically replaceable `Option<Arc<T>>`, initially empty. With `std`, loads write to no shared cache
+/// line.
 #[cfg(feature = "std")]
 pub struct ArcSlot<T>(arc_swap::ArcSwapOption<T>);
 

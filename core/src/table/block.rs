@@ -51,8 +51,8 @@ impl BlockOrigin<'_> {
     }
 }
 
-/// Reserves `len` bytes, rounded up to a size class so that the allocator can reuse evicted blocks' memory without
-/// searching.
+/// Reserves `len` bytes, rounded up to a size class so that the allocator can reuse evicted blocks' memory
+/// without searching.
 pub(super) fn reserve_block(bytes: &mut Vec<u8>, len: usize) {
     bytes.reserve_exact(size_class(len).saturating_sub(bytes.len()));
 }
@@ -111,8 +111,8 @@ impl<'a> VerifiedBlock<'a> {
         cfg!(feature = "lz4") && self.codec == Compression::Lz4
     }
 
-    /// Decompresses the block only as far as it holds `key`, and returns the key's first entry. The block is good only for
-    /// reading that key's entries.
+    /// Decompresses the block only as far as it holds `key`, and returns the key's first entry. The block is
+    /// good only for reading that key's entries.
     pub(super) fn decode_up_to(self, key: KeyRef<'_>) -> Result<(Block, Option<Entry>)> {
         let mut decoder = PartialDecoder::new(self.body, self.raw_len);
         let prefix = find_in_prefix(&mut decoder, key).map_err(|m| self.origin.malformed(m))?;

@@ -98,8 +98,8 @@ pub struct TableBuilder<F: VfsFile> {
 }
 
 impl<F: VfsFile> TableBuilder<F> {
-    /// Starts a table in `file`, which is new and empty; `path` is for errors. `uid` is a random number of the
-    /// host's.
+    /// Starts a table in `file`, which is new and empty; `path` is for errors. `uid` is a random number of
+    /// the host's.
     ///
     /// # Errors
     /// [`Error::Unsupported`] if the codec is not compiled in.
@@ -174,8 +174,8 @@ impl<F: VfsFile> TableBuilder<F> {
         Ok(())
     }
 
-    /// Stores `filter`, which is empty, with all keys added to it. This saves eight bytes of memory for each key where their
-    /// number is known in advance. `bloom_bits_per_key` must be 0.
+    /// Stores `filter`, which is empty, with all keys added to it. This saves eight bytes of memory for each
+    /// key where their number is known in advance. `bloom_bits_per_key` must be 0.
     pub(crate) fn fill_filter(&mut self, filter: Filter) {
         self.filter = Some(filter);
     }
@@ -183,8 +183,8 @@ impl<F: VfsFile> TableBuilder<F> {
     /// Adds an entry: keys ascend, the entries of a key come newest first.
     ///
     /// # Errors
-    /// [`Error::Io`] if a write fails, after which all calls fail. [`Error::Corrupt`] for an invalid value pointer
-    /// or out-of-order entries.
+    /// [`Error::Io`] if a write fails, after which all calls fail. [`Error::Corrupt`] for an invalid value
+    /// pointer or out-of-order entries.
     ///
     /// # Panics
     /// If key, value or seq are above the limits.
@@ -398,8 +398,8 @@ impl<F: VfsFile> TableBuilder<F> {
         self.written + self.out.len() as u64
     }
 
-    /// Writes the rest and syncs the file. The caller syncs the directory and gives the table its number: `id`
-    /// of the result is 0.
+    /// Writes the rest and syncs the file. The caller syncs the directory and gives the table its number:
+    /// `id` of the result is 0.
     ///
     /// # Errors
     /// [`Error::Io`] of a write or of the sync; the file is then of no use.

@@ -43,7 +43,8 @@ pub(crate) const fn name(codec: Compression) -> &'static str {
 /// After this many consecutive incompressible blocks, only one in this many is attempted.
 const INCOMPRESSIBLE_MAX: u64 = 8;
 
-/// Compression backoff. Incompressible data comes in long runs, and attempting it takes a third of compaction time.
+/// Compression backoff. Incompressible data comes in long runs, and attempting it takes a third of compaction
+/// time.
 #[derive(Default, Clone, Copy)]
 pub(crate) struct Backoff {
     /// Blocks since the last one that shrank.
@@ -91,8 +92,8 @@ pub(crate) fn compress(codec: Compression, raw: &[u8], out: &mut Vec<u8>) -> boo
     }
 }
 
-/// Decompresses `bytes` into `out`, which it overwrites, to exactly `raw_len` bytes. False if that is not what
-/// they hold. The codec is available and `raw_len` is capped.
+/// Decompresses `bytes` into `out`, which it overwrites, to exactly `raw_len` bytes. False if that is not
+/// what they hold. The codec is available and `raw_len` is capped.
 pub(super) fn decompress(codec: Compression, bytes: &[u8], raw_len: usize, out: &mut Vec<u8>) -> bool {
     // What is in `out` already need not be zeroed before it is overwritten.
     super::block::reserve_block(out, raw_len);

@@ -87,8 +87,8 @@ impl<V: Vfs> Table<V> {
         self.shared.cache.offer(&partition.cached, slot_number(partition, i), block)
     }
 
-    /// Block `i`, from the cache or else from the file, and the first entry of `key` in it. A block that the cache refuses
-    /// may hold nothing but that key's entries.
+    /// Block `i`, from the cache or else from the file, and the first entry of `key` in it. A block that the
+    /// cache refuses may hold nothing but that key's entries.
     #[inline]
     pub(super) fn find_in_block(
         &self,
@@ -151,7 +151,8 @@ impl<V: Vfs> Table<V> {
         Ok(Decoded::Whole(self.cache(partition, i, Arc::new(block))))
     }
 
-    /// Asks the cache before it decodes block `i`, because the rest of a refused block would be decompressed for nobody.
+    /// Asks the cache before it decodes block `i`, because the rest of a refused block would be decompressed
+    /// for nobody.
     fn decode(
         &self,
         partition: &Partition,
@@ -179,8 +180,8 @@ impl<V: Vfs> Table<V> {
         Ok(Decoded::Whole(if is_admitted { cache.offer(&partition.cached, slot, block) } else { block }))
     }
 
-    /// Reads block `i` with its neighbours if the cache has space for them. A corrupt neighbour is ignored until a
-    /// read needs it.
+    /// Reads block `i` with its neighbours if the cache has space for them. A corrupt neighbour is ignored
+    /// until a read needs it.
     pub(super) fn read_with_neighbours(
         &self,
         partition: &Partition,
@@ -209,7 +210,8 @@ impl<V: Vfs> Table<V> {
         Ok(Some(block))
     }
 
-    /// Reads the blocks `numbers`, which must not be empty, with one call. `None` if they are too large for that.
+    /// Reads the blocks `numbers`, which must not be empty, with one call. `None` if they are too large for
+    /// that.
     pub(super) fn read_run(
         &self,
         partition: &Partition,

@@ -1,7 +1,8 @@
 //! Open file handles of tables, bounded.
 //!
-//! Handles are evicted by the CLOCK algorithm. One that is in use stays open until its reader finishes, so the
-//! limit may be exceeded by the number of readers. A table reaches its open file by a [`Shortcut`], without the cache's lock.
+//! Handles are evicted by the CLOCK algorithm. One that is in use stays open until its reader finishes, so
+//! the limit may be exceeded by the number of readers. A table reaches its open file by a [`Shortcut`],
+//! without the cache's lock.
 
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
@@ -142,7 +143,8 @@ impl FileCache {
         Some(slot.use_file())
     }
 
-    /// The handle of `key`, opened by `open` if it is not there. Files are opened and closed outside the lock.
+    /// The handle of `key`, opened by `open` if it is not there. Files are opened and closed outside the
+    /// lock.
     pub(super) fn get<F: VfsFile>(
         &self,
         key: u64,

@@ -1,12 +1,13 @@
 //! The filters of tables, and the cache that bounds their memory.
 //!
-//! Up to half of the capacity, filters are *pinned* whole while their table is open, and probing one is a plain read.
-//! Further filters are divided into partitions, which are read on demand and evicted. A probe needs one partition.
-//! With no capacity limit, all filters are pinned.
+//! Up to half of the capacity, filters are *pinned* whole while their table is open, and probing one is a
+//! plain read. Further filters are divided into partitions, which are read on demand and evicted. A probe
+//! needs one partition. With no capacity limit, all filters are pinned.
 //!
 //! 1. The total size is within the capacity and the loan after every call.
-//! 2. A full cache reads a partition only after searches for absent keys have cost about as much as that. An undersized
-//!    cache thus costs at most about twice as much as having no filters, and holds the filters that exclude keys.
+//! 2. A full cache reads a partition only after searches for absent keys have cost about as much as that. An
+//!    undersized cache thus costs at most about twice as much as having no filters, and holds the filters
+//!    that exclude keys.
 //! 3. The first probe verifies the whole filter, a partition at a time, and keeps a checksum for each.
 //! 4. The lock is a leaf. No file is read under it.
 

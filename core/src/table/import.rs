@@ -1,7 +1,8 @@
-//! Copies an external table in two steps, so that the copy records a seq that is assigned only after the bulk is written.
+//! Copies an external table in two steps, so that the copy records a seq that is assigned only after the bulk
+//! is written.
 //!
-//! The copy's properties name that seq, and its blocks keep their own. Readers take it from the manifest's global seq.
-//! A repair without the manifest takes it from the properties.
+//! The copy's properties name that seq, and its blocks keep their own. Readers take it from the manifest's
+//! global seq. A repair without the manifest takes it from the properties.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -1,6 +1,7 @@
 //! A table's index in memory: whole, or in partitions that are read on demand. `index_cache` has the limits.
 //!
-//! Readers see no difference, because a whole index is one partition. Block numbers are always those of the table.
+//! Readers see no difference, because a whole index is one partition. Block numbers are always those of the
+//! table.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -31,7 +32,8 @@ pub(super) struct Partition {
     is_continued: bool,
     /// Whether it stays in memory as long as its table.
     pub(super) is_pinned: bool,
-    /// Whether it displaced another partition. It will then probably be evicted before its blocks are read again.
+    /// Whether it displaced another partition. It will then probably be evicted before its blocks are read
+    /// again.
     pub(super) is_contended: bool,
     /// Numbered from `first`.
     pub(super) cached: Arc<BlockSlots>,

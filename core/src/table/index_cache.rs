@@ -6,8 +6,8 @@
 //! | top levels of the other indexes, and range deletes | under one byte for each data block, with short keys | with the table |
 //! | partitions of the other indexes | half of what remains | by CLOCK eviction, together with their cached blocks |
 //!
-//! An index is about a fiftieth of its blocks, so a database of up to six times the cache has only whole indexes.
-//! The lock is taken before those of the block cache.
+//! An index is about a fiftieth of its blocks, so a database of up to six times the cache has only whole
+//! indexes. The lock is taken before those of the block cache.
 
 use alloc::sync::Arc;
 
@@ -18,7 +18,8 @@ use super::ring::{Cached, Evicted, Ring, Slots};
 const WHOLE_SHARE: usize = 8;
 /// Partitions may take this much even if the block cache is smaller, or disabled.
 const PARTITIONS_BYTES_MIN: usize = 128 << 10;
-/// The block cache is resized in steps of this fraction of its capacity, because that locks all of its shards.
+/// The block cache is resized in steps of this fraction of its capacity, because that locks all of its
+/// shards.
 const RESIZE_STEPS: usize = 128;
 
 #[derive(Default)]
@@ -42,7 +43,8 @@ impl IndexCache {
 }
 
 impl TableShared {
-    /// Whether a whole index of about `bytes` may be pinned. Concurrent loads can each exceed the limit by one index.
+    /// Whether a whole index of about `bytes` may be pinned. Concurrent loads can each exceed the limit by
+    /// one index.
     pub(super) fn may_pin_index(&self, bytes: usize) -> bool {
         self.indexes.lock().pinned_bytes.saturating_add(bytes) <= self.cache.capacity() / WHOLE_SHARE
     }

@@ -11,8 +11,9 @@ const SHARDS: usize = 16;
 ///
 /// - *Filter hit rate*: the fraction of filter probes that found the filter in memory,
 ///   [`Lookups::filter_hit_rate`].
-/// - *Index hit rate*: the same for indexes, [`Lookups::index_hit_rate`]. An index is probed unless the filter
-///   excludes the key. It is loaded on the table's first use and then pinned, or read again in partitions.
+/// - *Index hit rate*: the same for indexes, [`Lookups::index_hit_rate`]. An index is probed unless the
+///   filter excludes the key. It is loaded on the table's first use and then pinned, or read again in
+///   partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lookups {
     /// Filter probes.
@@ -64,8 +65,8 @@ impl LookupCounters {
     #[inline]
     pub(super) fn add(&self, counts: &Lookups) {
         let here = 0u8;
-        // A number that differs between threads that run at once: stacks are at least 16 KiB apart. Only the address
-        // is used.
+        // A number that differs between threads that run at once: stacks are at least 16 KiB apart. Only the
+        // address is used.
         let shard = &self.shards[((&raw const here as usize) >> 14) % SHARDS];
         let add = |counter: &AtomicU64, by: u64| {
             if by != 0 {

@@ -1,4 +1,5 @@
-//! A decoder of the LZ4 block format that can stop early, which `lz4_flex` cannot. Whole blocks are decoded by that crate.
+//! A decoder of the LZ4 block format that can stop early, which `lz4_flex` cannot. Whole blocks are decoded
+//! by that crate.
 //!
 //! ```text
 //! block    := sequence*, token, [more], literals          the last sequence has no match
@@ -16,8 +17,8 @@ use nokv_formats::block::LazyPayload;
 const MATCH_BYTES_MIN: usize = 4;
 /// In a token, the value that is followed by more.
 const LONG: usize = 15;
-/// Short literals and matches are copied as arrays of these sizes, which needs no call. What they overwrite behind their end
-/// is not decoded yet.
+/// Short literals and matches are copied as arrays of these sizes, which needs no call. What they overwrite
+/// behind their end is not decoded yet.
 const SHORT_LITERAL_BYTES: usize = 16;
 const SHORT_MATCH_BYTES: usize = LONG - 1 + MATCH_BYTES_MIN;
 
@@ -140,7 +141,8 @@ mod tests {
 
     use super::*;
 
-    /// Random pieces, each repeated: literals and matches of all lengths, and matches that overlap themselves.
+    /// Random pieces, each repeated: literals and matches of all lengths, and matches that overlap
+    /// themselves.
     fn compressible() -> impl Strategy<Value = Vec<u8>> {
         let piece = (prop::collection::vec(0..4_u8, 1..40), prop_oneof![1..4_usize, 1..90_usize]);
         let noise = prop::collection::vec(any::<u8>(), 0..300);

@@ -1,7 +1,8 @@
 //! Data blocks from a file system that maps its tables. See [`VfsFile::map_for_reading`].
 //!
-//! The map only replaces a read call and its copy. A block is verified each time that it is taken from the map, because
-//! the system may have read it from the disk again. Nothing keeps a reference into the map, so it ends with its file handle.
+//! The map only replaces a read call and its copy. A block is verified each time that it is taken from the
+//! map, because the system may have read it from the disk again. Nothing keeps a reference into the map, so
+//! it ends with its file handle.
 
 use alloc::sync::Arc;
 
@@ -25,8 +26,8 @@ impl MappedFile {
 }
 
 impl<V: Vfs> Table<V> {
-    /// The table's file, if a read from `tier` is to use its map. A page fault can wait for the disk, so a non-blocking
-    /// read never does.
+    /// The table's file, if a read from `tier` is to use its map. A page fault can wait for the disk, so a
+    /// non-blocking read never does.
     #[inline]
     pub(super) fn mapped_file(&self, tier: ReadTier) -> Result<Option<MappedFile>> {
         if tier == ReadTier::Disk && self.loaded.get().is_some_and(|loaded| loaded.is_mapped) {

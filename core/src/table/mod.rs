@@ -1,15 +1,16 @@
 //! Tables: immutable sorted files.
 //!
-//! Flush, compaction and ingest write them with [`TableBuilder`]; reads, compaction and check use [`Table`]. The
-//! format is in `formats::{block, table, filter, table_props}`.
+//! Flush, compaction and ingest write them with [`TableBuilder`]; reads, compaction and check use [`Table`].
+//! The format is in `formats::{block, table, filter, table_props}`.
 //!
 //! 1. A table never changes once its builder has finished it.
 //! 2. [`Table::new`] does no I/O. Index and filter are read and verified on first use, each block's checksum
 //!    when it is read; a failed load is not remembered.
 //! 3. A read that finds its block in the cache touches no file handle.
-//! 4. No lock of this module is held across a sync; a lock is held across reads only while one table's index or
-//!    filter is first loaded, and non-blocking reads never take that one.
-//! 5. Indexes (`index_cache`) and filters (`filters`) that exceed their caches are evicted and reloaded in partitions.
+//! 4. No lock of this module is held across a sync; a lock is held across reads only while one table's index
+//!    or filter is first loaded, and non-blocking reads never take that one.
+//! 5. Indexes (`index_cache`) and filters (`filters`) that exceed their caches are evicted and reloaded in
+//!    partitions.
 
 mod block;
 mod build;
@@ -108,14 +109,14 @@ impl TableShared {
         &self.files
     }
 
-    /// Bytes that indexes and range deletes of loaded tables hold, out of the block cache's capacity. Filters are
-    /// counted by [`FilterCache::stats`].
+    /// Bytes that indexes and range deletes of loaded tables hold, out of the block cache's capacity. Filters
+    /// are counted by [`FilterCache::stats`].
     pub fn pinned_bytes(&self) -> usize {
         self.indexes.lock().bytes()
     }
 
-    /// A unique cache key for an open table or an index partition. Table numbers will not do: databases may share a cache, and repair may
-    /// reuse a number.
+    /// A unique cache key for an open table or an index partition. Table numbers will not do: databases may
+    /// share a cache, and repair may reuse a number.
     pub(crate) fn new_key(&self) -> u64 {
         self.next_key.fetch_add(1, Ordering::Relaxed)
     }

@@ -49,7 +49,8 @@ pub struct Table<V: Vfs> {
     extra_seeks: AtomicU64,
     /// The latest estimate of its garbage.
     pub(crate) survey: ArcSlot<Survey>,
-    /// Whether each value is known to have an expiry time. The file does not record that, so only its writer knows.
+    /// Whether each value is known to have an expiry time. The file does not record that, so only its writer
+    /// knows.
     pub(crate) all_values_expire: AtomicBool,
     pub(super) loaded: Lazy<Loaded>,
     pub(super) filter: Lazy<TableFilter>,
@@ -207,8 +208,8 @@ impl<V: Vfs> Table<V> {
         self.extra_seeks.fetch_add(seeks, Ordering::Relaxed);
     }
 
-    /// Derives a table's metadata, length and checksum from its file, for ingest and repair. Reads the whole file,
-    /// but only [`Table::verify`] validates its blocks. `id` is 0.
+    /// Derives a table's metadata, length and checksum from its file, for ingest and repair. Reads the whole
+    /// file, but only [`Table::verify`] validates its blocks. `id` is 0.
     ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Unsupported`] for a later format, [`Error::Io`].

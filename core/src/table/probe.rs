@@ -47,8 +47,8 @@ impl<V: Vfs> Table<V> {
         whole.slot(whole.find(key)).inspect(|slot| prefetch::start_of(*slot))
     }
 
-    /// Visits the entries of `key`, newest first, until `visit` breaks. Each comes with its block, so that the
-    /// caller can pin the value with [`Block::range_of`] instead of copying it. `key_hash` is
+    /// Visits the entries of `key`, newest first, until `visit` breaks. Each comes with its block, so that
+    /// the caller can pin the value with [`Block::range_of`] instead of copying it. `key_hash` is
     /// `formats::key::key_hash` of the key. This probes the filter, so [`Table::may_contain`] is unnecessary.
     ///
     /// # Errors
@@ -76,7 +76,8 @@ impl<V: Vfs> Table<V> {
         found
     }
 
-    /// As [`Table::find`], for a caller that asks several tables; it passes the sum to [`Table::count_lookups`].
+    /// As [`Table::find`], for a caller that asks several tables; it passes the sum to
+    /// [`Table::count_lookups`].
     #[inline]
     pub(crate) fn find_counted(
         &self,

@@ -1,7 +1,7 @@
 //! CLOCK eviction for the partitions of indexes and filters.
 //!
-//! A table owns one slot for each partition, and a hit locks only that. A [`Ring`] decides which slots are full. Cold
-//! reads replace partitions all the time, which would be slow with lock-free slots.
+//! A table owns one slot for each partition, and a hit locks only that. A [`Ring`] decides which slots are
+//! full. Cold reads replace partitions all the time, which would be slow with lock-free slots.
 //!
 //! 1. Slots change only through `&mut Ring`, and each full slot is in its queue once.
 //! 2. Evicted partitions are returned to the caller, which drops them after it has released the ring's lock.
@@ -79,7 +79,8 @@ impl<T> Default for Ring<T> {
 }
 
 impl<T> Ring<T> {
-    /// Fills slot `n` and keeps the total within `limit`. Does nothing if the slot is full or the partition is too large.
+    /// Fills slot `n` and keeps the total within `limit`. Does nothing if the slot is full or the partition
+    /// is too large.
     pub(super) fn insert(
         &mut self,
         slots: &Arc<Slots<T>>,

@@ -1,10 +1,11 @@
 //! Salvages the readable entries of a corrupt table.
 //!
-//! Used by repair. Data blocks are self-contained: each starts with a full key, and its checksum covers the table's
-//! uid and the block's offset. Without a readable index, block ends are found by searching for a matching checksum.
+//! Used by repair. Data blocks are self-contained: each starts with a full key, and its checksum covers the
+//! table's uid and the block's offset. Without a readable index, block ends are found by searching for a
+//! matching checksum.
 //!
-//! Nothing that is delivered is a guess: entries come from blocks whose checksum is right, in ascending order and
-//! within the ranges that the manifest states.
+//! Nothing that is delivered is a guess: entries come from blocks whose checksum is right, in ascending order
+//! and within the ranges that the manifest states.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -167,8 +168,8 @@ fn ranges_of(
     None
 }
 
-/// A cheap test for a plausible block start. Without it, every corrupt byte would trigger a checksum search, and a
-/// long run of zeros would take hours.
+/// A cheap test for a plausible block start. Without it, every corrupt byte would trigger a checksum search,
+/// and a long run of zeros would take hours.
 fn may_be_block(rest: &[u8]) -> bool {
     let Some((header, first)) = rest.split_first_chunk::<HEADER_BYTES>() else { return false };
     // Expect a seq width and a restart flag, or a compressed block's uncompressed length.
@@ -330,7 +331,8 @@ impl Walk<'_> {
     }
 }
 
-/// Brings the key of the entry at `at` into `key`, which holds the key before it; returns where the next entry starts.
+/// Brings the key of the entry at `at` into `key`, which holds the key before it; returns where the next
+/// entry starts.
 fn next_key(block: &Block, at: usize, key: &mut KeyBuf) -> core::result::Result<usize, Malformed> {
     let view = block.view();
     let entry = view.entry(at)?;

@@ -26,7 +26,8 @@ fn end_of<'k>(lower: KeyRef<'_>, upper: Option<&'k [u8]>) -> Option<KeyRef<'k>> 
 }
 
 impl<V: Vfs> Table<V> {
-    /// The fraction of the table's blocks in `lower..upper`; 1 if unknown. Only a table that crosses a bound is read.
+    /// The fraction of the table's blocks in `lower..upper`; 1 if unknown. Only a table that crosses a bound
+    /// is read.
     pub fn share_of(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> f64 {
         if self.lies_in(lower, upper) {
             return f64::from(self.meta().props.entries() > 0);

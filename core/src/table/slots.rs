@@ -1,10 +1,10 @@
 //! Block cache slots, one for each block.
 //!
-//! A hit takes one load and writes nothing that threads share. Which slots are full is decided by [`super::cache`], under
-//! the lock of the block's shard.
+//! A hit takes one load and writes nothing that threads share. Which slots are full is decided by
+//! [`super::cache`], under the lock of the block's shard.
 //!
-//! Replacing or dropping a slot's content synchronizes with all readers, at a cost linear in the number of threads.
-//! Slots that stayed empty therefore skip it.
+//! Replacing or dropping a slot's content synchronizes with all readers, at a cost linear in the number of
+//! threads. Slots that stayed empty therefore skip it.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -33,8 +33,8 @@ pub(crate) struct BlockSlot {
     head: AtomicUsize,
     /// Address of its bytes.
     start: AtomicUsize,
-    /// Their length, and the offset of the restart that a search reads first. For a block above 64 KiB, both are
-    /// truncated, which only makes the prefetch useless.
+    /// Their length, and the offset of the restart that a search reads first. For a block above 64 KiB, both
+    /// are truncated, which only makes the prefetch useless.
     len: AtomicU16,
     middle_restart: AtomicU16,
     /// The shard's rejection count when this block was last refused admission; 0 = never.
@@ -122,7 +122,8 @@ impl BlockHint {
             Part::Restarts => {
                 prefetch_at(len.saturating_sub(END_BYTES), END_BYTES);
                 prefetch_at(self.middle_restart.into(), KEY_END_BYTES);
-                // A block usually spans two pages, and this starts the translation of the first one's address.
+                // A block usually spans two pages, and this starts the translation of the first one's
+                // address.
                 prefetch_at(0, 1);
             }
         }

@@ -1,7 +1,8 @@
 //! Where in a table's key range its separated values are.
 //!
-//! The file records only their total. So a sample of blocks is read, once for each table, and refined where neighbours differ.
-//! A denser sample follows only if the result misses the known total, which takes a few large values among many small ones.
+//! The file records only their total. So a sample of blocks is read, once for each table, and refined where
+//! neighbours differ. A denser sample follows only if the result misses the known total, which takes a few
+//! large values among many small ones.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -27,7 +28,8 @@ const ERROR_SHARE: u64 = 16;
 /// A profile resolves this fraction of the values.
 const RESOLUTION: u64 = 1024;
 
-/// Ascending block numbers from 0 to the end, each with the value bytes before it. Blocks between two have equal shares.
+/// Ascending block numbers from 0 to the end, each with the value bytes before it. Blocks between two have
+/// equal shares.
 pub(super) struct ValueProfile(Vec<(usize, u64)>);
 
 impl ValueProfile {

@@ -1,12 +1,15 @@
-//! Keeps values of the value log in the block cache, verified and decompressed. They compete with blocks for its memory.
+//! Keeps values of the value log in the block cache, verified and decompressed. They compete with blocks for
+//! its memory.
 //!
-//! A value may use a few adjacent slots, by the hash of its pointer. A slot holds it as a block without entries:
+//! A value may use a few adjacent slots, by the hash of its pointer. A slot holds it as a block without
+//! entries:
 //!
 //! ```text
 //! cached := anything, value, tag
 //! tag    := pointer, hash of the key u64, version u64
 //! ```
-//! An engine never reuses a pointer, so a cached value cannot become stale. A large value takes no slot: the cache finds it by its engine and its tag.
+//! An engine never reuses a pointer, so a cached value cannot become stale. A large value takes no slot: the
+//! cache finds it by its engine and its tag.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

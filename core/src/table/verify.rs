@@ -165,8 +165,8 @@ impl<V: Vfs> Table<V> {
         if seen.expiry_max == NEVER {
             seen.expiry_min = NEVER;
         }
-        // Record lengths are defined by the value log and not checked here. Each pointer's segment was checked
-        // above.
+        // Record lengths are defined by the value log and not checked here. Each pointer's segment was
+        // checked above.
         seen.live = self.meta().props.live.clone();
         if seen != self.meta().props {
             let at = loaded.filter_at.start;

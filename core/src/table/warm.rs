@@ -1,8 +1,8 @@
-//! Fills the block cache for new tables before they are installed, so that a flush or compaction does not turn cache
-//! hits into misses.
+//! Fills the block cache for new tables before they are installed, so that a flush or compaction does not
+//! turn cache hits into misses.
 //!
-//! Warming is optional work. It stops at the first block that cannot be read; the read that needs that block reports
-//! the error.
+//! Warming is optional work. It stops at the first block that cannot be read; the read that needs that block
+//! reports the error.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -29,8 +29,8 @@ const READ_BLOCKS_MAX: usize = 16;
 const OVERLAPPED_SPANS: usize = 64;
 
 impl<V: Vfs> Table<V> {
-    /// Caches the blocks of a flushed table in free cache space, if there were more `reads` since the last flush than it
-    /// has blocks. Reading all blocks then costs less than the misses would.
+    /// Caches the blocks of a flushed table in free cache space, if there were more `reads` since the last
+    /// flush than it has blocks. Reading all blocks then costs less than the misses would.
     pub(crate) fn warm_after_flush(&self, reads: u64) {
         if reads >= FLUSH_READS_MIN
             && self.shared.cache.capacity() > 0

@@ -17,8 +17,8 @@ use crate::vfs::{Vfs, VfsFile};
 /// No larger buffer is pooled, and no larger value is copied.
 const SPARE_BUFFER_BYTES: usize = 1 << 20;
 
-/// Adjacent records that have their place in a segment, and are not written yet. Holding the segment keeps its length
-/// from being recorded as final.
+/// Adjacent records that have their place in a segment, and are not written yet. Holding the segment keeps
+/// its length from being recorded as final.
 struct Extent<V: Vfs> {
     segment: Arc<Segment<V>>,
     offset: u64,
@@ -76,7 +76,8 @@ impl<'l, V: Vfs> BulkAppender<'l, V> {
 }
 
 impl<V: Vfs> Drop for BulkAppender<'_, V> {
-    /// Unwritten records leave a hole, at which a scan of the segment ends. So nothing more is appended after it.
+    /// Unwritten records leave a hole, at which a scan of the segment ends. So nothing more is appended after
+    /// it.
     fn drop(&mut self) {
         if crate::sync::is_unwinding() {
             return;

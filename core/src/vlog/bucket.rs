@@ -2,8 +2,9 @@
 //!
 //! Used by [`super::ValueLog`] under the bucket's lock.
 //!
-//! *Marks* are offsets at which records of a segment start, about [`MARKS`] of them spread over its length. They are kept
-//! for segments that this process wrote, so that a sample can start in the middle of one; records have no index.
+//! *Marks* are offsets at which records of a segment start, about [`MARKS`] of them spread over its length.
+//! They are kept for segments that this process wrote, so that a sample can start in the middle of one;
+//! records have no index.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -87,7 +88,8 @@ impl<V: Vfs> Bucket<V> {
         self.entries = 0;
     }
 
-    /// Forgets a segment that is not the head. Returns it if it was open, for the caller to close outside the lock.
+    /// Forgets a segment that is not the head. Returns it if it was open, for the caller to close outside the
+    /// lock.
     pub(super) fn forget(&mut self, segment: u32) -> Option<Arc<Segment<V>>> {
         self.sealed.remove(&segment);
         self.sealed_marks.remove(&segment);

@@ -1,7 +1,7 @@
 //! How much of each value-log segment is dead, and which segments are worth collecting.
 //!
-//! Pure. Dead bytes are a segment's size minus the bytes that tables reference, so the count cannot drift. The
-//! engine adds the references from memtables.
+//! Pure. Dead bytes are a segment's size minus the bytes that tables reference, so the count cannot drift.
+//! The engine adds the references from memtables.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

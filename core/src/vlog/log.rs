@@ -2,8 +2,8 @@
 //!
 //! Thread-safe; see [`super`].
 //!
-//! Lock order: `sync_lock` or `creation_locks`, then a bucket's state, then the rest. Only the first two are held
-//! across I/O. Reads take neither, and an append takes `creation_locks` only to create a segment.
+//! Lock order: `sync_lock` or `creation_locks`, then a bucket's state, then the rest. Only the first two are
+//! held across I/O. Reads take neither, and an append takes `creation_locks` only to create a segment.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -37,8 +37,8 @@ const ROTATIONS_KEPT: usize = 64;
 pub struct ValueLogOptions {
     /// A segment that is at least this long takes no more appends, in bytes.
     pub segment_bytes: u64,
-    /// Number of values at which a segment is rotated; 0 = no limit. Each open starts new segments, so the count is
-    /// always known.
+    /// Number of values at which a segment is rotated; 0 = no limit. Each open starts new segments, so the
+    /// count is always known.
     pub max_entries: u32,
     /// How many buckets values are spread over.
     pub buckets: u16,
@@ -106,12 +106,12 @@ pub struct ValueLog<V: Vfs> {
     /// Shared with loaders. A panic leaves at most a file closed.
     pub(super) sealed: AssertUnwindSafe<Arc<SealedFiles<V>>>,
     pub(super) buffers: Mutex<heapless::Vec<Vec<u8>, SPARE_BUFFERS>>,
-    /// Segments that the previous process may not have synced, with the offset from which to rewrite them before a
-    /// sync.
+    /// Segments that the previous process may not have synced, with the offset from which to rewrite them
+    /// before a sync.
     pub(super) not_settled: Mutex<BTreeMap<(u16, u32), u64>>,
     pub(super) dead: AtomicBool,
-    /// The number of appends whose pointers may enter the WAL, and of those that are durable. The values of the previous
-    /// process count as one.
+    /// The number of appends whose pointers may enter the WAL, and of those that are durable. The values of
+    /// the previous process count as one.
     pub(super) logged: AtomicU64,
     pub(super) logged_durable: AtomicU64,
     /// Unreported rotation events, and a lock-free flag for their presence.
@@ -127,13 +127,13 @@ pub struct ValueLog<V: Vfs> {
 }
 
 impl<V: Vfs> ValueLog<V> {
-    /// Opens the value log in `dir` and checks it against the manifest `state`. Writes nothing. Unless `clean`, the
-    /// first [`ValueLog::sync`] also syncs every segment that the manifest does not list as sealed, since the
-    /// previous process may not have.
+    /// Opens the value log in `dir` and checks it against the manifest `state`. Writes nothing. Unless
+    /// `clean`, the first [`ValueLog::sync`] also syncs every segment that the manifest does not list as
+    /// sealed, since the previous process may not have.
     ///
     /// # Errors
-    /// `InvalidArgument` for invalid options; `Corrupt` if a segment in the manifest is missing or has the wrong
-    /// length; `Io`.
+    /// `InvalidArgument` for invalid options; `Corrupt` if a segment in the manifest is missing or has the
+    /// wrong length; `Io`.
     pub fn open(
         fs: V,
         dir: &str,
@@ -223,7 +223,8 @@ impl<V: Vfs> ValueLog<V> {
         first + (key_hash(key) % u64::from(count.max(1))) as u16
     }
 
-    /// Appends a value. When it returned the record is in the kernel; it is durable after the next [`ValueLog::sync`].
+    /// Appends a value. When it returned the record is in the kernel; it is durable after the next
+    /// [`ValueLog::sync`].
     ///
     /// # Errors
     /// `KeyTooLarge`, `ValueTooLarge`; a recoverable disk-full error; `ReadOnly` after a failed sync.

@@ -30,7 +30,8 @@ pub struct GcOptions {
     pub skip_backlog: usize,
     /// Share of a segment's bytes that is verified before it is collected, between 0 and 1.
     pub sample_size_ratio: f64,
-    /// Caps the sample at this fraction (0 to 1) of a segment's maximum entry count. Ignored if that is unlimited.
+    /// Caps the sample at this fraction (0 to 1) of a segment's maximum entry count. Ignored if that is
+    /// unlimited.
     pub sample_count_ratio: f64,
     /// Sample from the first record instead of from a varying offset.
     pub sample_from_head: bool,
@@ -102,14 +103,14 @@ pub fn goal_of(discard_ratio: f64) -> u64 {
     (discard_ratio.clamp(0.0, 1.0) * GOAL_OF_RATIO * 1000.0) as u64
 }
 
-/// Picks victims without regard to tables or free space, highest garbage ratio first. A head qualifies from a sixteenth of
-/// `segment_bytes`; the caller must seal it.
+/// Picks victims without regard to tables or free space, highest garbage ratio first. A head qualifies from a
+/// sixteenth of `segment_bytes`; the caller must seal it.
 pub fn pick_automatic(stats: &[SegmentUse], discard_ratio: f64, segment_bytes: u64) -> Vec<SegmentUse> {
     SweepLimits::new(discard_ratio, segment_bytes).pick(stats, &[])
 }
 
-/// Groups `picked` into one job per bucket, keeping the order. Each job gets at least one segment and up to about
-/// two segments' worth of live bytes. The engine sets no such limit: it bounds each step instead.
+/// Groups `picked` into one job per bucket, keeping the order. Each job gets at least one segment and up to
+/// about two segments' worth of live bytes. The engine sets no such limit: it bounds each step instead.
 pub fn jobs_of(picked: &[SegmentUse], segment_bytes: u64) -> BTreeMap<u16, Vec<SegmentUse>> {
     let mut jobs: BTreeMap<u16, Vec<SegmentUse>> = BTreeMap::new();
     for s in picked {
@@ -122,8 +123,8 @@ pub fn jobs_of(picked: &[SegmentUse], segment_bytes: u64) -> BTreeMap<u16, Vec<S
     jobs
 }
 
-/// Whether to flush a memtable that may shadow `memtable_bytes` before counting garbage. Its overwrites, of its own
-/// values or of those in tables, are not accounted for before the flush.
+/// Whether to flush a memtable that may shadow `memtable_bytes` before counting garbage. Its overwrites, of
+/// its own values or of those in tables, are not accounted for before the flush.
 pub fn flush_first(memtable_bytes: u64, log_bytes: u64, discard_ratio: f64, segment_bytes: u64) -> bool {
     let share = u128::from(memtable_bytes) * 2000;
     memtable_bytes >= segment_bytes / FLUSH_SHARE

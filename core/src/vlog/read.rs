@@ -89,8 +89,8 @@ impl<V: Vfs> ValueLog<V> {
         verify(source.parts().1, ptr, key, version, buf)
     }
 
-    /// Whether a read's `error` means that a part of the segment is lost: a wrong checksum, or a bad sector. Unlike an
-    /// outage of the disk, a bad sector fails again while another part of the file can be read.
+    /// Whether a read's `error` means that a part of the segment is lost: a wrong checksum, or a bad sector.
+    /// Unlike an outage of the disk, a bad sector fails again while another part of the file can be read.
     pub(crate) fn is_damage(
         &self,
         id: (u16, u32),
@@ -166,8 +166,9 @@ impl<V: Vfs> ValueLog<V> {
         }
     }
 
-    /// Reads up to `len` bytes from the start of the value at `ptr`. Checks the record's length and key, but not its
-    /// checksum, which covers the whole value. Returns `None` on any failure, or if the bytes are compressed.
+    /// Reads up to `len` bytes from the start of the value at `ptr`. Checks the record's length and key, but
+    /// not its checksum, which covers the whole value. Returns `None` on any failure, or if the bytes are
+    /// compressed.
     pub(crate) fn read_head(
         &self,
         ptr: &ValuePtr,

@@ -2,9 +2,9 @@
 //!
 //! Used by GC and tools from any thread. The segment must be sealed.
 //!
-//! A scan must start at a record boundary: the first record, a mark saved when the segment was written, or a few
-//! records after the first. It stops at invalid bytes, which a failed or torn append leaves and no pointer
-//! references.
+//! A scan must start at a record boundary: the first record, a mark saved when the segment was written, or a
+//! few records after the first. It stops at invalid bytes, which a failed or torn append leaves and no
+//! pointer references.
 
 use alloc::vec::Vec;
 

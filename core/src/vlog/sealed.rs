@@ -1,5 +1,5 @@
-//! The open files of sealed segments, bounded. The least recently used one is closed first. Finding an open one
-//! takes no lock.
+//! The open files of sealed segments, bounded. The least recently used one is closed first. Finding an open
+//! one takes no lock.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -18,7 +18,8 @@ type SegmentId = (u16, u32);
 pub(super) struct Reader<V: Vfs> {
     pub file: V::File,
     pub path: String,
-    /// Final, unless another process is the writer: a segment is read through this only after its last append.
+    /// Final, unless another process is the writer: a segment is read through this only after its last
+    /// append.
     pub size: u64,
     /// The [`Open::tick`] at its last use.
     used: AtomicU64,

@@ -1,14 +1,16 @@
-//! Chooses the victims of a *sweep*: one rewrite of the tables that reference them, which moves their live values. Pure.
+//! Chooses the victims of a *sweep*: one rewrite of the tables that reference them, which moves their live
+//! values. Pure.
 //!
-//! A sweep gains the victims' dead bytes. It writes their live bytes and those tables, so the tables count as live bytes
-//! in each of the following ratios.
+//! A sweep gains the victims' dead bytes. It writes their live bytes and those tables, so the tables count as
+//! live bytes in each of the following ratios.
 //!
 //! 1. Segments go once their garbage ratio reaches `discard_ratio`.
-//! 2. At 0.5, that alone would allow twice the space. So the whole log has a target ratio g too ([`goal_of`]), and a limit
-//!    in bytes that follows the free space. Above either, the deadest segments go. They are at least as dead as the
-//!    average, so freeing a byte writes at most (1 - g) / g bytes.
-//! 3. Further segments join while they lower the price, since the tables are rewritten anyway. A sweep thus takes a share
-//!    of the log, not a number of segments, and its price does not depend on the size of the database.
+//! 2. At 0.5, that alone would allow twice the space. So the whole log has a target ratio g too
+//!    ([`goal_of`]), and a limit in bytes that follows the free space. Above either, the deadest segments go.
+//!    They are at least as dead as the average, so freeing a byte writes at most (1 - g) / g bytes.
+//! 3. Further segments join while they lower the price, since the tables are rewritten anyway. A sweep thus
+//!    takes a share of the log, not a number of segments, and its price does not depend on the size of the
+//!    database.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -86,7 +88,8 @@ impl SweepLimits {
         self.is_candidate(s) && s.dead_per_mille() >= self.discard_per_mille()
     }
 
-    /// The victims, deadest first. `tables` are those with pointers. The caller must seal the heads among the victims.
+    /// The victims, deadest first. `tables` are those with pointers. The caller must seal the heads among the
+    /// victims.
     pub(crate) fn pick(&self, segments: &[SegmentUse], tables: &[&TableMeta]) -> Vec<SegmentUse> {
         let goal = goal_of(self.discard_ratio);
         let ratio_min = RATIO_MIN.min(goal);

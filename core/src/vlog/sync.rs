@@ -40,8 +40,8 @@ impl<V: Vfs> ValueLog<V> {
         Ok(())
     }
 
-    /// Makes the records durable that the WAL points to. Flushes and collections sync their own, so a writer of small
-    /// values does not wait for those.
+    /// Makes the records durable that the WAL points to. Flushes and collections sync their own, so a writer
+    /// of small values does not wait for those.
     pub(crate) fn sync_logged(&self) -> Result<()> {
         let is_durable = self.logged.load(Ordering::Acquire) <= self.logged_durable.load(Ordering::Acquire);
         if is_durable { self.check_alive() } else { self.sync() }
@@ -52,7 +52,8 @@ impl<V: Vfs> ValueLog<V> {
         self.write_back_due.load(Ordering::Acquire)
     }
 
-    /// Starts the write-backs that are due. It can wait for the disk, so writers leave it to a background step.
+    /// Starts the write-backs that are due. It can wait for the disk, so writers leave it to a background
+    /// step.
     ///
     /// # Errors
     /// As [`ValueLog::sync`].
@@ -60,7 +61,8 @@ impl<V: Vfs> ValueLog<V> {
         if !self.is_write_back_due() {
             return Ok(());
         }
-        // The system reports a failed write only once. A sync beside this call could succeed although its data is lost.
+        // The system reports a failed write only once. A sync beside this call could succeed although its
+        // data is lost.
         let _turn = self.sync_lock.lock();
         self.write_back_due.store(false, Ordering::Release);
         self.check_alive()?;
@@ -157,7 +159,8 @@ fn sync_segment<V: Vfs>(segment: &Segment<V>) -> Result<()> {
     Ok(())
 }
 
-/// Records the final length of a sealed segment whose appends are all synced. The caller holds one reference to it.
+/// Records the final length of a sealed segment whose appends are all synced. The caller holds one reference
+/// to it.
 fn record_final_len<V: Vfs>(state: &Mutex<Bucket<V>>, segment: &Arc<Segment<V>>) -> Result<()> {
     {
         let state = state.lock();

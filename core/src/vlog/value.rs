@@ -18,7 +18,8 @@ pub(crate) struct StoredValue<'a> {
     pub value_len: usize,
 }
 
-/// Returns the compressed form of `value`, if that saves an eighth. An incompressible first frame ends the attempt.
+/// Returns the compressed form of `value`, if that saves an eighth. An incompressible first frame ends the
+/// attempt.
 pub(crate) fn compress(codec: Compression, value: &[u8]) -> Option<Vec<u8>> {
     if value.len() > VALUE_BYTES_MAX {
         return None;
@@ -37,8 +38,8 @@ pub(crate) fn compress(codec: Compression, value: &[u8]) -> Option<Vec<u8>> {
     (out.len() <= value.len() - value.len() / 8).then_some(out)
 }
 
-/// Decompresses the value of the record at `position` in `path`. A false length cannot make it allocate more than a
-/// constant multiple of `stored`.
+/// Decompresses the value of the record at `position` in `path`. A false length cannot make it allocate more
+/// than a constant multiple of `stored`.
 pub(super) fn decompress(path: &str, position: u64, stored: &[u8]) -> Result<Vec<u8>> {
     let malformed = |m| Error::malformed(path, position, m);
     let mut decoder = Decoder::new(stored).map_err(malformed)?;

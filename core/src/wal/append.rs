@@ -22,8 +22,8 @@ impl<V: Vfs> Log<V> {
     /// For lookups by log index, a record supersedes all earlier records with the same or a higher index.
     ///
     /// # Errors
-    /// Fails if the payload exceeds a segment, the log index is `u64::MAX`, or the disk is full (recoverable). Any
-    /// other write error poisons the log.
+    /// Fails if the payload exceeds a segment, the log index is `u64::MAX`, or the disk is full
+    /// (recoverable). Any other write error poisons the log.
     pub fn append(&self, payload: &[u8], log_index: u64) -> Result<Position> {
         let tail = self.tail()?;
         let stored = self.store_record(tail, tail.state(), payload, log_index);
@@ -47,8 +47,8 @@ impl<V: Vfs> Log<V> {
         Ok(positions)
     }
 
-    /// As [`Log::append_batch`], each record with a log index of its own; one that does not follow the index before
-    /// starts a new segment.
+    /// As [`Log::append_batch`], each record with a log index of its own; one that does not follow the index
+    /// before starts a new segment.
     ///
     /// # Errors
     /// As [`Log::append`], and lists of different length, which change nothing.
@@ -62,8 +62,8 @@ impl<V: Vfs> Log<V> {
         Ok(positions)
     }
 
-    /// Appends records with their log indexes and adds their positions to `positions`: also after an error those of
-    /// the records that were appended.
+    /// Appends records with their log indexes and adds their positions to `positions`: also after an error
+    /// those of the records that were appended.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -125,8 +125,8 @@ impl<V: Vfs> Log<V> {
         Ok(())
     }
 
-    /// Syncs appended records. Reports a full disk as an unknown outcome, since retrying the append would duplicate
-    /// them.
+    /// Syncs appended records. Reports a full disk as an unknown outcome, since retrying the append would
+    /// duplicate them.
     fn sync_appended(&self, tail: &Tail<V>) -> Result<()> {
         match tail.sync() {
             Err(e) if e.is_no_space() => Err(Error::OutcomeUnknown(e.to_string())),
@@ -194,8 +194,8 @@ impl<V: Vfs> Log<V> {
     /// Stores one record, rotating first if its index or length requires it.
     ///
     /// A power failure may lose the tail of an unsealed segment but keep the next one. With consecutive log
-    /// indexes, the next header reveals the loss; otherwise the old segment is sealed first. Segments of a log that
-    /// is never synced are also sealed, a few rotations late.
+    /// indexes, the next header reveals the loss; otherwise the old segment is sealed first. Segments of a
+    /// log that is never synced are also sealed, a few rotations late.
     #[cold]
     fn store_record_slow<'t>(
         &self,

@@ -2,8 +2,8 @@
 //!
 //! Available through [`Log`], also during writes. Invariants:
 //! 1. A segment is copied only when it is sealed, and only after all of its records were checked.
-//! 2. Each copy is published atomically (temporary file, sync, rename), the index file first. The directory is
-//!    synced at the end.
+//! 2. Each copy is published atomically (temporary file, sync, rename), the index file first. The directory
+//!    is synced at the end.
 //! 3. Segments being copied are protected from retention and truncation.
 
 use alloc::collections::BTreeMap;
@@ -35,8 +35,8 @@ impl Drop for Pin<'_> {
 }
 
 impl<V: Vfs> Log<V> {
-    /// Copies the newest sealed segment and its index into `dir`, which is made; returns its number and the path of
-    /// the copy, `None` if no segment is sealed.
+    /// Copies the newest sealed segment and its index into `dir`, which is made; returns its number and the
+    /// path of the copy, `None` if no segment is sealed.
     ///
     /// # Errors
     /// As [`Log::backup_segments_after`].
@@ -45,12 +45,12 @@ impl<V: Vfs> Log<V> {
         Ok(self.backup(newest, dir)?.pop_last())
     }
 
-    /// Copies every sealed segment with a number above `after`, and their indexes, into `dir`, which is made; returns
-    /// the paths of the copies. The active segment is never among them.
+    /// Copies every sealed segment with a number above `after`, and their indexes, into `dir`, which is made;
+    /// returns the paths of the copies. The active segment is never among them.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for a corrupt segment, after copying the earlier ones. Also fails if `dir` is the log's
-    /// own directory, or on an I/O error.
+    /// [`Error::Corrupt`] for a corrupt segment, after copying the earlier ones. Also fails if `dir` is the
+    /// log's own directory, or on an I/O error.
     pub fn backup_segments_after(&self, after: u32, dir: &str) -> Result<BTreeMap<u32, String>> {
         self.backup(|segments| segments.retain(|info| info.number > after), dir)
     }
@@ -66,7 +66,8 @@ impl<V: Vfs> Log<V> {
                 if !tail.state().is_closed() {
                     tail.seal_rotated()?;
                 }
-                // ORDER: hold the lock until the pins are registered. Truncation and deletion decide under it.
+                // ORDER: hold the lock until the pins are registered. Truncation and deletion decide under
+                // it.
                 Some(tail.state())
             }
             Mode::Reading { .. } => None,
@@ -113,8 +114,8 @@ impl<V: Vfs> Log<V> {
         copied.map(|()| copies)
     }
 
-    /// Returns whether `dir` is the log's directory under any name. A [`Vfs`] cannot compare directories, so this
-    /// creates and removes a file in `dir`, and checks whether the log's directory shows both changes.
+    /// Returns whether `dir` is the log's directory under any name. A [`Vfs`] cannot compare directories, so
+    /// this creates and removes a file in `dir`, and checks whether the log's directory shows both changes.
     fn is_own_directory(&self, fs: &V, dir: &str) -> Result<bool> {
         if dir.trim_end_matches('/') == self.dir.trim_end_matches('/') {
             return Ok(true);

@@ -1,8 +1,8 @@
 //! A concurrent map from log index to position, optimized for dense indexes.
 //!
 //! [`Log`](super::Log) keeps one for its records. Invariants:
-//! 1. A page holds the 64 indexes with the same upper 58 bits; pages are spread over shards by number. An entry costs
-//!    12 bytes, a page with one entry 800.
+//! 1. A page holds the 64 indexes with the same upper 58 bits; pages are spread over shards by number. An
+//!    entry costs 12 bytes, a page with one entry 800.
 //! 2. No page is empty, so the cost of a range removal depends on the existing pages, not on the width of the
 //!    range.
 //! 3. Operations that span shards are not atomic.
@@ -160,8 +160,8 @@ impl ShardedIndex {
         bounds
     }
 
-    /// Calls `visit` with every entry, lowest index first, until it returns false. No lock is held meanwhile: it may
-    /// change the index, and sees such changes from the next 64 indexes on.
+    /// Calls `visit` with every entry, lowest index first, until it returns false. No lock is held meanwhile:
+    /// it may change the index, and sees such changes from the next 64 indexes on.
     pub fn range(&self, mut visit: impl FnMut(u64, Position) -> bool) {
         let mut from = Some(0);
         while let Some((number, page)) = from.and_then(|from| self.next_page(from)) {

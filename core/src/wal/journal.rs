@@ -1,11 +1,11 @@
-//! The operation journal: entries of (operation, entity, key, data, time) on a walfs log, appended by any number of
-//! threads, replayed in order, truncated as a whole.
+//! The operation journal: entries of (operation, entity, key, data, time) on a walfs log, appended by any
+//! number of threads, replayed in order, truncated as a whole.
 //!
 //! Thread-safe. Only one process may have a journal open. Invariants:
 //! 1. An entry is one log record (see [`nokv_formats::journal`]): it is there whole or not at all.
 //! 2. An append that returned survives a process crash; with [`SyncMode::Always`] a power failure too.
-//! 3. A truncation is a single marker record. Once it is durable, no earlier entry is replayed; until then, all
-//!    are. Deleting the earlier segments only reclaims space.
+//! 3. A truncation is a single marker record. Once it is durable, no earlier entry is replayed; until then,
+//!    all are. Deleting the earlier segments only reclaims space.
 //! 4. A torn tail is truncated by [`Journal::open`] and reported by [`Journal::replay`]. Any other corruption
 //!    returns [`Error::Corrupt`] and changes nothing.
 //!
@@ -15,8 +15,8 @@
 //! | before the segments are removed | none; opening removes them |
 //! | later | none |
 //!
-//! With [`SyncMode::None`], corruption after the last sync is treated as an incomplete write. Recovery then also
-//! discards the valid entries after it, and counts them in [`TornTail`].
+//! With [`SyncMode::None`], corruption after the last sync is treated as an incomplete write. Recovery then
+//! also discards the valid entries after it, and counts them in [`TornTail`].
 //!
 //! # Example
 //! ```
@@ -157,11 +157,12 @@ impl<V: Vfs> Journal<V> {
         self.log.sync().map(|_| ())
     }
 
-    /// Passes every entry that was there when the call began to `visit`, in order. `visit` may append and truncate.
+    /// Passes every entry that was there when the call began to `visit`, in order. `visit` may append and
+    /// truncate.
     ///
     /// # Errors
-    /// Stops at the first error from `visit`. [`Error::Corrupt`] after visiting the entries before the corruption;
-    /// [`Error::Busy`] on a concurrent truncation.
+    /// Stops at the first error from `visit`. [`Error::Corrupt`] after visiting the entries before the
+    /// corruption; [`Error::Busy`] on a concurrent truncation.
     pub fn replay<E: From<Error>>(
         &self,
         mut visit: impl FnMut(Entry<'_>) -> core::result::Result<(), E>,
@@ -202,18 +203,19 @@ impl<V: Vfs> Journal<V> {
         })
     }
 
-    /// Removes all entries that were appended before the call, durably. A crash meanwhile leaves all of them or none.
+    /// Removes all entries that were appended before the call, durably. A crash meanwhile leaves all of them
+    /// or none.
     ///
     /// # Errors
     /// A full disk before the marker is stored has no effect. If deleting files fails, the entries are still
-    /// removed, and the next truncation or open deletes the files. Any other error poisons the journal; the next
-    /// open shows all entries or none.
+    /// removed, and the next truncation or open deletes the files. Any other error poisons the journal; the
+    /// next open shows all entries or none.
     pub fn truncate(&self) -> Result<()> {
         if *self.start.lock() >= end_of(&self.log) {
             return Ok(());
         }
-        // Put the marker in a new segment so that all earlier ones can be deleted. On a full disk, use the current
-        // one.
+        // Put the marker in a new segment so that all earlier ones can be deleted. On a full disk, use the
+        // current one.
         match self.log.rotate() {
             Err(e) if e.is_no_space() => {}
             other => other?,
@@ -270,8 +272,8 @@ fn segment_path<V: Vfs>(log: &Log<V>, segment: u32) -> String {
     join(&log.dir, &segment_file_name(segment, &log.ext))
 }
 
-/// Finds the last truncation marker. Searches the newest segment first, since data before a marker is obsolete and
-/// need not be readable.
+/// Finds the last truncation marker. Searches the newest segment first, since data before a marker is
+/// obsolete and need not be readable.
 fn last_mark<V: Vfs>(log: &Log<V>) -> Result<Option<Position>> {
     for segment in log.segments().iter().rev().filter(|s| s.entries > 0) {
         let mut found = None;

@@ -1,8 +1,8 @@
 //! A general-purpose log whose files are interchangeable with those of the original walfs.
 //!
 //! Thread-safe. A lock file allows only one writing process. Invariants:
-//! 1. A record's log index is its segment's first index plus its ordinal. A non-consecutive index starts a new
-//!    segment. 0 means "no index".
+//! 1. A record's log index is its segment's first index plus its ordinal. A non-consecutive index starts a
+//!    new segment. 0 means "no index".
 //! 2. A read-only open writes nothing, and neither does an open that rejects the log.
 //! 3. A database's own log is not opened for writing: see `owner.rs`.
 //! 4. Opening for writing durably zeroes the space after the last record before accepting appends.
@@ -108,8 +108,8 @@ impl<V: Vfs> Log<V> {
     /// Opens the log in `dir`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] (see [`OnDamage`](super::OnDamage)); [`Error::Locked`] if another writer has it open;
-    /// [`Error::InvalidArgument`] when opening a database's WAL for writing; I/O errors.
+    /// [`Error::Corrupt`] (see [`OnDamage`](super::OnDamage)); [`Error::Locked`] if another writer has it
+    /// open; [`Error::InvalidArgument`] when opening a database's WAL for writing; I/O errors.
     pub fn open(fs: V, dir: &str, options: LogOptions) -> Result<Self> {
         if options.read_only {
             Self::open_read_only(fs, dir, options)
@@ -186,9 +186,9 @@ impl<V: Vfs> Log<V> {
     /// Syncs everything appended before the call and returns the durable position.
     ///
     /// # Errors
-    /// A failed sync poisons the log. The exception is a full disk on a file system where overwriting a header
-    /// needs space ([`Error::is_no_space`]): durability is not guaranteed, but the log stays usable and a later
-    /// sync may succeed.
+    /// A failed sync poisons the log. The exception is a full disk on a file system where overwriting a
+    /// header needs space ([`Error::is_no_space`]): durability is not guaranteed, but the log stays usable
+    /// and a later sync may succeed.
     pub fn sync(&self) -> Result<Position> {
         let tail = self.tail()?;
         let was_alive = !tail.state().is_closed();
@@ -202,8 +202,8 @@ impl<V: Vfs> Log<V> {
         Ok(end)
     }
 
-    /// Seals the segments that were rotated away: data durable, header, header durable, index file. The next sync
-    /// does it otherwise.
+    /// Seals the segments that were rotated away: data durable, header, header durable, index file. The next
+    /// sync does it otherwise.
     ///
     /// # Errors
     /// As [`Log::sync`].
@@ -290,8 +290,8 @@ impl<V: Vfs> Log<V> {
         self.counted_syncs.load(Ordering::Relaxed)
     }
 
-    /// Makes records up to the one at `position` visible to readers under [`LogOptions::commit_check`]. The commit
-    /// position only advances, except that a truncation resets it to the last remaining record.
+    /// Makes records up to the one at `position` visible to readers under [`LogOptions::commit_check`]. The
+    /// commit position only advances, except that a truncation resets it to the last remaining record.
     pub fn commit(&self, position: Position) {
         {
             let mut committed = self.committed.lock();

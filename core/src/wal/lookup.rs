@@ -3,7 +3,8 @@
 //! Invariants of the indexes in a [`Log`]:
 //! 1. As in a Raft log, a record supersedes all earlier records with the same or a higher index. Live indexes
 //!    therefore increase along the log and can be derived from the files alone.
-//! 2. The records of a segment have consecutive indexes from its first one on; between segments there may be gaps.
+//! 2. The records of a segment have consecutive indexes from its first one on; between segments there may be
+//!    gaps.
 
 use alloc::vec::Vec;
 
@@ -98,8 +99,8 @@ impl<V: Vfs> Log<V> {
         Ok(Position { segment: span.info.number, offset })
     }
 
-    /// The in-memory index. It is complete unless [`LogOptions::log_index`] is off or segments were evicted. Misses
-    /// fall back to the files. Entries added by the caller are not validated.
+    /// The in-memory index. It is complete unless [`LogOptions::log_index`] is off or segments were evicted.
+    /// Misses fall back to the files. Entries added by the caller are not validated.
     ///
     /// [`LogOptions::log_index`]: super::LogOptions::log_index
     pub const fn log_index(&self) -> &ShardedIndex {
@@ -144,8 +145,8 @@ impl<V: Vfs> Log<V> {
         self.cleared_to.fetch_max(newest, Ordering::AcqRel);
     }
 
-    /// Reads the positions of all records with a log index: of sealed segments from their index files, which are
-    /// made again where they cannot be trusted. The active segment was read anyway.
+    /// Reads the positions of all records with a log index: of sealed segments from their index files, which
+    /// are made again where they cannot be trusted. The active segment was read anyway.
     pub(super) fn load_positions(&self) -> Result<()> {
         if !self.options.log_index {
             return Ok(());
@@ -186,7 +187,8 @@ impl<V: Vfs> Log<V> {
         Ok(entries)
     }
 
-    /// As [`Log::index_entries_of`], remembering the last sealed segment looked into. `epoch` was taken before `info` was.
+    /// As [`Log::index_entries_of`], remembering the last sealed segment looked into. `epoch` was taken
+    /// before `info` was.
     fn cached_index_entries(&self, info: &SegmentInfo, epoch: u64) -> Result<Arc<[IndexEntry]>> {
         let mut last = self.last_index.lock();
         let is_known = |last: &&LastIndex| {

@@ -6,18 +6,20 @@
 //! | [`RecordLog`] | consecutive ids | when `append` returns | a suffix, and old segments |
 //! | [`Journal`] | replay order | according to [`SyncMode`] | all entries at once |
 //!
-//! `RecordLog` and `Journal` are built on `Log`, so the sections below apply to all three. Any number of threads may
-//! append and read. Only one process may write; a second one gets [`Error::Locked`](crate::Error::Locked).
+//! `RecordLog` and `Journal` are built on `Log`, so the sections below apply to all three. Any number of
+//! threads may append and read. Only one process may write; a second one gets
+//! [`Error::Locked`](crate::Error::Locked).
 //!
 //! # Failures
-//! After a failed write or sync, a log rejects all writes until it is reopened. A full disk is recoverable: free some
-//! space and continue. If only the sync after an append runs out of space, the record is in the log but not yet
-//! durable. Do not append it again, because the next sync covers it. `Journal`, and a `Log` that syncs automatically,
-//! report this case as [`Error::OutcomeUnknown`](crate::Error::OutcomeUnknown).
+//! After a failed write or sync, a log rejects all writes until it is reopened. A full disk is recoverable:
+//! free some space and continue. If only the sync after an append runs out of space, the record is in the log
+//! but not yet durable. Do not append it again, because the next sync covers it. `Journal`, and a `Log` that
+//! syncs automatically, report this case as [`Error::OutcomeUnknown`](crate::Error::OutcomeUnknown).
 //!
-//! Every read verifies the record's checksum. Reads use system calls, never the memory map that appends use, so a bad
-//! sector causes an error instead of `SIGBUS`. A reader stops at a corrupt record; another reader can start after it.
-//! A position in a missing segment and a position at a wrong offset are both reported as `InvalidArgument`.
+//! Every read verifies the record's checksum. Reads use system calls, never the memory map that appends use,
+//! so a bad sector causes an error instead of `SIGBUS`. A reader stops at a corrupt record; another reader
+//! can start after it. A position in a missing segment and a position at a wrong offset are both reported as
+//! `InvalidArgument`.
 //!
 //! # Recovery
 //! Opening a log for writing repairs an interrupted write and rejects other corruption:
@@ -30,10 +32,11 @@
 //! | other corruption, or a segment missing in the middle | [`Error::Corrupt`](crate::Error::Corrupt); nothing is changed |
 //! | an unfinished truncation | completed |
 //!
-//! The second row exists because the original walfs counts a record in the header before the record is durable, so a
-//! corrupt last record cannot be told from an incomplete one. [`Log::report`] describes what was truncated, and
-//! [`OnDamage::Cut`] also truncates at other corruption. Opening does not read the records of sealed segments;
-//! [`verify()`] checks them. A read-only open writes nothing and shows the log as recovery would leave it.
+//! The second row exists because the original walfs counts a record in the header before the record is
+//! durable, so a corrupt last record cannot be told from an incomplete one. [`Log::report`] describes what
+//! was truncated, and [`OnDamage::Cut`] also truncates at other corruption. Opening does not read the records
+//! of sealed segments; [`verify()`] checks them. A read-only open writes nothing and shows the log as
+//! recovery would leave it.
 //!
 //! # Files
 //! | file | contents |
@@ -47,19 +50,20 @@
 //! [`nokv_formats::walfs`] defines the bytes.
 //!
 //! # Limits
-//! - A segment has 16 MiB by default. Its size must be a multiple of 8 and at least 80 bytes; a `RecordLog` needs
-//!   1,048,656. A record can have the segment size minus 80 bytes, and less than 4 GiB.
+//! - A segment has 16 MiB by default. Its size must be a multiple of 8 and at least 80 bytes; a `RecordLog`
+//!   needs 1,048,656. A record can have the segment size minus 80 bytes, and less than 4 GiB.
 //! - A log can create 2^32 - 1 segments in its lifetime. The highest log index is `u64::MAX - 1`.
-//! - The in-memory index takes 12 bytes per record (see [`LogOptions::log_index`]). A sequential reader buffers 64 KiB
-//!   plus one record.
+//! - The in-memory index takes 12 bytes per record (see [`LogOptions::log_index`]). A sequential reader
+//!   buffers 64 KiB plus one record.
 //! - Dump, backup, truncation and rebuilding an index file each read a whole segment into memory.
 //!
 //! # Lock order
-//! `Tail::flush`, then `Tail::state`, then `Tail::next`, then a segment's header. `flush` is held across a sync of the
-//! log, and only threads that sync or seal take it. `next` is held while a segment is created, which syncs the new
-//! file; if no segment was preallocated, the append that needs one also holds `state`. A truncation holds the first
-//! three locks throughout. The locks of the readers, log indexes, commit position and deletion queue come after these
-//! and are not nested, except that a reader's position lock is taken under the lock of the reader list.
+//! `Tail::flush`, then `Tail::state`, then `Tail::next`, then a segment's header. `flush` is held across a
+//! sync of the log, and only threads that sync or seal take it. `next` is held while a segment is created,
+//! which syncs the new file; if no segment was preallocated, the append that needs one also holds `state`. A
+//! truncation holds the first three locks throughout. The locks of the readers, log indexes, commit position
+//! and deletion queue come after these and are not nested, except that a reader's position lock is taken
+//! under the lock of the reader list.
 
 mod append;
 mod backup;

@@ -1,7 +1,7 @@
 //! Opening a log, for reading and for writing.
 //!
-//! Implements [`Log::open`] under the invariants of [`super::log`]. The engine's WAL and [`super::truncate`] share
-//! the helpers.
+//! Implements [`Log::open`] under the invariants of [`super::log`]. The engine's WAL and [`super::truncate`]
+//! share the helpers.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -114,8 +114,8 @@ pub(crate) fn is_own_file_name(name: &str, ext: &str) -> bool {
     parse_segment_file_name(name.strip_suffix(".idx").unwrap_or(name), ext).is_some()
 }
 
-/// Deletes temporary files left by a crash and returns their count. Do not call it from an open that truncates the
-/// log.
+/// Deletes temporary files left by a crash and returns their count. Do not call it from an open that
+/// truncates the log.
 pub(crate) fn remove_temporaries<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<u64> {
     let mut removed = 0;
     for entry in fs.list(dir).at("list", dir)? {
@@ -163,8 +163,8 @@ fn check_markers(surveyed: &[Surveyed], options: &LogOptions) -> Result<()> {
     Ok(())
 }
 
-/// Rebuilds torn headers from the records. The first log index is derived from the previous segment, or else read
-/// from the raw header, where a torn write leaves it unchanged.
+/// Rebuilds torn headers from the records. The first log index is derived from the previous segment, or else
+/// read from the raw header, where a torn write leaves it unchanged.
 pub(crate) fn rebuild_headers(surveyed: &mut [Surveyed], marker: u32) -> OpenReport {
     let mut report = OpenReport::default();
     let mut follows = None;
@@ -185,7 +185,8 @@ pub(crate) fn rebuild_headers(surveyed: &mut [Surveyed], marker: u32) -> OpenRep
     report
 }
 
-/// Zeroes and deletes the segments after `segment`, newest first, so that a crash midway recovers to the same end.
+/// Zeroes and deletes the segments after `segment`, newest first, so that a crash midway recovers to the same
+/// end.
 pub(crate) fn remove_after<V: Vfs>(
     fs: &V,
     dir: &str,

@@ -17,7 +17,8 @@ pub enum OnDamage {
     /// Return [`Error::Corrupt`] and change nothing.
     #[default]
     Refuse,
-    /// Truncate the log at the corruption, discarding all later records. A file of another format is still refused.
+    /// Truncate the log at the corruption, discarding all later records. A file of another format is still
+    /// refused.
     Cut,
 }
 
@@ -60,8 +61,8 @@ pub struct LogOptions {
     pub sync_every_write: bool,
     /// Sync when this many bytes were appended since the last time; 0 never does. Counts frames as stored.
     pub bytes_per_sync: u64,
-    /// Keep an in-memory map from log index to record position, which costs 12 bytes per record. If false, a lookup
-    /// reads the segment's index file, or scans the segment if that file is not written yet.
+    /// Keep an in-memory map from log index to record position, which costs 12 bytes per record. If false, a
+    /// lookup reads the segment's index file, or scans the segment if that file is not written yet.
     pub log_index: bool,
     /// Evict a segment from the in-memory index once it is sealed and its index file is written.
     pub clear_index_on_flush: bool,

@@ -1,7 +1,8 @@
-//! Tells segments from files of other formats that only have a segment's name, so that recovery never erases those.
+//! Tells segments from files of other formats that only have a segment's name, so that recovery never erases
+//! those.
 //!
-//! Used by everything that opens a log. No crash removes the magic number: a segment gets its name after its header is
-//! durable, every later header has the same number, and [`super::open::remove_after`] leaves it.
+//! Used by everything that opens a log. No crash removes the magic number: a segment gets its name after its
+//! header is durable, every later header has the same number, and [`super::open::remove_after`] leaves it.
 
 use alloc::format;
 
@@ -23,10 +24,11 @@ pub(super) const WALFS_SEGMENT: &str = "a walfs segment of version 1, not a file
 pub(crate) enum Origin {
     /// It has the magic number or a valid record, or is blank.
     Own,
-    /// It has another format, or an intact header of another version. A log with such a file is not opened for writing.
+    /// It has another format, or an intact header of another version. A log with such a file is not opened
+    /// for writing.
     Foreign,
-    /// It has zeros for a header, then bytes that are no record. Releases up to 0.3.0 leave that if they crash while
-    /// they remove a segment, so recovery goes on, after it has made a copy.
+    /// It has zeros for a header, then bytes that are no record. Releases up to 0.3.0 leave that if they
+    /// crash while they remove a segment, so recovery goes on, after it has made a copy.
     Unknown,
 }
 
@@ -69,8 +71,8 @@ pub(crate) fn copy_unknown<V: Vfs>(fs: &V, segments: &[Surveyed]) -> Result<()> 
     unknown.try_for_each(|s| copy_unless_own(fs, &s.path).map(drop))
 }
 
-/// Copies the file at `path` to `NAME.damaged` unless it is a segment, and returns whether there is a copy. An earlier
-/// copy is never replaced. The caller syncs the directory before it changes the file.
+/// Copies the file at `path` to `NAME.damaged` unless it is a segment, and returns whether there is a copy.
+/// An earlier copy is never replaced. The caller syncs the directory before it changes the file.
 pub(crate) fn copy_unless_own<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     let mut frames = Frames::open(fs, path)?;
     if Origin::of(&mut frames)? == Origin::Own {

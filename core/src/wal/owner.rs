@@ -1,8 +1,8 @@
 //! Prevents standalone logs from writing to a database's directories.
 //!
-//! Checked before a log or segment is opened for writing. The engine does not take `walfs.lock`, and its records
-//! carry their own position and number. A second writer would truncate the engine's latest appends, and recovery
-//! could not read past its records. A directory belongs to a database if
+//! Checked before a log or segment is opened for writing. The engine does not take `walfs.lock`, and its
+//! records carry their own position and number. A second writer would truncate the engine's latest appends,
+//! and recovery could not read past its records. A directory belongs to a database if
 //! 1. its first record is the engine's; or
 //! 2. its parent has a `CURRENT` file (even if the log is still empty); or
 //! 3. it is the database's own directory: it holds a `CURRENT` file or a manifest.
@@ -93,7 +93,8 @@ fn current_in_parent<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
                 Err(e) => return Err(Error::io("size", path, e)),
             }
         }
-        // A symlink, or a path ending in dots, has a different real parent. File systems without `..` have neither.
+        // A symlink, or a path ending in dots, has a different real parent. File systems without `..` have
+        // neither.
         let path = join(&join(dir, ".."), name);
         if fs.size(&path).is_ok() {
             return Ok(Some(path));

@@ -1,11 +1,11 @@
-//! Buffered random access to log records, for frequent readers such as Raft groups and indexes. Nearby records stay
-//! buffered, so reading one costs a checksum but no system call.
+//! Buffered random access to log records, for frequent readers such as Raft groups and indexes. Nearby
+//! records stay buffered, so reading one costs a checksum but no system call.
 //!
 //! Each reader borrows a [`Log`] and is used by one thread. Invariants:
 //! 1. Every read checks the record's checksum.
 //! 2. A truncation, or deletion of the segment, invalidates the buffer. The reader blocks neither.
-//! 3. Readahead never costs more than the system calls it can save. Each miss earns [`READ_BYTES_MIN`] of credit,
-//!    and the window grows only by spending credit, so scattered reads cost one call each.
+//! 3. Readahead never costs more than the system calls it can save. Each miss earns [`READ_BYTES_MIN`] of
+//!    credit, and the window grows only by spending credit, so scattered reads cost one call each.
 
 use core::ops::Range;
 
@@ -94,13 +94,13 @@ impl<'l, V: Vfs> PointReader<'l, V> {
         }
         let near = self.window.find(at.offset).map(Found::Near);
         let found = near.or_else(|| self.single.find(at.offset).map(Found::Single))?;
-        // ORDER: validate after the lookup, so that a truncated record is returned only if the truncation began
-        // later.
+        // ORDER: validate after the lookup, so that a truncated record is returned only if the truncation
+        // began later.
         self.buffers_valid().then_some(found)
     }
 
-    /// Whether the buffers are still valid. Segment deletion does not advance the epoch, since sequential readers
-    /// continue.
+    /// Whether the buffers are still valid. Segment deletion does not advance the epoch, since sequential
+    /// readers continue.
     #[inline]
     fn buffers_valid(&self) -> bool {
         let readers = &self.log.readers;
@@ -152,8 +152,8 @@ impl<'l, V: Vfs> PointReader<'l, V> {
         Ok(Found::Single(payload))
     }
 
-    /// Extends `near` around `offset`, or resets it if `offset` is too far. Returns the cost of buffering all of
-    /// it: bytes to read plus bytes to discard.
+    /// Extends `near` around `offset`, or resets it if `offset` is too far. Returns the cost of buffering all
+    /// of it: bytes to read plus bytes to discard.
     fn grow_near(&mut self, offset: u64) -> u64 {
         let start = offset / READ_BYTES_MIN * READ_BYTES_MIN;
         let end = (start + READ_BYTES_MIN).min(self.end);

@@ -1,7 +1,7 @@
 //! Decides which pages of the active segment to fault in ahead of the writers.
 //!
-//! A populated page is dirty, and a sync makes it fault again. So the window is no larger than what was appended since
-//! the last sync, and a log that syncs often or is short-lived populates nothing.
+//! A populated page is dirty, and a sync makes it fault again. So the window is no larger than what was
+//! appended since the last sync, and a log that syncs often or is short-lived populates nothing.
 
 use core::ops::Range;
 
@@ -10,7 +10,8 @@ const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 const WINDOW_BYTES_MIN: u64 = 256 << 10;
 const WINDOW_BYTES_MAX: u64 = 2 << 20;
 
-/// The range to populate, once less than half of the window is left. The arguments are offsets in the segment.
+/// The range to populate, once less than half of the window is left. The arguments are offsets in the
+/// segment.
 pub(super) fn due(flushed: u64, end: u64, populated: u64, capacity: u64) -> Option<Range<u64>> {
     let window = end.saturating_sub(flushed).min(WINDOW_BYTES_MAX);
     let range = populated.max(end)..capacity.min(end + window);

@@ -95,7 +95,8 @@ impl<V: Vfs> Log<V> {
     /// The record at `position`.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] where no record was appended, [`Error::Corrupt`] where one was and is damaged.
+    /// [`Error::InvalidArgument`] where no record was appended, [`Error::Corrupt`] where one was and is
+    /// damaged.
     pub fn read(&self, position: Position) -> Result<Vec<u8>> {
         let mut out = Vec::new();
         self.read_into(position, &mut out)?;
@@ -197,7 +198,8 @@ pub(super) fn read_payload<F: VfsFile>(
     crate::buffer::resize_zeroed(out, free_bytes.min(READ_BYTES_MIN) as usize);
     let read = match file.read_at(out, offset) {
         Ok(read) => read,
-        // The unreadable bytes may be outside this record. Retry with only its header, which gives its length.
+        // The unreadable bytes may be outside this record. Retry with only its header, which gives its
+        // length.
         Err(_) => {
             out.truncate(FRAME_HEAD_BYTES);
             file.read_at(out, offset).at("read", path)?

@@ -1,7 +1,7 @@
 //! Reads a log in order, also while it grows. Every record's checksum is checked on every read.
 //!
-//! A reader reads ahead up to the known end of the records. It keeps its current file open, so it can finish a
-//! deleted segment. Its position is registered (`readers.rs`), and truncating before that position fails.
+//! A reader reads ahead up to the known end of the records. It keeps its current file open, so it can finish
+//! a deleted segment. Its position is registered (`readers.rs`), and truncating before that position fails.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -143,7 +143,8 @@ impl<'l, V: Vfs> LogReader<'l, V> {
                 match decoder.decode(payload, &mut self.scratch) {
                     Ok(decoded) => decoded,
                     Err(e) => {
-                        // Moving back is safe: any truncation that allowed the later position allows this one.
+                        // Moving back is safe: any truncation that allowed the later position allows this
+                        // one.
                         self.slot.step_back(before.0.unwrap_or(step.at));
                         (self.at, self.ordinal, self.last) = before;
                         return Err(e);
@@ -154,8 +155,8 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         Ok(Next::Record(Record { position: step.at, log_index: step.log_index, payload }))
     }
 
-    /// Skips the next record without decoding it. Returns its position, or `None` if [`LogReader::next`] would find
-    /// no record.
+    /// Skips the next record without decoding it. Returns its position, or `None` if [`LogReader::next`]
+    /// would find no record.
     ///
     /// # Errors
     /// As [`LogReader::next`], except for decoder errors.

@@ -1,9 +1,10 @@
 //! Registry of reader positions, consulted by truncation and retention.
 //!
-//! [`super::reader`] updates its own slot; [`super::truncate`], [`super::retention`] and [`super::backup`] use the
-//! whole registry. Invariants:
+//! [`super::reader`] updates its own slot; [`super::truncate`], [`super::retention`] and [`super::backup`]
+//! use the whole registry. Invariants:
 //! 1. A reader advances only under its slot's lock, and only if the epoch is unchanged ([`Slot::move_to`]). A
-//!    truncation that advances the epoch and then scans the slots therefore sees every reader's final position.
+//!    truncation that advances the epoch and then scans the slots therefore sees every reader's final
+//!    position.
 //! 2. The list lock serializes starting a reader with raising the floor, so no reader starts below the floor.
 //!    Moving the floor also requires the log's state lock, so it never passes the active segment.
 //! 3. The epoch only increases. A reader's cached state is valid for one epoch.

@@ -3,8 +3,8 @@
 //! Available through [`Log`]. The caller supplies the time. Invariants:
 //! 1. Segments are deleted oldest first, so numbers stay consecutive. Retaining one retains all later ones.
 //! 2. The active segment and at least `min_segments` in total are retained.
-//! 3. No segment at or after a reader's position is deleted. The final reader check is atomic with the decision, so
-//!    a later reader starts after the segment.
+//! 3. No segment at or after a reader's position is deleted. The final reader check is atomic with the
+//!    decision, so a later reader starts after the segment.
 
 use alloc::vec::Vec;
 
@@ -27,8 +27,8 @@ use crate::vfs::Vfs;
 pub struct Retention {
     /// Enables retention.
     pub enabled: bool,
-    /// Maximum time since a segment's last write, in milliseconds; 0 = no limit. Segments without a timestamp never
-    /// expire.
+    /// Maximum time since a segment's last write, in milliseconds; 0 = no limit. Segments without a timestamp
+    /// never expire.
     pub max_age_ms: u64,
     /// Minimum number of segments, including the active one; 0 means 1.
     pub min_segments: u32,
@@ -91,8 +91,9 @@ impl<V: Vfs> Log<V> {
         self.queue.lock().iter().copied().collect()
     }
 
-    /// Seals rotated segments, applies the policy, and deletes queued segments oldest first. Stops at one that a
-    /// reader needs or `can_delete` rejects; the next step retries it. `can_delete` is called with no lock held.
+    /// Seals rotated segments, applies the policy, and deletes queued segments oldest first. Stops at one
+    /// that a reader needs or `can_delete` rejects; the next step retries it. `can_delete` is called with no
+    /// lock held.
     ///
     /// # Errors
     /// I/O errors; earlier deletions stay in effect. A failed seal poisons the log.

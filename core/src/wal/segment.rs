@@ -5,8 +5,8 @@
 //! 2. The header is written whole, under its lock, in one 64-byte store.
 //! 3. Ranges stored at once by different threads never overlap: frames are stored under the append lock,
 //!    headers under the header's.
-//! 4. In a recycled file, zeros follow the last frame up to a page boundary. They are stored before the frame and
-//!    synced with it, so a reader meets the old bytes only after a power failure.
+//! 4. In a recycled file, zeros follow the last frame up to a page boundary. They are stored before the frame
+//!    and synced with it, so a reader meets the old bytes only after a power failure.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -68,8 +68,8 @@ pub(crate) struct Segment<V: Vfs> {
 impl<V: Vfs> Segment<V> {
     /// Creates segment `number` atomically, through a temporary file.
     ///
-    /// ORDER: allocate, write the header, sync the file, rename, sync the directory. No write to the segment may be
-    /// acknowledged before this returns.
+    /// ORDER: allocate, write the header, sync the file, rename, sync the directory. No write to the segment
+    /// may be acknowledged before this returns.
     pub fn create(fs: &V, shape: &Shape<'_>, number: u32) -> Result<Self> {
         let path = join(shape.dir, &segment_file_name(number, shape.ext));
         let temporary = format!("{path}.tmp");
@@ -91,7 +91,8 @@ impl<V: Vfs> Segment<V> {
         Self::of_renamed(fs, shape, number, path, file)
     }
 
-    /// Like [`Segment::create`], but reuses the file `spare`. Returns `None` if it has another size or another user.
+    /// Like [`Segment::create`], but reuses the file `spare`. Returns `None` if it has another size or
+    /// another user.
     pub fn recycle(fs: &V, shape: &Shape<'_>, number: u32, spare: &str) -> Result<Option<Self>> {
         let file = fs.open(spare, OpenMode::ReadWrite).at(IoOp::Open.name(), spare)?;
         if !file.is_exclusive() || file.size().at("size", spare)? != shape.bytes {
@@ -136,7 +137,8 @@ impl<V: Vfs> Segment<V> {
         .at(IoOp::Rename.name(), path)
     }
 
-    /// Opens a segment for more records. A file that is shorter than its allocated size should be grown first.
+    /// Opens a segment for more records. A file that is shorter than its allocated size should be grown
+    /// first.
     pub fn open(fs: &V, path: String, number: u32, capacity: u64, header: SegmentHeader) -> Result<Self> {
         let file = fs.open(&path, OpenMode::ReadWrite).at(IoOp::Open.name(), &path)?;
         // mmap stores need allocated blocks. Without preallocation support, the file stays unmapped.
@@ -177,8 +179,8 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
-    /// Whether a log that is used like this segment gains from recycling. Only mapped files are known to be overwritten
-    /// in place, without new blocks.
+    /// Whether a log that is used like this segment gains from recycling. Only mapped files are known to be
+    /// overwritten in place, without new blocks.
     pub fn favors_recycling(&self) -> bool {
         let syncs_min = SYNCS_MIN.max(self.capacity / BYTES_PER_SYNC_MAX);
         self.map.is_some() && self.syncs.load(Ordering::Relaxed) >= syncs_min
@@ -189,8 +191,8 @@ impl<V: Vfs> Segment<V> {
     pub fn append(&self, offset: u64, frame: &[u8]) -> Result<()> {
         let end = offset + frame.len() as u64;
         if self.is_recycled && end < self.capacity && end >= self.zeroed.load(Ordering::Relaxed) {
-            // ORDER: the zeros first, so that neither a concurrent reader nor a kill finds old bytes after the frame.
-            // The page starts after `offset`, which is below `zeroed`.
+            // ORDER: the zeros first, so that neither a concurrent reader nor a kill finds old bytes after
+            // the frame. The page starts after `offset`, which is below `zeroed`.
             let from = end / PAGE_BYTES * PAGE_BYTES;
             let to = self.capacity.min(from + PAGE_BYTES);
             self.store(from, &ZERO_PAGE[..(to - from) as usize])?;
@@ -215,8 +217,9 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
-    /// Pre-zeroes the space after `end` before a small sync. The first write to a preallocated block updates file
-    /// system metadata, which its sync must wait for; this batches those updates. The caller holds the append lock.
+    /// Pre-zeroes the space after `end` before a small sync. The first write to a preallocated block updates
+    /// file system metadata, which its sync must wait for; this batches those updates. The caller holds the
+    /// append lock.
     pub fn write_ahead(&self, end: u64) -> Result<()> {
         if planted::is(Bug::TornTailStays) {
             // Pre-zeroing would mask that bug.
@@ -263,9 +266,9 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
-    /// Syncs everything before `end`, including the header. The header records where the previous sync ended, so
-    /// recovery can tell corruption from a torn tail. Records carry that position too, but corruption may destroy
-    /// them all.
+    /// Syncs everything before `end`, including the header. The header records where the previous sync ended,
+    /// so recovery can tell corruption from a torn tail. Records carry that position too, but corruption may
+    /// destroy them all.
     pub fn flush(&self, end: u64) -> Result<()> {
         if end <= self.flushed.load(Ordering::Acquire) {
             return Ok(());

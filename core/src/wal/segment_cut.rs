@@ -2,9 +2,9 @@
 //!
 //! Part of [`SegmentFile`]; see [`super::segment_file`] for the invariants.
 //!
-//! Truncation has three steps, each synced. First, mark the header active with the new write offset. Second, zero
-//! the frame header there; from then on, recovery finds the new end and treats the rest as a torn tail. Third, zero
-//! the rest.
+//! Truncation has three steps, each synced. First, mark the header active with the new write offset. Second,
+//! zero the frame header there; from then on, recovery finds the new end and treats the rest as a torn tail.
+//! Third, zero the rest.
 
 use nokv_formats::walfs::{FLAG_ACTIVE, FRAME_HEAD_BYTES, Position, index_file_name};
 
@@ -16,7 +16,8 @@ use crate::error::{Error, IoContext, IoOp, Result, missing};
 use crate::vfs::{IoErrorKind, Vfs, join};
 
 impl<V: Vfs> SegmentFile<V> {
-    /// Durably removes the records after `log_index`. A sealed segment that loses records becomes writable again.
+    /// Durably removes the records after `log_index`. A sealed segment that loses records becomes writable
+    /// again.
     ///
     /// # Errors
     /// [`Error::IndexTruncated`] and [`Error::IndexNotYet`] if the segment has no such record,

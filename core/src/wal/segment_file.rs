@@ -1,10 +1,11 @@
 //! One segment file, used directly: for programs that manage segments themselves.
 //!
-//! Thread-safe. Do not use it in a directory that a [`Log`](super::Log) has open for writing. A per-segment lock
-//! file excludes other writers. Invariants:
+//! Thread-safe. Do not use it in a directory that a [`Log`](super::Log) has open for writing. A per-segment
+//! lock file excludes other writers. Invariants:
 //! 1. Frames, header, recovery and index file are those of the log.
 //! 2. Records have consecutive log indexes from the first one on, or none has one.
-//! 3. One thread at a time syncs, seals or truncates (`flush`, taken before `state`): headers are stored in order.
+//! 3. One thread at a time syncs, seals or truncates (`flush`, taken before `state`): headers are stored in
+//!    order.
 //! 4. A failed write or sync poisons the segment until it is reopened.
 
 use alloc::format;
@@ -81,8 +82,8 @@ impl<V: Vfs> SegmentFile<V> {
     /// Opens segment `number` of `dir`, or makes it. A sealed one with a whole header is not read to its end.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] (see [`OnDamage`]), [`Error::Locked`], [`Error::MarkerRefused`] and I/O errors. Also
-    /// refuses to open a database's WAL for writing.
+    /// [`Error::Corrupt`] (see [`OnDamage`]), [`Error::Locked`], [`Error::MarkerRefused`] and I/O errors.
+    /// Also refuses to open a database's WAL for writing.
     pub fn open(fs: V, dir: &str, number: u32, options: &LogOptions) -> Result<Self> {
         if number == 0 {
             return Err(Error::InvalidArgument("segments are numbered from 1".into()));
@@ -161,8 +162,8 @@ impl<V: Vfs> SegmentFile<V> {
     /// Appends a record with log index `log_index`, 0 for none.
     ///
     /// # Errors
-    /// [`Error::SegmentSealed`]; [`Error::SegmentFull`], where nothing was written; an index that does not follow
-    /// the one before; a failed write.
+    /// [`Error::SegmentSealed`]; [`Error::SegmentFull`], where nothing was written; an index that does not
+    /// follow the one before; a failed write.
     pub fn write(&self, payload: &[u8], log_index: u64) -> Result<Position> {
         let position = self.write_one(&mut self.state.lock(), payload, log_index, 0)?;
         if self.sync_every_write {
@@ -174,8 +175,8 @@ impl<V: Vfs> SegmentFile<V> {
     /// Appends records in order and adds their positions to `positions`, also those before an error.
     ///
     /// # Errors
-    /// As [`SegmentFile::write`]; [`Error::SegmentFull`] says how many were written: the rest goes to the next
-    /// segment.
+    /// As [`SegmentFile::write`]; [`Error::SegmentFull`] says how many were written: the rest goes to the
+    /// next segment.
     pub fn write_batch(
         &self,
         payloads: &[&[u8]],

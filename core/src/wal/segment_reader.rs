@@ -1,7 +1,7 @@
 //! Reads one segment file in order, also while it is written. Every record's checksum is checked.
 //!
-//! Each reader borrows a [`SegmentFile`] and is used by one thread. It keeps the file open, and prevents deletion
-//! and truncation before its position.
+//! Each reader borrows a [`SegmentFile`] and is used by one thread. It keeps the file open, and prevents
+//! deletion and truncation before its position.
 
 use nokv_formats::walfs::{Position, frame_len};
 
@@ -38,8 +38,8 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
         self.last
     }
 
-    /// The next record. After the last, returns [`Next::End`] if the segment is sealed and [`Next::NoNewData`]
-    /// otherwise.
+    /// The next record. After the last, returns [`Next::End`] if the segment is sealed and
+    /// [`Next::NoNewData`] otherwise.
     ///
     /// # Errors
     /// [`Error::Corrupt`](crate::Error::Corrupt) and I/O errors. The reader does not advance.

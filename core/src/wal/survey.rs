@@ -1,4 +1,5 @@
-//! A read-only scan of a log directory before recovery: segments, headers, and where and why their records end.
+//! A read-only scan of a log directory before recovery: segments, headers, and where and why their records
+//! end.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -123,8 +124,8 @@ pub(crate) fn check_log_index(log_index: u64) -> Result<()> {
     Ok(())
 }
 
-/// The log index of record `ordinal` in a segment that starts at `first`. Returns 0 for an unindexed segment and
-/// `None` on overflow.
+/// The log index of record `ordinal` in a segment that starts at `first`. Returns 0 for an unindexed segment
+/// and `None` on overflow.
 pub(crate) fn log_index_of(first: u64, ordinal: u64) -> Option<u64> {
     match first {
         0 => Some(0),
@@ -313,10 +314,10 @@ pub(crate) enum Verdict {
     Corrupt { segment: u32, damage: Damage, behind: u64 },
 }
 
-/// Classifies the end of a general log, whose records carry no durable position. Invalid data is a torn tail if no
-/// valid record follows it, or if it lies past every header's write offset. A record beyond the last possible log
-/// index is always corruption, and so is a foreign file. (The original walfs advances the write offset on every
-/// append, this one only after a sync; both are treated as proof of durability.)
+/// Classifies the end of a general log, whose records carry no durable position. Invalid data is a torn tail
+/// if no valid record follows it, or if it lies past every header's write offset. A record beyond the last
+/// possible log index is always corruption, and so is a foreign file. (The original walfs advances the write
+/// offset on every append, this one only after a sync; both are treated as proof of durability.)
 pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
     let mut previous: Option<u32> = None;
     let claim = segments.iter().filter_map(Surveyed::durable_claim).max().unwrap_or_default();

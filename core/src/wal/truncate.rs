@@ -1,6 +1,7 @@
 //! Atomic, durable truncation of a log's suffix.
 //!
-//! Implements [`Log::truncate_after`]. Opening completes an interrupted truncation ([`finish`], [`apply_in_memory`]).
+//! Implements [`Log::truncate_after`]. Opening completes an interrupted truncation ([`finish`],
+//! [`apply_in_memory`]).
 //!
 //! Order of the steps; each is durable before the next:
 //! a. what stays is synced; the truncation point is checked to be a boundary     nothing changed
@@ -15,8 +16,8 @@
 //! | b, c, d | `walfs.truncate`: repeats c to e, which are idempotent; readers see the new log |
 //! | e | the new log, or as after d |
 //!
-//! The append lock is held from b to e. A failure before b changes nothing; a later one poisons the log until it is
-//! reopened.
+//! The append lock is held from b to e. A failure before b changes nothing; a later one poisons the log until
+//! it is reopened.
 
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -36,15 +37,16 @@ use crate::sync::Ordering;
 use crate::vfs::{IoErrorKind, Vfs, join};
 
 impl<V: Vfs> Log<V> {
-    /// Durably removes everything after the newest record with an index of at most `log_index`, and returns the new
-    /// end. 0 empties the log and restarts at segment 1.
+    /// Durably removes everything after the newest record with an index of at most `log_index`, and returns
+    /// the new end. 0 empties the log and restarts at segment 1.
     ///
-    /// Nothing is removed if no record has a higher index. After a crash the log is the old or the new one, whole.
+    /// Nothing is removed if no record has a higher index. After a crash the log is the old or the new one,
+    /// whole.
     ///
     /// # Errors
     /// [`Error::IndexTruncated`] if the records up to `log_index` were already removed, and
-    /// [`Error::ReadersBehind`] if a reader is past the new end; neither changes anything. An I/O error may poison
-    /// the log until it is reopened.
+    /// [`Error::ReadersBehind`] if a reader is past the new end; neither changes anything. An I/O error may
+    /// poison the log until it is reopened.
     pub fn truncate_after(&self, log_index: u64) -> Result<Position> {
         let tail = self.tail()?;
         let last_kept = Cell::new(Position::NIL);
@@ -52,7 +54,8 @@ impl<V: Vfs> Log<V> {
             |state| {
                 let truncation = self.plan(state, log_index, &last_kept)?;
                 if let Some(truncation) = &truncation {
-                    // From here on, a reader must revalidate before advancing, which blocks on the state lock.
+                    // From here on, a reader must revalidate before advancing, which blocks on the state
+                    // lock.
                     self.readers.begin_epoch();
                     let end = new_end(truncation);
                     if let Some((segment, readers)) = self.readers.behind(end) {
@@ -150,8 +153,8 @@ fn new_end(truncation: &Truncation) -> Position {
 }
 
 impl<V: Vfs> Tail<V> {
-    /// Runs `plan` and applies its truncation with appends and syncs blocked. Calls `done` with the new end before
-    /// appends resume.
+    /// Runs `plan` and applies its truncation with appends and syncs blocked. Calls `done` with the new end
+    /// before appends resume.
     pub fn truncate(
         &self,
         plan: impl FnOnce(&State<V>) -> Result<Option<Truncation>>,

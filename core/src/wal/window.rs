@@ -1,8 +1,8 @@
 //! A read buffer over part of a segment file.
 //!
 //! Each reader has its own. Invariants:
-//! 1. It holds only bytes before the log's known end, where frames are complete and immutable. The owner clears it
-//!    after a truncation and when switching files.
+//! 1. It holds only bytes before the log's known end, where frames are complete and immutable. The owner
+//!    clears it after a truncation and when switching files.
 //! 2. Every lookup verifies the checksum. Bytes that fail are discarded and read again next time.
 //! 3. A record is readable even if the bytes around it are not.
 
@@ -67,13 +67,15 @@ impl Window {
         span: Range<u64>,
         limit: u64,
     ) -> Result<Range<usize>> {
-        // The buffered copy was incomplete or invalid. Read it again, as the corruption may have been repaired.
+        // The buffered copy was incomplete or invalid. Read it again, as the corruption may have been
+        // repaired.
         let before = usize::try_from(offset.saturating_sub(self.start)).unwrap_or(usize::MAX);
         self.len = self.len.min(before);
         let up_to = |bytes| limit.min(offset.saturating_add(bytes));
         let mut span = span.start..span.end.min(limit).max(up_to(READ_BYTES_MIN));
         if self.cover(file, path, &span).is_err() {
-            // The unreadable bytes may be outside this record. Retry with only its header, which gives its length.
+            // The unreadable bytes may be outside this record. Retry with only its header, which gives its
+            // length.
             span = offset..up_to(FRAME_HEAD_BYTES as u64);
             self.cover(file, path, &span)?;
         }

@@ -87,7 +87,8 @@ impl WriteBatch {
         Self { ops: Vec::with_capacity(bytes), ..Self::new() }
     }
 
-    /// Lets a batch that adds no lasting data use part of the WAL space that a full disk reserves for deletes.
+    /// Lets a batch that adds no lasting data use part of the WAL space that a full disk reserves for
+    /// deletes.
     #[doc(hidden)]
     pub const fn use_reserve(&mut self, uses_reserve: bool) {
         self.uses_reserve = uses_reserve;
@@ -127,8 +128,9 @@ impl WriteBatch {
         self.push(&plain(Kind::Put, cf, key, value))
     }
 
-    /// Appends a small row that describes the other operations, which must all precede it. It does not count for the
-    /// limit on operations, for hot keys or for early flushes, and alone it causes no write to the value log.
+    /// Appends a small row that describes the other operations, which must all precede it. It does not count
+    /// for the limit on operations, for hot keys or for early flushes, and alone it causes no write to the
+    /// value log.
     ///
     /// # Errors
     /// As [`WriteBatch::put`].
@@ -208,19 +210,21 @@ impl WriteBatch {
     /// Commits the batch only if no write has touched `key` after `since`; otherwise the whole batch is
     /// refused with [`Error::Conflict`].
     ///
-    /// Keep a snapshot at `since` open until the write. Otherwise a compaction may already have dropped the tombstone
-    /// that would prove a change, so a key without a plain value is conservatively reported as a conflict.
+    /// Keep a snapshot at `since` open until the write. Otherwise a compaction may already have dropped the
+    /// tombstone that would prove a change, so a key without a plain value is conservatively reported as a
+    /// conflict.
     #[inline]
     pub fn require_unchanged(&mut self, cf: CfId, key: &[u8], since: Seq) {
         self.condition_keys.extend_from_slice(key);
         self.conditions.push(KeyCondition { cf, key_end: self.condition_keys.len(), since });
     }
 
-    /// Commits the batch only if no write has touched any key of `start..end` after `since`, be it a new key; otherwise
-    /// the whole batch is refused with [`Error::Conflict`]. Without `end`, the range extends to the end of the family.
+    /// Commits the batch only if no write has touched any key of `start..end` after `since`, be it a new key;
+    /// otherwise the whole batch is refused with [`Error::Conflict`]. Without `end`, the range extends to the
+    /// end of the family.
     ///
-    /// Keep a snapshot at `since` open until the write. Otherwise any tombstone that a compaction has dropped meanwhile
-    /// is conservatively reported as a conflict.
+    /// Keep a snapshot at `since` open until the write. Otherwise any tombstone that a compaction has dropped
+    /// meanwhile is conservatively reported as a conflict.
     pub fn require_range_unchanged(&mut self, cf: CfId, start: &[u8], end: Option<&[u8]>, since: Seq) {
         if end.is_none_or(|end| start < end) {
             let range = RangeCondition { cf, start: start.to_vec(), end: end.map(<[u8]>::to_vec), since };
@@ -228,8 +232,8 @@ impl WriteBatch {
         }
     }
 
-    /// Commits the batch only before `unix_ms`; later it is refused with [`Error::Conflict`]. Use it for the expiry time
-    /// of an entry that the batch relies on.
+    /// Commits the batch only before `unix_ms`; later it is refused with [`Error::Conflict`]. Use it for the
+    /// expiry time of an entry that the batch relies on.
     pub fn require_before(&mut self, unix_ms: u64) {
         let before_ms = &mut self.scans.get_or_insert_default().before_ms;
         *before_ms = Some(before_ms.unwrap_or(u64::MAX).min(unix_ms));

@@ -7,8 +7,8 @@
 //! 1. Tickets are handed out under the commit lock; at most [`RING`] are in flight, so a slot is free again
 //!    before it is used again.
 //! 2. A slot holds 0, or the last seq of the ticket that is done in it.
-//! 3. Only the thread that holds `advancing` advances. Others return at once, because the holder rechecks after
-//!    releasing it.
+//! 3. Only the thread that holds `advancing` advances. Others return at once, because the holder rechecks
+//!    after releasing it.
 
 use crate::sync::{AtomicBool, AtomicU64, Ordering};
 use alloc::boxed::Box;
@@ -84,8 +84,8 @@ impl Publisher {
                 self.next.store(next, Ordering::Release);
                 moved = true;
             }
-            // A swap, unlike a store, synchronizes with the last thread that failed to take the flag, and so sees
-            // its slot. This needs no total order of the accesses, which lets `loom` check it.
+            // A swap, unlike a store, synchronizes with the last thread that failed to take the flag, and so
+            // sees its slot. This needs no total order of the accesses, which lets `loom` check it.
             self.advancing.swap(false, Ordering::SeqCst);
             // Someone may have marked this slot and left because `advancing` was taken.
             if self.done[(next % RING) as usize].load(Ordering::SeqCst) == 0 {

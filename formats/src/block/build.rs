@@ -12,8 +12,8 @@ use crate::varint;
 
 /// Maximum number of restart points that the hash index can address.
 const RESTARTS_MAX_FOR_BUCKETS: usize = BUCKET_MANY as usize;
-/// A restart run ends at this size. A lookup scans a run from its start, and with long values prefix compression
-/// saves too little to justify the extra cache lines.
+/// A restart run ends at this size. A lookup scans a run from its start, and with long values prefix
+/// compression saves too little to justify the extra cache lines.
 const RUN_BYTES: usize = 512;
 
 /// What the block's hash index needs of a key.

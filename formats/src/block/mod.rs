@@ -111,8 +111,8 @@ pub fn seal(out: &mut Vec<u8>, start: usize, codec: Codec, uid: u128, offset: u6
     out.extend_from_slice(&crc.to_le_bytes());
 }
 
-/// Checks the trailer of a stored block that was read from `offset` of the file. Returns the codec's number, for
-/// [`Codec::from_u8`], and the bytes before the trailer.
+/// Checks the trailer of a stored block that was read from `offset` of the file. Returns the codec's number,
+/// for [`Codec::from_u8`], and the bytes before the trailer.
 pub fn unseal(stored: &[u8], uid: u128, offset: u64) -> Result<(u8, &[u8]), Malformed> {
     let Some((body, crc)) = stored.split_last_chunk::<4>() else {
         return Err(Malformed::new(0, "block trailer"));

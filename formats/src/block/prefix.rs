@@ -1,8 +1,9 @@
-//! Looks for a key in a payload that is still being decompressed, and asks for no byte behind that key's entries.
+//! Looks for a key in a payload that is still being decompressed, and asks for no byte behind that key's
+//! entries.
 //!
-//! The tail, which says where the entries end, is not known yet. But the restart offsets follow the last entry, and the
-//! first of them is always 8. As an entry's flags, 8 has the kind 0, which does not exist. So a walk from entry to entry
-//! meets that byte exactly at the end of the entries.
+//! The tail, which says where the entries end, is not known yet. But the restart offsets follow the last
+//! entry, and the first of them is always 8. As an entry's flags, 8 has the kind 0, which does not exist. So
+//! a walk from entry to entry meets that byte exactly at the end of the entries.
 
 use core::cmp::Ordering;
 
@@ -20,8 +21,8 @@ const HEAD_BYTES_MAX: usize = 1 + 3 * 5;
 
 /// A payload whose bytes become known from the start on.
 pub trait LazyPayload {
-    /// Makes the first `len` bytes known, or all if there are fewer. Returns the whole payload, with any bytes where it
-    /// is not known yet.
+    /// Makes the first `len` bytes known, or all if there are fewer. Returns the whole payload, with any
+    /// bytes where it is not known yet.
     fn known_to(&mut self, len: usize) -> Result<&[u8], Malformed>;
 }
 
@@ -49,7 +50,8 @@ pub fn find_in_prefix(payload: &mut impl LazyPayload, key: KeyRef<'_>) -> Result
             end = view.head(end)?.next as usize;
             continue;
         }
-        // Only at the true end of the entries may a reader go on to the next block. Elsewhere it must see another key.
+        // Only at the true end of the entries may a reader go on to the next block. Elsewhere it must see
+        // another key.
         let is_last_key = bytes.get(end) == Some(&END_OF_ENTRIES);
         let layout = layout.ending_at(if is_last_key { end } else { end + 1 });
         return Ok(Prefix { layout, entry: Some(view.entry(at)?) });
@@ -75,8 +77,8 @@ fn find_head(
         let head = BlockRef::new(bytes, layout).head(at)?;
         next = head.next as usize;
 
-        // Where the key's stored bytes begin. A key that shares more with the previous one is also below `key`, and one that
-        // shares less is above it.
+        // Where the key's stored bytes begin. A key that shares more with the previous one is also below
+        // `key`, and one that shares less is above it.
         let shared = if head.flags & RESTART != 0 {
             matched = None;
             match CfId(head.a).cmp(&key.cf) {

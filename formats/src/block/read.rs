@@ -49,7 +49,8 @@ impl Layout {
         Self { entries_end: entries_end as u32, restarts, buckets, ..start }.with_first_entry(payload)
     }
 
-    /// As [`Layout::parse`], without reading the tail. The entries end where they would before the shortest tail.
+    /// As [`Layout::parse`], without reading the tail. The entries end where they would before the shortest
+    /// tail.
     pub(super) fn parse_start(payload: &[u8]) -> Result<Self, Malformed> {
         let start = Self::parse_header(payload)?;
         start.ending_at(payload.len().saturating_sub(4 + TAIL_BYTES)).with_first_entry(payload)
@@ -337,8 +338,8 @@ impl<'a> BlockRef<'a> {
         self.fields(at, &self.head(at)?)
     }
 
-    /// The common case of [`BlockRef::entry`]: a sound entry with a new key, key lengths of one byte each, and a value
-    /// length of one or two.
+    /// The common case of [`BlockRef::entry`]: a sound entry with a new key, key lengths of one byte each,
+    /// and a value length of one or two.
     #[doc(hidden)]
     #[inline(always)]
     pub fn short_entry(&self, at: usize) -> Option<Entry> {
@@ -507,8 +508,8 @@ impl<'a> BlockRef<'a> {
             return Ok(None);
         }
         // Compare each key only from where it diverges from the previous one. The previous key is below the
-        // target and shares `matched` bytes with it. A key with a longer shared prefix is also below the target,
-        // and one with a shorter prefix is above it.
+        // target and shares `matched` bytes with it. A key with a longer shared prefix is also below the
+        // target, and one with a shorter prefix is above it.
         let mut matched = common_prefix(first, target);
         loop {
             at = head.next as usize;

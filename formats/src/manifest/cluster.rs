@@ -20,8 +20,8 @@ use crate::walfs::Position;
 
 /// The WAL position and progress of a Raft group.
 ///
-/// The group needs its records from (`segment`, `offset`) on, so the WAL is retained from there. Segment 0 means
-/// that no position is recorded yet, and all of the group's records are needed.
+/// The group needs its records from (`segment`, `offset`) on, so the WAL is retained from there. Segment 0
+/// means that no position is recorded yet, and all of the group's records are needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RaftPointer {
     /// The group.
@@ -191,8 +191,8 @@ impl RegionMeta {
         let state = RegionState::of(r.u8(what)?).ok_or(Malformed::new(at, what))?;
         let count = r.varint("count of peers")?;
         let mut peers = Vec::new();
-        // Do not preallocate from the untrusted `count`. Each item takes at least two bytes, so the input bounds
-        // the loop.
+        // Do not preallocate from the untrusted `count`. Each item takes at least two bytes, so the input
+        // bounds the loop.
         for _ in 0..count {
             peers.push(RegionPeer { store_id: r.varint("store id")?, peer_id: r.varint("peer id")? });
         }

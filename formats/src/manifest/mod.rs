@@ -30,10 +30,10 @@
 //! Numbers without a width are varints.
 //!
 //! 1. A group is atomic: it is one frame, whole or absent.
-//! 2. `number` counts the groups of a file from 0 without a hole, so that a lost or doubled frame is noticed. Group
-//!    0 holds a whole state.
-//! 3. `durable` is the length of the file that was known to be synced when the group was written. Damage below the
-//!    `durable` of any intact group is corruption; damage after it may be a torn, unsynced write.
+//! 2. `number` counts the groups of a file from 0 without a hole, so that a lost or doubled frame is noticed.
+//!    Group 0 holds a whole state.
+//! 3. `durable` is the length of the file that was known to be synced when the group was written. Damage
+//!    below the `durable` of any intact group is corruption; damage after it may be a torn, unsynced write.
 //! 4. An unknown tag is an error ([`UNKNOWN_EDIT`]), never skipped.
 
 use alloc::string::String;
@@ -100,7 +100,8 @@ pub enum Edit {
         /// The last assigned sequence number.
         seq: Seq,
     },
-    /// Entries that expired up to this time may be gone. It does not bound the engine's clock, which may go back.
+    /// Entries that expired up to this time may be gone. It does not bound the engine's clock, which may go
+    /// back.
     ExpiryCut {
         /// Milliseconds since the Unix epoch.
         unix_ms: u64,
@@ -395,8 +396,8 @@ impl Group {
             durable: r.u64("durable length")?,
             edits: Vec::new(),
         };
-        // Do not preallocate from the untrusted `count`. Each item takes at least two bytes, so the input bounds
-        // the loop.
+        // Do not preallocate from the untrusted `count`. Each item takes at least two bytes, so the input
+        // bounds the loop.
         for _ in 0..count {
             visit(Edit::decode(&mut r)?);
         }

@@ -19,7 +19,8 @@ pub const ENTRY_BYTES: u64 = 32;
 /// The first byte of a row's name.
 pub const PREFIX: u8 = b'#';
 
-/// Sums over the keys of a space, or a change of those sums. The arithmetic wraps, because stored values are input.
+/// Sums over the keys of a space, or a change of those sums. The arithmetic wraps, because stored values are
+/// input.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     /// The number of keys.

@@ -1,4 +1,5 @@
-//! The file in which a repair of the engine leaves the key ranges that lost entries, for the repair of the Redis data.
+//! The file in which a repair of the engine leaves the key ranges that lost entries, for the repair of the
+//! Redis data.
 //!
 //! ```text
 //! file  := frame                   a record frame of walfs

@@ -33,11 +33,11 @@
 //!                              and the database that its stream has selected
 //! function := bytes            system "function" + name: the text of a library of functions
 //! ```
-//! Integers within keys are big-endian, so that they sort; in values they are little-endian. A stored score sorts
-//! as its number does (sign bit flipped for numbers from 0, all bits for those below). The entry's own byte says
-//! the type: see [`Kind`]; its expiry is that of the key. `first` and `last` are described at `Head::ends`. Only
-//! streams have `state`, and a stream may be empty. Each key with an expiry has exactly one entry in
-//! `redis.expiries`. `value.rs` decodes the value of a key.
+//! Integers within keys are big-endian, so that they sort; in values they are little-endian. A stored score
+//! sorts as its number does (sign bit flipped for numbers from 0, all bits for those below). The entry's own
+//! byte says the type: see [`Kind`]; its expiry is that of the key. `first` and `last` are described at
+//! `Head::ends`. Only streams have `state`, and a stream may be empty. Each key with an expiry has exactly
+//! one entry in `redis.expiries`. `value.rs` decodes the value of a key.
 
 use alloc::vec::Vec;
 
@@ -169,9 +169,9 @@ pub struct Head {
     pub longest: u32,
     /// Bits of [`Head::NOT_INTEGERS`], [`Head::HAS_GAPS`], [`Head::EXPIRING_FIELDS`].
     pub flags: u8,
-    /// For a list: the positions of the first and last elements. For a sorted set: inclusive bounds on the score
-    /// bits, not necessarily tight; `None` is unknown. For a hash with field expiries: the earliest time and
-    /// their number.
+    /// For a list: the positions of the first and last elements. For a sorted set: inclusive bounds on the
+    /// score bits, not necessarily tight; `None` is unknown. For a hash with field expiries: the earliest
+    /// time and their number.
     pub ends: Option<(u64, u64)>,
     /// Approximate total bytes of the elements. `None` for streams and for heads written by earlier versions.
     pub bytes: Option<u64>,
@@ -184,7 +184,8 @@ impl Head {
     pub const HAS_GAPS: u8 = 2;
     /// Fields of a hash may have expiries of their own. Releases without field expiry refuse such a head.
     pub const EXPIRING_FIELDS: u8 = 4;
-    /// Rows outside the ends of a list, or before the first entry of a stream, may exist. They are not elements.
+    /// Rows outside the ends of a list, or before the first entry of a stream, may exist. They are not
+    /// elements.
     #[doc(hidden)]
     pub const STALE_ROWS: u8 = 8;
     /// The rows are the [chunks](chunked) of a string.
@@ -196,7 +197,8 @@ impl Head {
         self.flags & flag != 0
     }
 
-    /// Total element bytes. For a head that lacks the total, such as an older one, estimates it from the longest element.
+    /// Total element bytes. For a head that lacks the total, such as an older one, estimates it from the
+    /// longest element.
     #[doc(hidden)]
     pub const fn element_bytes(&self) -> u64 {
         match self.bytes {
@@ -226,8 +228,8 @@ impl Head {
         }
     }
 
-    /// Decodes a head. A stream's trailing state is skipped; [`stream::State::of_value`] decodes it. So are the
-    /// elements of a packed collection, whose number is 0.
+    /// Decodes a head. A stream's trailing state is skipped; [`stream::State::of_value`] decodes it. So are
+    /// the elements of a packed collection, whose number is 0.
     ///
     /// # Errors
     /// [`Malformed`] for another form, a wrong length or an unknown flag.

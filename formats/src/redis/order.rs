@@ -3,8 +3,9 @@
 //! ```text
 //! redis.scores    space u8, collection u64      (CRC-32C of a field or member, u32)*, oldest first
 //! ```
-//! The row is only a hint: elements that it lacks come first, and entries without an element are ignored. Releases that
-//! do not know it can therefore read and change the collection. Two names with one checksum come out side by side.
+//! The row is only a hint: elements that it lacks come first, and entries without an element are ignored.
+//! Releases that do not know it can therefore read and change the collection. Two names with one checksum
+//! come out side by side.
 
 use alloc::vec::Vec;
 

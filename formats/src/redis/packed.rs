@@ -4,8 +4,8 @@
 //! packed  := form u8 = 2, flags u8, longest varint, count varint, [first u64, last u64], length varint, element*
 //! element := length varint, part, length varint, value
 //! ```
-//! Flag 0x80 says that `first` and `last` are present. The other fields are those of a [`Head`]. Parts and values are
-//! those of `redis.elements`; a packed collection has no rows there or in `redis.scores`.
+//! Flag 0x80 says that `first` and `last` are present. The other fields are those of a [`Head`]. Parts and
+//! values are those of `redis.elements`; a packed collection has no rows there or in `redis.scores`.
 
 use alloc::vec::Vec;
 use core::ops::Range;

@@ -1,9 +1,12 @@
-//! The decoder of a Redis key's stored value. It answers the value's type, its size and the rows that it owns.
+//! The decoder of a Redis key's stored value. It answers the value's type, its size and the rows that it
+//! owns.
 //!
-//! Code outside the Redis server's keyspace asks this module, and does not interpret a [`Head`] or a type byte itself.
+//! Code outside the Redis server's keyspace asks this module, and does not interpret a [`Head`] or a type
+//! byte itself.
 //!
 //! 1. Decoding reads only the head. It does not validate packed elements, nor look at rows.
-//! 2. [`weight_of`] and [`totals_of`] are part of a cluster's replicated state, so their results never change.
+//! 2. [`weight_of`] and [`totals_of`] are part of a cluster's replicated state, so their results never
+//!    change.
 
 use alloc::vec::Vec;
 
@@ -130,7 +133,8 @@ pub enum StoredValue<'v> {
     },
 }
 
-/// Returns whether the value of an entry with this type byte is a head, and so must be read to learn more than its type.
+/// Returns whether the value of an entry with this type byte is a head, and so must be read to learn more
+/// than its type.
 #[inline]
 pub const fn has_head(type_byte: u8) -> bool {
     matches!(Kind::from_byte(type_byte), Some(kind) if !kind.is_single())

@@ -8,14 +8,14 @@
 //! The data blocks are contiguous from offset 0; `stored_len` includes the trailer. `continues` says
 //! that the first key of the block is the last key of the block before.
 //!
-//! Separators are byte strings of the form `family (u32, big-endian), user key bytes`, cut short: the order of
-//! such strings is the order of keys. The separator of a block is at or above its last key and below the first
-//! key of the next block, or equal to both if that block continues the key. `common` is what all of them
-//! begin with. A key's block is the first one whose separator is at or above the key.
+//! Separators are byte strings of the form `family (u32, big-endian), user key bytes`, cut short: the order
+//! of such strings is the order of keys. The separator of a block is at or above its last key and below the
+//! first key of the next block, or equal to both if that block continues the key. `common` is what all of
+//! them begin with. A key's block is the first one whose separator is at or above the key.
 //!
-//! In memory, separators are grouped by family. A search compares the eight big-endian bytes after the family's
-//! common prefix. Many separators with equal bytes there, as under one of several key prefixes, form a nested run with a
-//! prefix of its own. Only the remaining ties compare whole separators.
+//! In memory, separators are grouped by family. A search compares the eight big-endian bytes after the
+//! family's common prefix. Many separators with equal bytes there, as under one of several key prefixes, form
+//! a nested run with a prefix of its own. Only the remaining ties compare whole separators.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -140,8 +140,8 @@ impl IndexWalk {
         Ok(Self { common: r.offset() - common_len..r.offset(), at: r.offset(), blocks: 0..blocks_end })
     }
 
-    /// Moves past the next block that may hold `key` or a later one, and returns its range in the file. `bytes`
-    /// is the same index in every call.
+    /// Moves past the next block that may hold `key` or a later one, and returns its range in the file.
+    /// `bytes` is the same index in every call.
     pub fn next_block(&mut self, bytes: &[u8], key: KeyRef<'_>) -> Result<Option<Range<u64>>, Malformed> {
         let common = bytes.get(self.common.clone()).unwrap_or_default();
         let mut r = Reader::new(bytes);
@@ -182,8 +182,8 @@ pub struct Index {
 /// The separators of one family. Keys within a family often share a prefix, unlike keys across families.
 #[derive(Debug, Clone)]
 struct Run {
-    /// The family id and how many of its four bytes are present. A separator shorter than four bytes forms its
-    /// own run. These pairs sort like the bytes.
+    /// The family id and how many of its four bytes are present. A separator shorter than four bytes forms
+    /// its own run. These pairs sort like the bytes.
     family: (u32, usize),
     /// Number of the first separator.
     start: usize,
@@ -216,8 +216,8 @@ impl Index {
         Ok(Self::decode_grouped(bytes, blocks_end, 1, &mut |_| ())?.0)
     }
 
-    /// Decodes an index in which each `group` consecutive blocks count as one, and returns it with the real number of
-    /// blocks. `starts` gets the offset in `bytes` of each group's first entry.
+    /// Decodes an index in which each `group` consecutive blocks count as one, and returns it with the real
+    /// number of blocks. `starts` gets the offset in `bytes` of each group's first entry.
     pub(super) fn decode_grouped(
         bytes: &[u8],
         blocks_end: u64,
@@ -306,7 +306,8 @@ impl Index {
             let head = first.get(..4).unwrap_or(&first);
             let mut family = [0; 4];
             family[..head.len()].copy_from_slice(head);
-            // The bytes of the family id that are not in `common`. Every suffix of this family starts with them.
+            // The bytes of the family id that are not in `common`. Every suffix of this family starts with
+            // them.
             let left = head.get(self.common.len()..).unwrap_or_default();
             let same = |i: &usize| head.len() == 4 && self.rest(*i).starts_with(left);
             let end = (start + 1..self.blocks()).find(|i| !same(i)).unwrap_or(self.blocks());
@@ -355,8 +356,8 @@ impl Index {
         [&self.common, self.rest(i)].concat()
     }
 
-    /// A key at or above the last key of block `i`, and not above the first key of the next. `None` past the last
-    /// block, or if the separator is shorter than a family id, which can happen between families.
+    /// A key at or above the last key of block `i`, and not above the first key of the next. `None` past the
+    /// last block, or if the separator is shorter than a family id, which can happen between families.
     pub fn key_behind(&self, i: usize) -> Option<KeyBuf> {
         let separator = if i < self.blocks() { self.separator(i) } else { return None };
         let (family, user_key) = separator.split_first_chunk::<4>()?;
@@ -388,7 +389,8 @@ impl Index {
         self.find_with_prefetch(key, |_| ())
     }
 
-    /// As [`Index::find`]. Before the last step it may pass the likely block numbers to `near`, for prefetching.
+    /// As [`Index::find`]. Before the last step it may pass the likely block numbers to `near`, for
+    /// prefetching.
     #[inline]
     pub fn find_with_prefetch(&self, key: KeyRef<'_>, near: impl FnOnce(Range<usize>)) -> usize {
         let family = (key.cf.0, 4);
@@ -400,8 +402,8 @@ impl Index {
         self.find_in(run, key.user_key, near)
     }
 
-    /// The part of the index that a search for `key` will probably miss in the CPU cache, for prefetching. For a key of
-    /// another family or prefix, it is merely useless.
+    /// The part of the index that a search for `key` will probably miss in the CPU cache, for prefetching.
+    /// For a key of another family or prefix, it is merely useless.
     #[doc(hidden)]
     #[inline]
     pub fn words_near(&self, key: KeyRef<'_>) -> Option<&[u64]> {
@@ -425,7 +427,8 @@ impl Index {
             _ => return run.start + run.words.len(),
         };
         let target = word(rest);
-        // Equal words are ambiguous because of zero padding and longer shared prefixes, so compare whole separators.
+        // Equal words are ambiguous because of zero padding and longer shared prefixes, so compare whole
+        // separators.
         let mut from = run.words.lower_bound(target, |at| near(run.start + at..run.start + at + GROUP));
         let mut to = match run.words.get(from) {
             Some(word) if word == target => {

@@ -1,7 +1,7 @@
 //! Divides a stored index into partitions that can be read and verified one at a time.
 //!
-//! The file has one index with one checksum. The partitions and their checksums exist only in memory, so this works for
-//! the tables of every release.
+//! The file has one index with one checksum. The partitions and their checksums exist only in memory, so this
+//! works for the tables of every release.
 
 use alloc::vec::Vec;
 use core::ops::Range;

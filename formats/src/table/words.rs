@@ -1,7 +1,8 @@
 //! A static, cache-friendly search tree over sorted `u64` words.
 //!
 //! Each level holds the maximum of every group of eight in the level below, up to a top level of one group. A
-//! search reads one group, which is one cache line, per level. All levels but the lowest fit in the CPU cache.
+//! search reads one group, which is one cache line, per level. All levels but the lowest fit in the CPU
+//! cache.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -70,8 +71,8 @@ impl Words {
         first + count_below(group, target)
     }
 
-    /// The group that [`Words::lower_bound`] reads last, and the index of its first word. It reads only the levels above.
-    /// `None` if there is only the top, or all words are below `target`.
+    /// The group that [`Words::lower_bound`] reads last, and the index of its first word. It reads only the
+    /// levels above. `None` if there is only the top, or all words are below `target`.
     #[inline]
     pub(super) fn lowest_group(&self, target: u64) -> Option<(usize, &[u64; GROUP])> {
         let (lowest, above) = self.rows.split_first()?;

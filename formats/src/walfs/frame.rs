@@ -105,8 +105,8 @@ pub struct Frame<'a> {
 pub enum Found<'a> {
     /// A whole record.
     Record(Frame<'a>),
-    /// The end of the records: the frame header is all zeros, or the remaining bytes are zeros and too few for a
-    /// header.
+    /// The end of the records: the frame header is all zeros, or the remaining bytes are zeros and too few
+    /// for a header.
     End,
     /// A corrupt or torn frame; the error's `offset` is that of the frame.
     Damage(Malformed),
@@ -200,7 +200,8 @@ pub fn frame_at(bytes: &[u8], at: usize) -> Found<'_> {
 /// The error text for non-zero trailing bytes that are too short for a frame head.
 pub const SHORT_HEAD: &str = "a frame head";
 
-/// Iterates over the records of a segment, whose bytes include the header. Stops at the first offset without one.
+/// Iterates over the records of a segment, whose bytes include the header. Stops at the first offset without
+/// one.
 #[derive(Debug, Clone)]
 pub struct Scanner<'a> {
     bytes: &'a [u8],

@@ -13,8 +13,8 @@
 //! 1. A frame starts at a multiple of 8 from the start of the file, the first at 64.
 //! 2. A frame head of zero crc and zero length is the clean end: no record has that head, since the checksum
 //!    of four zero bytes is not zero.
-//! 3. The log index of the i-th record is `first_log_index + i`; a first index of 0 means "no log indexes". No record
-//!    has the index `u64::MAX`, because none could follow it.
+//! 3. The log index of the i-th record is `first_log_index + i`; a first index of 0 means "no log indexes".
+//!    No record has the index `u64::MAX`, because none could follow it.
 
 mod frame;
 #[cfg(test)]
@@ -82,8 +82,8 @@ pub struct SegmentHeader {
     pub created_ns: u64,
     /// When the header was last written, in nanoseconds since the Unix epoch.
     pub modified_ns: u64,
-    /// The offset of the next frame. Accurate only after a sync, seal or close, so an active segment is scanned
-    /// on open.
+    /// The offset of the next frame. Accurate only after a sync, seal or close, so an active segment is
+    /// scanned on open.
     pub write_offset: u64,
     /// How many records lie before `write_offset`.
     pub entry_count: u64,
@@ -256,8 +256,8 @@ pub fn encode_index(entries: impl IntoIterator<Item = IndexEntry>, out: &mut Vec
     }
 }
 
-/// Decodes an index file and validates it against its sealed segment's header. The frames must be contiguous from
-/// offset 64 to the write offset, and match the entry count.
+/// Decodes an index file and validates it against its sealed segment's header. The frames must be contiguous
+/// from offset 64 to the write offset, and match the entry count.
 ///
 /// # Errors
 /// Any disagreement: the caller rebuilds the index from the segment.

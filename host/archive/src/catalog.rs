@@ -60,7 +60,8 @@ pub(crate) fn plan_of(bases: &[BaseName], changes: &[(ChangesName, u64)]) -> Pla
     Plan { bases, changes }
 }
 
-/// A machine that is reverted with its memory repeats numbers until it notices. Keeps the files that lead to the last one.
+/// A machine that is reverted with its memory repeats numbers until it notices. Keeps the files that lead to
+/// the last one.
 pub(crate) fn longest_branches(changes: &[(ChangesName, u64)]) -> Vec<(ChangesName, u64)> {
     let mut kept: Vec<(ChangesName, u64)> = Vec::with_capacity(changes.len());
     for rivals in changes.chunk_by(|(a, _), (b, _)| (a.history, a.number) == (b.history, b.number)).rev() {
@@ -73,7 +74,8 @@ pub(crate) fn longest_branches(changes: &[(ChangesName, u64)]) -> Vec<(ChangesNa
     kept
 }
 
-/// A start with the clock ahead looks like a long downtime. It shows once a later history begins in that time.
+/// A start with the clock ahead looks like a long downtime. It shows once a later history begins in that
+/// time.
 fn end_at_false_downtime(files: &mut [plan::Changes], bases: &[plan::Base]) {
     const LONG_MS: u64 = 120_000;
     let end = files.iter().filter(|file| file.to.saturating_sub(file.from) > LONG_MS).find_map(|file| {

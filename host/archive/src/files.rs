@@ -6,7 +6,8 @@ use nokv_core::vfs::{DirEntry, IoError, IoErrorKind, OpenMode, Vfs, VfsFile, joi
 use nokv_core::write_back::WriteBack;
 use nokv_db::{Error, Result};
 
-/// The number of files that [`read_ahead`] reads at once. Tests read one, so that their injected faults repeat.
+/// The number of files that [`read_ahead`] reads at once. Tests read one, so that their injected faults
+/// repeat.
 const READS_AHEAD: usize = if cfg!(test) { 1 } else { 8 };
 
 pub fn sync_dir(fs: &impl Vfs, dir: &str) -> Result<()> {
@@ -113,7 +114,8 @@ pub fn read_ahead<K: Copy + Send, T: Send, E>(
     })
 }
 
-/// Runs `work` for all items at once, and returns the first error. Tests run them backwards instead, so that they repeat.
+/// Runs `work` for all items at once, and returns the first error. Tests run them backwards instead, so that
+/// they repeat.
 pub(crate) fn at_once<K: Sync>(items: &[K], work: impl Fn(&K) -> Result<()> + Sync) -> Result<()> {
     if cfg!(test) || items.len() == 1 {
         return items.iter().rev().try_for_each(work);

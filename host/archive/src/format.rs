@@ -8,11 +8,11 @@
 //!
 //! file := {"format": 1 or 2, "name": its name, "header": ...} LF  length u32  LZ4 block  crc u32
 //! ```
-//! Numbers in names are decimal, and times are Unix milliseconds. `crc` is the CRC-32C of all bytes before it. `HASH` is
-//! XXH3-128, seeded with the database id. Shards keep each listing small.
+//! Numbers in names are decimal, and times are Unix milliseconds. `crc` is the CRC-32C of all bytes before
+//! it. `HASH` is XXH3-128, seeded with the database id. Shards keep each listing small.
 //!
-//! Of the change files that are uploaded together, only the first advances the time. So one with `FROM` equal to `TO` counts
-//! only if a later one does.
+//! Of the change files that are uploaded together, only the first advances the time. So one with `FROM` equal
+//! to `TO` counts only if a later one does.
 
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
@@ -29,7 +29,8 @@ use crate::files::{is_encrypted, list, missing, read_ahead, read_file};
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Format {
     First = 1,
-    /// An operation may have a pointer instead of a value. The pointer means nothing: the key keeps the value that it has.
+    /// An operation may have a pointer instead of a value. The pointer means nothing: the key keeps the value
+    /// that it has.
     KeptValues = 2,
 }
 
@@ -95,7 +96,8 @@ pub(crate) struct Changes {
     /// The last state of the files before it, and those that it completes.
     pub(crate) marks: Vec<Mark>,
     pub(crate) families: Vec<Families>,
-    /// The ids of the previous file and of this one. In release 0.6 each process has one id, and in 0.5.0 each history.
+    /// The ids of the previous file and of this one. In release 0.6 each process has one id, and in 0.5.0
+    /// each history.
     #[serde(default)]
     pub(crate) writers: (u64, u64),
 }

@@ -1,4 +1,5 @@
-//! Continuous backups of an embedded database, and what they share with the backups of a cluster. Not part of the API.
+//! Continuous backups of an embedded database, and what they share with the backups of a cluster. Not part of
+//! the API.
 //!
 //! ```text
 //! plan      decides what can be restored and what can be pruned, for both kinds
@@ -9,9 +10,9 @@
 //! prune     removes what is older than the retention period
 //! writer    follows an open database
 //! ```
-//! A *base* is a copy of the database's files. A *history* is a chain of change files from one log, with its bases. No
-//! restore uses changes and a base of different histories, so it does not matter what happened to the database between two
-//! of them. Decision 43 says when a history continues.
+//! A *base* is a copy of the database's files. A *history* is a chain of change files from one log, with its
+//! bases. No restore uses changes and a base of different histories, so it does not matter what happened to
+//! the database between two of them. Decision 43 says when a history continues.
 #![forbid(unsafe_code)]
 
 mod catalog;

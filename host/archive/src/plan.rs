@@ -1,7 +1,7 @@
 //! The planner. Listing, verifying, restoring and pruning all ask it, so they agree.
 //!
-//! It reads no file. A caller describes what is stored, and reports each part that turns out to be damaged. Times are in
-//! any one unit.
+//! It reads no file. A caller describes what is stored, and reports each part that turns out to be damaged.
+//! Times are in any one unit.
 
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
@@ -118,7 +118,8 @@ impl Plan {
         last.filter(|file| file.history == base.history).map_or(base.at, |file| file.to.max(base.at))
     }
 
-    /// The route to `at` from the newest base that has one. If a clock has stepped back, only the later history counts.
+    /// The route to `at` from the newest base that has one. If a clock has stepped back, only the later
+    /// history counts.
     pub fn route(&self, at: u64) -> Option<Route> {
         let history = self.bases.iter().rfind(|base| (base.at..=self.end_from(base)).contains(&at))?.history;
         self.usable_bases().rev().filter(|(_, base)| base.history == history && base.at <= at).find_map(
@@ -157,7 +158,8 @@ impl Plan {
         damage.map_or(Ok(None), Err)
     }
 
-    /// The times of the usable bases that can be restored. A later history can hide one, even where it is damaged.
+    /// The times of the usable bases that can be restored. A later history can hide one, even where it is
+    /// damaged.
     pub fn base_times(&self) -> impl Iterator<Item = u64> {
         // A route walks the change files, so look for one only if a base can lack it.
         let all_have_routes = !self.histories_overlap();
@@ -241,8 +243,8 @@ impl Plan {
         })
     }
 
-    /// The oldest base that the moments from `cutoff` on need, if it is known. The caller verifies it before it prunes the
-    /// bases before it, and the changes before its first.
+    /// The oldest base that the moments from `cutoff` on need, if it is known. The caller verifies it before
+    /// it prunes the bases before it, and the changes before its first.
     pub fn first_kept(&self, cutoff: u64) -> Option<usize> {
         // A base from a clock that was ahead does not stop pruning.
         let newest = self.bases.last()?.at;
@@ -257,8 +259,9 @@ impl Plan {
     }
 }
 
-/// The time from which a retention period counts back, given the times of the bases in the order of writing. A jump of
-/// more than two days may be a wrong clock, so it counts only after bases have gone on from there for a day.
+/// The time from which a retention period counts back, given the times of the bases in the order of writing.
+/// A jump of more than two days may be a wrong clock, so it counts only after bases have gone on from there
+/// for a day.
 pub fn trusted_now_ms(bases_ms: impl Iterator<Item = u64>, now_ms: u64) -> u64 {
     const DAY_MS: u64 = 86_400_000;
     let times = Vec::from_iter(bases_ms.chain([now_ms]));

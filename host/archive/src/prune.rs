@@ -1,5 +1,5 @@
-//! Removes what no moment of the retention period needs. It works in small steps, between which changes are stored. No
-//! base may be uploaded meanwhile.
+//! Removes what no moment of the retention period needs. It works in small steps, between which changes are
+//! stored. No base may be uploaded meanwhile.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
@@ -205,7 +205,8 @@ impl Prune {
         }
     }
 
-    /// `is_obsolete` returns `None` for a name that is not of the backup. Temporary files of interrupted writes go too.
+    /// `is_obsolete` returns `None` for a name that is not of the backup. Temporary files of interrupted
+    /// writes go too.
     fn doom(
         &mut self,
         archive: &Archive<impl Vfs>,

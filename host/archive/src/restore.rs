@@ -182,8 +182,8 @@ fn apply<V: Vfs>(db: &Db<V>, name: ChangesName, since: u64, ops: &[u8], until: u
 }
 
 impl<D: Vfs> Archive<D> {
-    /// Makes `dir` the database as it was at `at`. The changes are written with `options`. Returns `None`, with nothing
-    /// created, if the catalog does not cover that time.
+    /// Makes `dir` the database as it was at `at`. The changes are written with `options`. Returns `None`,
+    /// with nothing created, if the catalog does not cover that time.
     pub fn restore<V: Vfs>(
         &self,
         catalog: &Catalog,

@@ -1,10 +1,11 @@
 //! Reads the stored change feed.
 //!
-//! Segments with consecutive numbers form a *run* without gaps. The state at a timestamp is the newest backup at or below
-//! it, plus all commits between the two, which must lie in one run. All changes of a transaction have one commit
-//! timestamp, so that state holds whole transactions only.
+//! Segments with consecutive numbers form a *run* without gaps. The state at a timestamp is the newest backup
+//! at or below it, plus all commits between the two, which must lie in one run. All changes of a transaction
+//! have one commit timestamp, so that state holds whole transactions only.
 //!
-//! Segments may overlap: on an object store, a follower's last write can land after its successor has read that file.
+//! Segments may overlap: on an object store, a follower's last write can land after its successor has read
+//! that file.
 
 use nokv_archive::files::{list, read_ahead};
 use nokv_client::{Change, ClockOffset, Position, unix_ms};
@@ -91,7 +92,8 @@ impl<V: Vfs> Backups<V> {
     /// Lists the periods that the stored change feed covers, oldest first. Each begins with a backup.
     ///
     /// # Errors
-    /// Returns [`crate::BackupError::Files`] if the directory, a manifest or the last file of a period is unreadable or corrupt.
+    /// Returns [`crate::BackupError::Files`] if the directory, a manifest or the last file of a period is
+    /// unreadable or corrupt.
     pub fn periods(&self) -> Result<Vec<Period>> {
         if !self.has_changes()? {
             return Ok(Vec::new());
@@ -102,8 +104,8 @@ impl<V: Vfs> Backups<V> {
         catalog.damage.into_iter().find(|error| !super::catalog::is_missing(error)).map_or(Ok(periods), Err)
     }
 
-    /// Converts a wall time in Unix milliseconds to a timestamp of the cluster that was backed up, with the clock offset
-    /// that the stored change feed recorded at that time.
+    /// Converts a wall time in Unix milliseconds to a timestamp of the cluster that was backed up, with the
+    /// clock offset that the stored change feed recorded at that time.
     ///
     /// # Errors
     /// Returns [`crate::BackupError::Files`] if the directory is unreadable.
@@ -114,8 +116,8 @@ impl<V: Vfs> Backups<V> {
         Ok(name.map_or(last_timestamp_of(unix_ms), by))
     }
 
-    /// Visits the changes between the backup of `point` and its timestamp, in commit order. Returns whether they may
-    /// include co-located Redis rows.
+    /// Visits the changes between the backup of `point` and its timestamp, in commit order. Returns whether
+    /// they may include co-located Redis rows.
     pub(super) fn replay(&self, point: &Point, mut visit: impl FnMut(Change) -> Result<()>) -> Result<bool> {
         let Backup { cluster, timestamp, .. } = point.backup;
         let mut end = None;

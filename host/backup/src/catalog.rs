@@ -175,8 +175,8 @@ impl<V: Vfs> Backups<V> {
         Ok(())
     }
 
-    /// As [`Backups::catalog`], and reads every backup and every segment. It is damage too if a backup lacks an
-    /// earlier one.
+    /// As [`Backups::catalog`], and reads every backup and every segment. It is damage too if a backup lacks
+    /// an earlier one.
     #[doc(hidden)]
     pub fn verify_all(&self, progress: Progress<'_>) -> Result<Catalog> {
         let mut catalog = self.catalog()?;

@@ -24,15 +24,16 @@ use super::separate::{has_fence, rows_of, separated};
 use super::shift_expiry::shift_expiry;
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, scan};
 
-/// Copies a snapshot of the keys from `span.start` to `span.end` into a new database in `dir`, and returns the
-/// snapshot's timestamp.
+/// Copies a snapshot of the keys from `span.start` to `span.end` into a new database in `dir`, and returns
+/// the snapshot's timestamp.
 ///
-/// The elements of a Redis key are exported with it, even if they are stored outside `span`. Column families keep their
-/// ids; those with id 3 or higher are named `family-N`.
+/// The elements of a Redis key are exported with it, even if they are stored outside `span`. Column families
+/// keep their ids; those with id 3 or higher are named `family-N`.
 ///
 /// # Errors
-/// Returns [`BackupError::Occupied`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during a restore,
-/// [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be written.
+/// Returns [`BackupError::Occupied`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during
+/// a restore, [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be
+/// written.
 pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<u64> {
     let at = client.wait(client.cluster().timestamps(1))?;
     export_at(client, at, span, dir, progress)?;
@@ -165,8 +166,8 @@ impl Export<'_, '_> {
         self.apply()
     }
 
-    /// Creates the destination column families. Ids are assigned in creation order, so unused ids are skipped by
-    /// creating and dropping a family.
+    /// Creates the destination column families. Ids are assigned in creation order, so unused ids are skipped
+    /// by creating and dropping a family.
     fn create_families(&mut self, span: &Span) -> Result<()> {
         let mut last = CfId::WRITE;
         for (family, space) in numbered() {

@@ -1,7 +1,7 @@
 //! Maps the column families of an embedded database to the key spaces of a cluster.
 //!
-//! A column family is mapped by its id. The Redis server's families are mapped by name, to the key spaces that the
-//! Redis gateway uses.
+//! A column family is mapped by its id. The Redis server's families are mapped by name, to the key spaces
+//! that the Redis gateway uses.
 
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, NOTES, SCORES, SYSTEM};
 use nokv_client::space::{FAMILIES, Space};

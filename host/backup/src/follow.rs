@@ -1,8 +1,8 @@
 //! Stores a cluster's change feed beside its backups, for restores to a point in time.
 //!
-//! Each segment records the feed position at which it ends, and is written by an atomic rename. In a directory, the
-//! newest one is replaced by longer versions of itself while it is small and grows, or has no changes. On an object
-//! store, which may keep every version, each segment is written once.
+//! Each segment records the feed position at which it ends, and is written by an atomic rename. In a
+//! directory, the newest one is replaced by longer versions of itself while it is small and grows, or has no
+//! changes. On an object store, which may keep every version, each segment is written once.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
@@ -11,8 +11,8 @@
 //! | c. rename it into place, and sync the directory | the stored changes reach the segment's end |
 //! | d. move the snapshot pin to that end | as after c |
 //!
-//! The next run continues at the end of the newest segment. If that is corrupt, or the cluster no longer has the changes
-//! since then, it skips a segment number and continues at the backup of its step a.
+//! The next run continues at the end of the newest segment. If that is corrupt, or the cluster no longer has
+//! the changes since then, it skips a segment number and continues at the backup of its step a.
 
 use std::collections::VecDeque;
 
@@ -64,11 +64,11 @@ struct Tail {
 }
 
 impl<V: Vfs> Backups<V> {
-    /// Prepares to store the change feed, from where the stored changes end. Call [`Follower::catch_up`] periodically.
-    /// Other backups can be taken meanwhile.
+    /// Prepares to store the change feed, from where the stored changes end. Call [`Follower::catch_up`]
+    /// periodically. Other backups can be taken meanwhile.
     ///
-    /// If the stored changes cannot be continued, it first takes a backup as [`Backups::take`] does. If `is_full` is set,
-    /// it always takes one, as [`Backups::take_full`] does.
+    /// If the stored changes cannot be continued, it first takes a backup as [`Backups::take`] does. If
+    /// `is_full` is set, it always takes one, as [`Backups::take_full`] does.
     ///
     /// # Errors
     /// The same as for [`Backups::take`]. [`BackupError::Files`] if the directory already has a follower.
@@ -160,23 +160,24 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
         &self.backup
     }
 
-    /// If the changes between an earlier run and [`Follower::backup`] were lost to garbage collection or corruption: the
-    /// wall time at which the earlier run's changes end, in Unix milliseconds.
+    /// If the changes between an earlier run and [`Follower::backup`] were lost to garbage collection or
+    /// corruption: the wall time at which the earlier run's changes end, in Unix milliseconds.
     pub const fn gap_since_unix_ms(&self) -> Option<u64> {
         self.gap
     }
 
-    /// Stores all changes that were committed before this call. Returns the timestamp up to which the stored changes
-    /// are complete and durable.
+    /// Stores all changes that were committed before this call. Returns the timestamp up to which the stored
+    /// changes are complete and durable.
     ///
     /// # Errors
-    /// After [`ClusterError::HistoryGone`], drop the follower and call [`Backups::follow`] again. After any other error
-    /// of the cluster or the file system, the call can be repeated.
+    /// After [`ClusterError::HistoryGone`], drop the follower and call [`Backups::follow`] again. After any
+    /// other error of the cluster or the file system, the call can be repeated.
     pub fn catch_up(&mut self) -> Result<u64> {
         self.advance(false)
     }
 
-    /// As [`Follower::catch_up`], but on an object store, it records ever more rarely that nothing has changed.
+    /// As [`Follower::catch_up`], but on an object store, it records ever more rarely that nothing has
+    /// changed.
     #[doc(hidden)]
     pub fn catch_up_lazily(&mut self) -> Result<u64> {
         self.advance(self.is_object_store())

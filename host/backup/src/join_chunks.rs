@@ -1,6 +1,7 @@
 //! Stores the chunked strings of Redis database 0 whole again, for a promotion.
 //!
-//! A standalone database splits them without being asked, because all of its readers join them. Some readers of a cluster do not.
+//! A standalone database splits them without being asked, because all of its readers join them. Some readers
+//! of a cluster do not.
 
 use std::collections::BTreeSet;
 

@@ -103,7 +103,8 @@ pub enum BackupError {
     /// The directory has neither a backup at this timestamp nor all changes since an earlier backup.
     #[error("the backups and the stored changes do not cover timestamp {0}")]
     NotCovered(u64),
-    /// The backup with this number is not older than the requested one. Backups in a directory are in order of time.
+    /// The backup with this number is not older than the requested one. Backups in a directory are in order
+    /// of time.
     #[error("backup {0} holds the same or a later state")]
     Superseded(u64),
     /// The file at this path is encrypted. Only the command line can decrypt it.
@@ -119,7 +120,8 @@ pub struct Backups<V: Vfs = StdFs> {
 }
 
 impl Backups {
-    /// Refers to the backups in `dir`. The first backup creates the directory. Only the owner can read new files.
+    /// Refers to the backups in `dir`. The first backup creates the directory. Only the owner can read new
+    /// files.
     pub fn new(dir: &str) -> Self {
         Self::on(StdFs::private(), dir)
     }
@@ -131,17 +133,19 @@ impl<V: Vfs> Backups<V> {
         Self { fs, dir: dir.to_owned() }
     }
 
-    /// Returns a handle that stays in the present directory, whatever happens to its path, while the anchor lives.
+    /// Returns a handle that stays in the present directory, whatever happens to its path, while the anchor
+    /// lives.
     fn anchored(&self) -> nokv_db::Result<(Self, Anchor)> {
         let (fs, anchor) = self.fs.anchor(&self.dir).map_err(|e| Error::io("open", &self.dir, e))?;
         Ok((Self::on(fs, &self.dir), anchor))
     }
 
-    /// Reads and verifies every file needed to restore backup `number`, or the newest backup if `number` is `None`.
+    /// Reads and verifies every file needed to restore backup `number`, or the newest backup if `number` is
+    /// `None`.
     ///
     /// # Errors
-    /// Returns [`BackupError::NoBackup`] if there is no such backup, and [`BackupError::Files`] with the name of a
-    /// missing or corrupt file.
+    /// Returns [`BackupError::NoBackup`] if there is no such backup, and [`BackupError::Files`] with the name
+    /// of a missing or corrupt file.
     pub fn verify(&self, number: Option<u64>, progress: Progress<'_>) -> Result<Backup> {
         let backup = self.get(number)?;
         self.verify_content(&backup, progress)?;
@@ -149,8 +153,8 @@ impl<V: Vfs> Backups<V> {
     }
 }
 
-/// Pins the snapshot at timestamp `at`, or at a new timestamp. Afterwards the client knows the cluster's id and clock
-/// offset.
+/// Pins the snapshot at timestamp `at`, or at a new timestamp. Afterwards the client knows the cluster's id
+/// and clock offset.
 fn pin<N: BlockingNet>(client: &Client<N>, at: Option<u64>) -> Result<(u64, SnapshotPin<N>)> {
     let now = client.wait(client.cluster().timestamps(1))?;
     let at = at.unwrap_or(now);
@@ -160,8 +164,8 @@ fn pin<N: BlockingNet>(client: &Client<N>, at: Option<u64>) -> Result<(u64, Snap
     Ok((at, client.cluster().pin_snapshot(at)))
 }
 
-/// Visits the key-value pairs of a range at timestamp `at`. Expired pairs are included, because other Redis rows may
-/// refer to them.
+/// Visits the key-value pairs of a range at timestamp `at`. Expired pairs are included, because other Redis
+/// rows may refer to them.
 fn scan(
     client: &Client<impl BlockingNet>,
     at: u64,
@@ -178,8 +182,8 @@ fn scan(
     Ok(())
 }
 
-/// Like [`read_file`], for a manifest or a segment. An encrypted one must not pass for corrupt, or it would be superseded
-/// by files in clear.
+/// Like [`read_file`], for a manifest or a segment. An encrypted one must not pass for corrupt, or it would
+/// be superseded by files in clear.
 fn read_clear_file(fs: &impl Vfs, path: &str, most: u64) -> Result<Vec<u8>> {
     let bytes = read_file(fs, path, most)?;
     if files::is_encrypted(&bytes) { Err(BackupError::Encrypted(path.to_owned())) } else { Ok(bytes) }

@@ -1,4 +1,5 @@
-//! The backup manifest. It lists the backup's tables and is written last, so its presence marks the backup as complete.
+//! The backup manifest. It lists the backup's tables and is written last, so its presence marks the backup as
+//! complete.
 //!
 //! ```text
 //! backup-NNNNNN.manifest := json LF crc LF           crc: CRC-32C of json, 8 hexadecimal digits
@@ -18,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::{BackupError, Backups, Result, read_clear_file, sync_dir, write_file};
 
 const FORMAT: u64 = 1;
-/// The format of a backup that may hold co-located Redis rows or values that refer to them. Earlier releases must not
-/// restore it.
+/// The format of a backup that may hold co-located Redis rows or values that refer to them. Earlier releases
+/// must not restore it.
 pub(super) const FORMAT_COLOCATED: u64 = 2;
 /// As [`FORMAT_COLOCATED`], for a backup that may also hold packed Redis collections or chunked strings.
 pub(super) const FORMAT_PACKED: u64 = 3;
@@ -53,10 +54,11 @@ pub struct Backup {
     /// Wall time minus cluster time when the backup was taken. Expiries in the backup are in cluster time.
     #[serde(default)]
     pub(super) clock_offset_ms: i64,
-    /// The unique ids of the backup's tables, in hexadecimal. Every checksum in a table covers the table's id.
+    /// The unique ids of the backup's tables, in hexadecimal. Every checksum in a table covers the table's
+    /// id.
     pub(super) tables: Vec<String>,
-    /// The indexes in `tables` at which a resumed run began. The tables of each run are a layer in key order, which
-    /// overrides the layers before it.
+    /// The indexes in `tables` at which a resumed run began. The tables of each run are a layer in key order,
+    /// which overrides the layers before it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) layers: Vec<usize>,
 }
@@ -150,8 +152,8 @@ impl<V: Vfs> Backups<V> {
     /// Returns the backup with this number, or the newest backup if `number` is `None`.
     ///
     /// # Errors
-    /// Returns [`BackupError::NoBackup`] if there is no such backup, and [`BackupError::Files`] if its manifest is
-    /// unreadable or corrupt.
+    /// Returns [`BackupError::NoBackup`] if there is no such backup, and [`BackupError::Files`] if its
+    /// manifest is unreadable or corrupt.
     pub fn get(&self, number: Option<u64>) -> Result<Backup> {
         let found = self.numbers()?.into_iter().rfind(|found| number.is_none_or(|number| number == *found));
         self.read(found.ok_or(BackupError::NoBackup(number))?)
@@ -224,7 +226,8 @@ impl<V: Vfs> Backups<V> {
         Ok((partial.number == number).then_some(partial))
     }
 
-    /// Removes the files of the unfinished backup `number`, except its first `tables` tables and their record.
+    /// Removes the files of the unfinished backup `number`, except its first `tables` tables and their
+    /// record.
     pub(super) fn remove_unfinished(&self, number: u64, tables: usize) -> Result<()> {
         let mut kept: HashSet<String> = (0..tables).map(|table| table_name(number, table)).collect();
         if tables > 0 {

@@ -1,7 +1,8 @@
 //! Promotion: converts an embedded database into the first node of a new cluster, in the same directory.
 //!
-//! A store encodes keys and values differently, so it is built in a subdirectory and then swapped with the database.
-//! During the swap, `CURRENT` holds a marker instead of a manifest name, so the directory cannot be opened.
+//! A store encodes keys and values differently, so it is built in a subdirectory and then swapped with the
+//! database. During the swap, `CURRENT` holds a marker instead of a manifest name, so the directory cannot be
+//! opened.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
@@ -36,16 +37,16 @@ pub const EMBEDDED_DIR: &str = "nokv-embedded";
 const NEW_DIR: &str = "nokv-promotion";
 const MOVING_OUT: &[u8] = b"Run nokv cluster promote again: the old files are moving out.\n";
 const MOVING_IN: &[u8] = b"Run nokv cluster promote again: the new files are moving in.\n";
-/// The commit timestamp of all promoted keys. It is below every timestamp that a cluster issues, regardless of its
-/// clocks.
+/// The commit timestamp of all promoted keys. It is below every timestamp that a cluster issues, regardless
+/// of its clocks.
 const COMMIT: Version = Version(1);
 
-/// Converts the closed database in `options.work_dir` into node [`PROMOTED_STORE`] of a new cluster, which other nodes
-/// can join. The original database is kept in the subdirectory [`EMBEDDED_DIR`].
+/// Converts the closed database in `options.work_dir` into node [`PROMOTED_STORE`] of a new cluster, which
+/// other nodes can join. The original database is kept in the subdirectory [`EMBEDDED_DIR`].
 ///
 /// # Errors
-/// Returns [`BackupError::Unfit`], with the database unchanged, if it is already a node or holds a key that a cluster
-/// cannot store. After any other error or a crash, call this function again to finish.
+/// Returns [`BackupError::Unfit`], with the database unchanged, if it is already a node or holds a key that a
+/// cluster cannot store. After any other error or a crash, call this function again to finish.
 pub fn promote(options: &Options, progress: Progress<'_>) -> Result<()> {
     let result = promote_on(&StdFs::new(), options, progress);
     if matches!(result, Ok(()) | Err(BackupError::Unfit(_))) {
@@ -67,7 +68,8 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
     // Check for a database first, so that no lock file is created in an unrelated directory.
     read_current()?;
     let _lock = lock(fs, dir)?;
-    // ORDER: a killed run may have left its marker in `CURRENT` unsynced. Make it durable before acting on it.
+    // ORDER: a killed run may have left its marker in `CURRENT` unsynced. Make it durable before acting on
+    // it.
     sync_dir(fs, dir)?;
     let current = read_current()?;
     if current != MOVING_OUT && current != MOVING_IN {
@@ -101,8 +103,8 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
     Ok(move_files(fs, &new, dir, |name| name == CURRENT)?)
 }
 
-/// The number of the latest attempt. Each attempt builds in a new numbered subdirectory, because a [`Vfs`] cannot
-/// remove directories.
+/// The number of the latest attempt. Each attempt builds in a new numbered subdirectory, because a [`Vfs`]
+/// cannot remove directories.
 fn last_try(fs: &impl Vfs, dir: &str) -> nokv_db::Result<u64> {
     Ok(list(fs, dir)?.iter().filter_map(|entry| entry.name.parse::<u32>().ok()).max().map_or(0, u64::from))
 }
@@ -168,7 +170,8 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
         }
     }
 
-    // The cluster starts at the version that its data needs, so that no `--level` admits a release that cannot read it.
+    // The cluster starts at the version that its data needs, so that no `--level` admits a release that
+    // cannot read it.
     if let Some(identity) = rows::identity(db)?.filter(|identity| identity.form < version) {
         rows::put_identity(&mut batch, &StoreIdentity { form: version, ..identity })?;
     }
@@ -178,7 +181,8 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
     Ok(())
 }
 
-/// Returns whether a directory entry belongs to the storage engine. Other entries are the user's and are not moved.
+/// Returns whether a directory entry belongs to the storage engine. Other entries are the user's and are not
+/// moved.
 fn is_of_engine(name: &str) -> bool {
     matches!(name, "wal" | "tables" | "vlog") || name.starts_with("MANIFEST-")
 }

@@ -1,4 +1,5 @@
-//! Restores a backup with ordinary writes into an empty cluster, which splits and balances the regions as usual.
+//! Restores a backup with ordinary writes into an empty cluster, which splits and balances the regions as
+//! usual.
 //!
 //! | step | state after an interruption following this step |
 //! |---|---|
@@ -8,9 +9,9 @@
 //! | d. for a point in time, write the stored changes in commit order | as after b; the next run repeats c and d |
 //! | e. delete the marker, and announce the other shared state | the restore is complete |
 //!
-//! The marker fences earlier runs. Each run rewrites it, and its version is the id of the run. Each write of steps c
-//! to e is a transaction that checks this version. A write that arrives after a later run has finished conflicts with
-//! that run's writes to the same keys.
+//! The marker fences earlier runs. Each run rewrites it, and its version is the id of the run. Each write of
+//! steps c to e is a transaction that checks this version. A write that arrives after a later run has
+//! finished conflicts with that run's writes to the same keys.
 
 use std::collections::BTreeMap;
 
@@ -96,9 +97,9 @@ pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) ->
     mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
 }
 
-/// Writes the restore marker (step b) in a transaction, so that only one of two competing restores starts. Returns the
-/// run id and the offset to apply to expiries. The marker stores that offset, because a later run must write the same
-/// keys even if the cluster's clock offset has changed.
+/// Writes the restore marker (step b) in a transaction, so that only one of two competing restores starts.
+/// Returns the run id and the offset to apply to expiries. The marker stores that offset, because a later run
+/// must write the same keys even if the cluster's clock offset has changed.
 fn claim(client: &Client<impl BlockingNet>, point: &Point, mut users: Users) -> Result<(u64, ClockOffset)> {
     let name = name_of(&point.backup, point.at);
     let mut txn = client.wait(client.cluster().begin())?;
@@ -131,7 +132,8 @@ fn name_of(&Backup { number, timestamp, .. }: &Backup, at: u64) -> String {
     }
 }
 
-/// Parses the expiry offset from a restore marker. Returns `None` if the marker is not that of the backup `name`.
+/// Parses the expiry offset from a restore marker. Returns `None` if the marker is not that of the backup
+/// `name`.
 fn shift_in(mark: &[u8], name: &str) -> Option<i64> {
     match std::str::from_utf8(mark).ok()?.strip_prefix(name)? {
         "" => Some(0),
@@ -227,8 +229,8 @@ fn batches_of(mutations: BTreeMap<Bytes, Mutation>) -> Vec<Vec<Mutation>> {
 }
 
 impl<V: Vfs> Backups<V> {
-    /// Restores backup `number`, or the newest backup if `number` is `None`, into an empty cluster. The keys get new
-    /// commit timestamps.
+    /// Restores backup `number`, or the newest backup if `number` is `None`, into an empty cluster. The keys
+    /// get new commit timestamps.
     ///
     /// # Errors
     /// Fails as [`Backups::verify`] does, with [`BackupError::HasData`] if the cluster is not empty, and with
@@ -243,12 +245,13 @@ impl<V: Vfs> Backups<V> {
         Ok(self.restore_wanted(client, Wanted::Backup(number), &mut |_| {}, progress)?.0.backup)
     }
 
-    /// Restores the state at timestamp `at` into an empty cluster: the newest undamaged backup at or before `at`, which is
-    /// returned, and the stored changes since then. `at` must be the timestamp of a backup, or lie in one of the
-    /// [periods](Backups::periods).
+    /// Restores the state at timestamp `at` into an empty cluster: the newest undamaged backup at or before
+    /// `at`, which is returned, and the stored changes since then. `at` must be the timestamp of a backup, or
+    /// lie in one of the [periods](Backups::periods).
     ///
     /// # Errors
-    /// Returns [`BackupError::NotCovered`] for any other timestamp. Otherwise the same as for [`Backups::restore`].
+    /// Returns [`BackupError::NotCovered`] for any other timestamp. Otherwise the same as for
+    /// [`Backups::restore`].
     pub fn restore_at(
         &self,
         client: &Client<impl BlockingNet>,
@@ -309,8 +312,8 @@ impl<V: Vfs> Backups<V> {
         })
     }
 
-    /// Reports the rows that were verified to `verified`, and then those that were written to `written`. Also returns the
-    /// number of changes that were applied to the backup.
+    /// Reports the rows that were verified to `verified`, and then those that were written to `written`. Also
+    /// returns the number of changes that were applied to the backup.
     #[doc(hidden)]
     pub fn restore_wanted(
         &self,

@@ -16,7 +16,8 @@ use nokv_redis_cluster::rows::is_optimized;
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u64 = 1;
-/// The format of a segment with packed Redis collections or chunked strings. Earlier releases must not restore it.
+/// The format of a segment with packed Redis collections or chunked strings. Earlier releases must not
+/// restore it.
 const FORMAT_PACKED: u64 = 2;
 
 /// What the name of a segment says, so that a directory listing is enough to find a point in time.

@@ -1,5 +1,5 @@
-//! Converts Redis data for export to an embedded database, which stores elements and expiries in separate column
-//! families instead of co-locating them with their key.
+//! Converts Redis data for export to an embedded database, which stores elements and expiries in separate
+//! column families instead of co-locating them with their key.
 
 use nokv_client::space::front::{ELEMENTS, EXPIRIES, SCORES, SYSTEM};
 use nokv_client::{BlockingNet, Bytes, Client, Pair, Span};
@@ -15,14 +15,15 @@ use nokv_redis_cluster::rows::{
 const NUMBER_IN_HEAD: usize = 8;
 const NUMBER_IN_EXPIRY: usize = 1;
 
-/// Returns whether the cluster may hold co-located Redis rows at timestamp `at`. The fence key is written before the
-/// first such row.
+/// Returns whether the cluster may hold co-located Redis rows at timestamp `at`. The fence key is written
+/// before the first such row.
 pub(super) fn has_fence(client: &Client<impl BlockingNet>, at: u64) -> super::Result<bool> {
     let fence = client.wait(client.cluster().get_many_at(at, &[attached::FENCE.into()]))?;
     Ok(fence.iter().any(Option::is_some))
 }
 
-/// Returns the key ranges of the other rows that belong to a Redis key: its elements, their scores and its expiry.
+/// Returns the key ranges of the other rows that belong to a Redis key: its elements, their scores and its
+/// expiry.
 pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
     let (Some((space, key)), Some(value)) = (name_of(&pair.key), &pair.value) else { return Ok(Vec::new()) };
     let span = |start, end| Span { start, end, with_attached: true, ..Span::default() };
@@ -38,8 +39,8 @@ pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
     Ok(rows)
 }
 
-/// Rewrites a row from the co-located layout to the separate layout. Returns `None` for an expiry index entry, which is
-/// not exported.
+/// Rewrites a row from the co-located layout to the separate layout. Returns `None` for an expiry index
+/// entry, which is not exported.
 pub(super) fn separated(Pair { mut key, value }: Pair) -> Option<Pair> {
     let mut value = value?;
     if let Some((_, rest)) = attached::split(&key) {

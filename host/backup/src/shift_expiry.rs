@@ -6,8 +6,8 @@ use nokv_core::formats::redis;
 use nokv_proto::attached;
 use nokv_redis_cluster::rows::field_expiry;
 
-/// Shifts the expiry of a row by `shift`. Redis expiry rows and expiry index entries hold the time in their keys, which
-/// are rewritten too.
+/// Shifts the expiry of a row by `shift`. Redis expiry rows and expiry index entries hold the time in their
+/// keys, which are rewritten too.
 pub(super) fn shift_expiry(key: Bytes, value: Value, shift: ClockOffset) -> (Bytes, Value) {
     if shift == ClockOffset::default() {
         return (key, value);

@@ -162,7 +162,8 @@ pub(super) struct Content<'a, V: Vfs> {
     keys: u64,
     /// False for an unfinished backup, whose number of keys is unknown.
     is_counted: bool,
-    /// A row read so far needs [`FORMAT_PACKED`]. The manifest may not say so: earlier releases copy such rows too.
+    /// A row read so far needs [`FORMAT_PACKED`]. The manifest may not say so: earlier releases copy such
+    /// rows too.
     pub(super) has_packed: bool,
 }
 

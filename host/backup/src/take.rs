@@ -1,7 +1,7 @@
 //! Takes a backup with one scan of the cluster at a pinned snapshot.
 //!
-//! An incremental backup reads the previous backup alongside the scan and stores the difference. It therefore needs no
-//! old MVCC versions in the cluster, and it verifies the files that it depends on.
+//! An incremental backup reads the previous backup alongside the scan and stores the difference. It therefore
+//! needs no old MVCC versions in the cluster, and it verifies the files that it depends on.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
@@ -10,8 +10,8 @@
 //! | c. rename the manifest into place | the backup is complete |
 //! | d. remove the `partial` file | as after c |
 //!
-//! A run that finds such tables takes a new snapshot too. It treats them like a previous backup, and stores the
-//! difference as a further layer. So an interrupted backup can be resumed after any time.
+//! A run that finds such tables takes a new snapshot too. It treats them like a previous backup, and stores
+//! the difference as a further layer. So an interrupted backup can be resumed after any time.
 
 use nokv_client::{BlockingNet, Client, Pair, SnapshotPin, Span};
 use nokv_core::vfs::Vfs;
@@ -22,7 +22,8 @@ use super::separate::has_fence;
 use super::tables::{Content, Writer};
 use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, pin, scan, sync_dir};
 
-/// The maximum number of layers in a chain of backups, all of which a restore reads at once. The next backup is then a full one.
+/// The maximum number of layers in a chain of backups, all of which a restore reads at once. The next backup
+/// is then a full one.
 const CHAIN_MAX: usize = 64;
 
 /// Returns whether a file is corrupt or missing.
@@ -31,13 +32,13 @@ pub fn is_damage(error: &BackupError) -> bool {
 }
 
 impl<V: Vfs> Backups<V> {
-    /// Backs up the current state of the cluster. The backup is incremental, unless it is the first or the last 63 were
-    /// incremental.
+    /// Backs up the current state of the cluster. The backup is incremental, unless it is the first or the
+    /// last 63 were incremental.
     ///
     /// # Errors
     /// Returns [`BackupError::OtherCluster`] if the directory belongs to another cluster,
-    /// [`BackupError::BeingRestored`] during a restore, and otherwise the cluster's or the file system's error. Earlier
-    /// backups are unaffected, and the call can be repeated.
+    /// [`BackupError::BeingRestored`] during a restore, and otherwise the cluster's or the file system's
+    /// error. Earlier backups are unaffected, and the call can be repeated.
     pub fn take(&self, client: &Client<impl BlockingNet>, progress: Progress<'_>) -> Result<Backup> {
         self.add(client, None, false, progress)
     }
@@ -50,12 +51,12 @@ impl<V: Vfs> Backups<V> {
         self.add(client, None, true, progress)
     }
 
-    /// Backs up the state at timestamp `at`: as [`Backups::take_full`] does if `is_full` is set, and otherwise as
-    /// [`Backups::take`].
+    /// Backs up the state at timestamp `at`: as [`Backups::take_full`] does if `is_full` is set, and
+    /// otherwise as [`Backups::take`].
     ///
     /// # Errors
-    /// The same as for [`Backups::take`]. Returns [`BackupError::Superseded`] unless all backups in the directory are
-    /// older, and [`BackupError::Cluster`] if `at` is below the GC safe point.
+    /// The same as for [`Backups::take`]. Returns [`BackupError::Superseded`] unless all backups in the
+    /// directory are older, and [`BackupError::Cluster`] if `at` is below the GC safe point.
     pub fn take_at(
         &self,
         client: &Client<impl BlockingNet>,
@@ -66,15 +67,16 @@ impl<V: Vfs> Backups<V> {
         self.add(client, Some(at), is_full, progress)
     }
 
-    /// Pins the snapshot to back up, and checks that it can follow the newest backup. Returns its timestamp, its pin and,
-    /// unless `is_full` is set, that backup.
+    /// Pins the snapshot to back up, and checks that it can follow the newest backup. Returns its timestamp,
+    /// its pin and, unless `is_full` is set, that backup.
     pub(super) fn admit<N: BlockingNet>(
         &self,
         client: &Client<N>,
         given: Option<u64>,
         is_full: bool,
     ) -> Result<(u64, SnapshotPin<N>, Option<Backup>)> {
-        // ORDER: before the timestamp, so that a backup which finishes meanwhile does not seem to be from the future.
+        // ORDER: before the timestamp, so that a backup which finishes meanwhile does not seem to be from the
+        // future.
         let last = self.get(None);
         let (at, pin) = pin(client, given)?;
         check_not_restoring(client, at)?;
@@ -103,7 +105,8 @@ impl<V: Vfs> Backups<V> {
         progress: Progress<'_>,
     ) -> Result<Backup> {
         create_dir(&self.fs, &self.dir)?;
-        // On an object store, taking the lock stops a running backup. A mistaken command must not get that far.
+        // On an object store, taking the lock stops a running backup. A mistaken command must not get that
+        // far.
         let _admitted = self.admit(client, given, is_full)?;
         let (this, _anchor) = &self.anchored()?;
         let _lock = lock(&this.fs, &this.dir)?;
@@ -118,8 +121,8 @@ impl<V: Vfs> Backups<V> {
         let backup = match this.resume(client, &backup, progress) {
             Ok(Some(resumed)) => resumed,
             Err(error) if !is_damage(&error) => return Err(error),
-            // Damage in the files of an interrupted run must not block backups. If it lies in an earlier backup instead,
-            // this attempt reports it.
+            // Damage in the files of an interrupted run must not block backups. If it lies in an earlier
+            // backup instead, this attempt reports it.
             _ => {
                 this.remove_unfinished(number, 0)?;
                 let before = base.map_or(Ok(Content::empty()), |base| this.content(&base))?;
@@ -133,7 +136,8 @@ impl<V: Vfs> Backups<V> {
         Ok(backup)
     }
 
-    /// Writes `backup` as a layer on the tables of an interrupted run. Returns `None` if there are none that fit.
+    /// Writes `backup` as a layer on the tables of an interrupted run. Returns `None` if there are none that
+    /// fit.
     fn resume(
         &self,
         client: &Client<impl BlockingNet>,
@@ -183,8 +187,8 @@ impl<V: Vfs> Backups<V> {
                     tables.add(&key, Some(&value))?;
                 }
             } else if old_version < Some(value.version) {
-                // Below cluster version 4, a NoKV 0.7 client can commit below the previous backup's timestamp. The scan
-                // omitted that value, so fetch it.
+                // Below cluster version 4, a NoKV 0.7 client can commit below the previous backup's
+                // timestamp. The scan omitted that value, so fetch it.
                 let stored = client.wait(client.cluster().stored(at, std::slice::from_ref(&key)))?.pop();
                 let Some(stored) = stored.filter(|stored| !stored.deleted) else {
                     return tables.add(&key, None);

@@ -1,8 +1,8 @@
-//! The Redis users of a restore. They are written and announced before any data, so that a running gateway never serves
-//! that data without the restored passwords.
+//! The Redis users of a restore. They are written and announced before any data, so that a running gateway
+//! never serves that data without the restored passwords.
 //!
-//! A user that the target cluster has already keeps its definition there. The backup's may have a revoked password.
-//! Only a default user without a password gives way to one with a password.
+//! A user that the target cluster has already keeps its definition there. The backup's may have a revoked
+//! password. Only a default user without a password gives way to one with a password.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,8 @@ impl Users {
         self.has_functions && is_function(key)
     }
 
-    /// Takes note of a row of the target. Returns whether it is shared state or a script, which do not count as data.
+    /// Takes note of a row of the target. Returns whether it is shared state or a script, which do not count
+    /// as data.
     pub(super) fn keep(&mut self, key: &[u8]) -> bool {
         let row = shared_row(key);
         if let Some(SharedRow::User(name)) = row {

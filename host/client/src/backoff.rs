@@ -2,7 +2,8 @@
 //!
 //! 1. If a backoff would pass the deadline, the operation fails immediately with its last error.
 //! 2. Backoff has random jitter, so that clients that failed together do not retry together.
-//! 3. A timeout of a last attempt that had little time left does not replace the error of the attempt before it.
+//! 3. A timeout of a last attempt that had little time left does not replace the error of the attempt before
+//!    it.
 
 use crate::error::{ClusterError, NextStep};
 use crate::net::Net;
@@ -66,7 +67,8 @@ impl Backoff {
         self.retries as usize
     }
 
-    /// Returns the error to give up with: `error`, unless that is only a short attempt running into the deadline.
+    /// Returns the error to give up with: `error`, unless that is only a short attempt running into the
+    /// deadline.
     pub(crate) fn final_error<N: Net>(&self, net: &N, error: ClusterError) -> ClusterError {
         let may_be_timeout = matches!(
             error,
@@ -78,8 +80,8 @@ impl Backoff {
         }
     }
 
-    /// Sleeps for `at_least` milliseconds plus the next backoff. Returns `cause` instead if the sleep would pass the
-    /// deadline or access was denied too often.
+    /// Sleeps for `at_least` milliseconds plus the next backoff. Returns `cause` instead if the sleep would
+    /// pass the deadline or access was denied too often.
     pub(crate) async fn wait<N: Net>(
         &mut self,
         net: &N,
@@ -100,8 +102,8 @@ impl Backoff {
         Ok(())
     }
 
-    /// Allows an immediate retry after a redirect. Backs off after [`REDIRECTS_MAX`] redirects, so that a redirect loop
-    /// does not spin.
+    /// Allows an immediate retry after a redirect. Backs off after [`REDIRECTS_MAX`] redirects, so that a
+    /// redirect loop does not spin.
     pub(crate) async fn redirect<N: Net>(
         &mut self,
         net: &N,

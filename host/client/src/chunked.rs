@@ -1,5 +1,5 @@
-//! Joins the Redis server's [chunked strings](chunked) for readers of the default column family. The head and its chunks
-//! are read at one timestamp.
+//! Joins the Redis server's [chunked strings](chunked) for readers of the default column family. The head and
+//! its chunks are read at one timestamp.
 
 use nokv_formats::redis::value::StoredValue;
 use nokv_formats::redis::{chunked, collection_prefix};
@@ -24,7 +24,8 @@ fn corrupt<E>(_: E) -> ClusterError {
 }
 
 impl Chunks {
-    /// Returns `None` unless `key` is in the default column family and `value` is the head of a chunked string.
+    /// Returns `None` unless `key` is in the default column family and `value` is the head of a chunked
+    /// string.
     pub fn of(key: &[u8], value: &Value) -> Option<Self> {
         if value.meta as u8 & !attached::HOMED_KIND != chunked::KIND as u8 {
             return None;
@@ -63,8 +64,8 @@ impl Chunks {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Replaces the head of a chunked string, which was read at the timestamp `at`, by the string. Returns any other
-    /// value unchanged.
+    /// Replaces the head of a chunked string, which was read at the timestamp `at`, by the string. Returns
+    /// any other value unchanged.
     ///
     /// # Errors
     /// As [`Cluster::scan`]; [`ClusterError::Invalid`] if the string is corrupt.

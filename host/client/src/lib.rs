@@ -1,8 +1,8 @@
 //! Client library for a NoKV cluster: region routing, retries and transactions.
 //!
-//! [`Cluster`] is the asynchronous core. All of its I/O, time and randomness go through a [`Net`], so a simulator can
-//! run many clients deterministically in one thread. The `wire` feature adds the gRPC implementation of `Net` and the
-//! blocking `Client`.
+//! [`Cluster`] is the asynchronous core. All of its I/O, time and randomness go through a [`Net`], so a
+//! simulator can run many clients deterministically in one thread. The `wire` feature adds the gRPC
+//! implementation of `Net` and the blocking `Client`.
 #![forbid(unsafe_code)]
 
 mod backoff;

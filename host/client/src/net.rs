@@ -1,7 +1,7 @@
 //! The client's interface to its environment: network, clock, randomness and background tasks.
 //!
-//! The client core has no other side effects. [`crate::Client`] supplies the real implementation; a simulator supplies
-//! its own and runs many clients in one thread.
+//! The client core has no other side effects. [`crate::Client`] supplies the real implementation; a simulator
+//! supplies its own and runs many clients in one thread.
 //!
 //! 1. Dropping a future cancels the wait, but a request that was already sent may still be executed.
 //! 2. The clock is monotonic and unrelated to wall time.
@@ -18,11 +18,11 @@ pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The network, clock, random number generator and task spawner that a client runs on.
 pub trait Net: Send + Sync + 'static {
-    /// Sends a request to the store at `address` (`HOST:PORT`) and waits for the response, with no timeout. The
-    /// implementation assigns [`Request::id`].
+    /// Sends a request to the store at `address` (`HOST:PORT`) and waits for the response, with no timeout.
+    /// The implementation assigns [`Request::id`].
     ///
-    /// An implementation must not retry: a rejection of the second copy would hide that the first may have been
-    /// executed.
+    /// An implementation must not retry: a rejection of the second copy would hide that the first may have
+    /// been executed.
     fn call(
         &self,
         address: &str,
@@ -40,7 +40,8 @@ pub trait Net: Send + Sync + 'static {
         within(self, ms, self.call(address, request))
     }
 
-    /// Returns true if no address can belong to a second cluster, so that the first answer decides the cluster id.
+    /// Returns true if no address can belong to a second cluster, so that the first answer decides the
+    /// cluster id.
     #[doc(hidden)]
     fn has_one_cluster(&self) -> bool {
         false

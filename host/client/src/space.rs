@@ -1,5 +1,5 @@
-//! Maps column families and user keys into the cluster's single key space. [`attached`] describes the rows that are
-//! co-located with a Redis key.
+//! Maps column families and user keys into the cluster's single key space. [`attached`] describes the rows
+//! that are co-located with a Redis key.
 //!
 //! ```text
 //! cluster key = space u8, user key
@@ -59,8 +59,8 @@ impl Space {
     /// Returns the cluster key for the user key `key`.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] if the key is longer than [`USER_KEY_BYTES_MAX`] or contains the marker of co-located
-    /// rows.
+    /// [`ClusterError::Invalid`] if the key is longer than [`USER_KEY_BYTES_MAX`] or contains the marker of
+    /// co-located rows.
     pub fn key(self, key: &[u8]) -> Result<Bytes> {
         if key.len() > USER_KEY_BYTES_MAX {
             let what = format!(
@@ -82,8 +82,8 @@ impl Space {
         key.strip_prefix(&[self.0])
     }
 
-    /// Returns the range of keys in `lower..upper` that start with `prefix`. Without `upper`, it extends to the end of
-    /// the space.
+    /// Returns the range of keys in `lower..upper` that start with `prefix`. Without `upper`, it extends to
+    /// the end of the space.
     pub fn span(self, prefix: &[u8], lower: &[u8], upper: Option<&[u8]>) -> Span {
         let within = |key: &[u8]| -> Bytes { [&[self.0], key].concat().into() };
         let mut end = after_prefix(&within(prefix));
@@ -130,14 +130,15 @@ pub fn default_key(key: &[u8]) -> Option<&[u8]> {
     key.split_first().filter(|(space, _)| **space == 1 && attached::split(key).is_none()).map(|(_, key)| key)
 }
 
-/// The type of the Redis collection that a cluster key holds, such as "a hash"; `None` for a plain value. The stored value of a
-/// collection is an internal header, which only the Redis server can use.
+/// The type of the Redis collection that a cluster key holds, such as "a hash"; `None` for a plain value. The
+/// stored value of a collection is an internal header, which only the Redis server can use.
 pub fn redis_collection(key: &[u8], value: &Value) -> Option<&'static str> {
     let (kind, head) = attached::without_home(key, value.meta as u8, &value.value)?;
     StoredValue::collection(kind, head).map(|value| value.description())
 }
 
-/// Formats a region boundary for display, such as `user:1` or `family 3: a`. Non-text bytes are escaped as `\xff`.
+/// Formats a region boundary for display, such as `user:1` or `family 3: a`. Non-text bytes are escaped as
+/// `\xff`.
 pub fn describe(key: &[u8]) -> String {
     let Some((space, rest)) = key.split_first() else { return String::new() };
     let mut text = match *space {
@@ -152,8 +153,8 @@ pub fn describe(key: &[u8]) -> String {
     text + &Shown(rest).to_string()
 }
 
-/// Returns the range of a column family's keys in `lower..upper` that start with `prefix`. Without `upper`, it extends
-/// to the end of the family.
+/// Returns the range of a column family's keys in `lower..upper` that start with `prefix`. Without `upper`,
+/// it extends to the end of the family.
 ///
 /// # Errors
 /// [`ClusterError::Invalid`] if the family does not exist.

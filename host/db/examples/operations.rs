@@ -1,7 +1,7 @@
 //! Repeats one engine operation for `tests/bench/instructions.py`: `operations get|set|scan NEW_DIR`.
 //!
-//! Prints `ready` after the warm-up, and the number of operations after the measured pass. Each time it then waits for
-//! a line on standard input, so that the profiler can start and stop.
+//! Prints `ready` after the warm-up, and the number of operations after the measured pass. Each time it then
+//! waits for a line on standard input, so that the profiler can start and stop.
 
 use std::hint::black_box;
 

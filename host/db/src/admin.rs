@@ -1,4 +1,5 @@
-//! Administrative methods of [`Db`]: column families, sync, flush, compaction, checkpoints, integrity checks and close.
+//! Administrative methods of [`Db`]: column families, sync, flush, compaction, checkpoints, integrity checks
+//! and close.
 
 use nokv_core::engine::{CheckReport, GcReport, Lane, OpenReport, ReadMode, ReplacedRange};
 use nokv_core::formats::{CfId, KeyRef, Seq};
@@ -11,8 +12,8 @@ use crate::sync::atomic::Ordering;
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Creates a column family. The change is durable on return.
     ///
-    /// Creating a column family takes time linear in their number. Column family names have up to 128 letters, digits,
-    /// `_`, `-` and `.`, and cannot start with `.`.
+    /// Creating a column family takes time linear in their number. Column family names have up to 128
+    /// letters, digits, `_`, `-` and `.`, and cannot start with `.`.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the name is invalid or already in use.
@@ -22,11 +23,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.create_family(name)
     }
 
-    /// Sets how the data of one column family is written, until the database is closed. Call it after each open. Data
-    /// that was written with other options stays readable.
+    /// Sets how the data of one column family is written, until the database is closed. Call it after each
+    /// open. Data that was written with other options stays readable.
     ///
     /// # Errors
-    /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for a size out of range or a codec that is not compiled in.
+    /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for a size out of range or a codec that is not
+    /// compiled in.
     pub fn set_cf_options(&self, cf: CfId, options: CfOptions) -> Result<()> {
         self.check(cf)?;
         self.inner.engine.set_family_options(cf, options)
@@ -35,7 +37,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Drops a column family and all its data. The change is durable on return.
     ///
     /// # Errors
-    /// [`Error::UnknownFamily`] if it does not exist; [`Error::InvalidArgument`] for a built-in column family.
+    /// [`Error::UnknownFamily`] if it does not exist; [`Error::InvalidArgument`] for a built-in column
+    /// family.
     pub fn drop_cf(&self, name: &str) -> Result<()> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
@@ -52,8 +55,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.families().iter().map(|(name, id)| (name.to_string(), id)).collect()
     }
 
-    /// Syncs the WAL, making every logged write that returned before this call durable. Returns the last durable
-    /// sequence number.
+    /// Syncs the WAL, making every logged write that returned before this call durable. Returns the last
+    /// durable sequence number.
     ///
     /// # Errors
     /// [`Error::OutcomeUnknown`] if the sync fails. The database is then read-only until it is reopened.
@@ -88,13 +91,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         })
     }
 
-    /// Runs all pending background work on the calling thread: flushes, compactions, value-log GC, and the periodic
-    /// tasks that are due by the database's clock. Intended for a database without `background_threads`; otherwise the
-    /// caller works alongside those threads.
+    /// Runs all pending background work on the calling thread: flushes, compactions, value-log GC, and the
+    /// periodic tasks that are due by the database's clock. Intended for a database without
+    /// `background_threads`; otherwise the caller works alongside those threads.
     ///
     /// # Errors
-    /// The error of the first step that fails. After a transient error, such as a full disk, the step stays pending.
-    /// Also [`Error::ReadOnly`] and [`Error::Closed`].
+    /// The error of the first step that fails. After a transient error, such as a full disk, the step stays
+    /// pending. Also [`Error::ReadOnly`] and [`Error::Closed`].
     pub fn run_background_work(&self) -> Result<()> {
         let _entered = self.enter_with_callback()?;
         let _full_speed = self.inner.engine.full_speed();
@@ -103,8 +106,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(())
     }
 
-    /// Compacts a key range of a column family down to the lowest level that overlaps it, dropping overwritten, deleted
-    /// and expired entries. A `None` bound is unbounded. Blocks until done.
+    /// Compacts a key range of a column family down to the lowest level that overlaps it, dropping
+    /// overwritten, deleted and expired entries. A `None` bound is unbounded. Blocks until done.
     ///
     /// # Errors
     /// As [`Db::flush`].
@@ -112,19 +115,23 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let _entered = self.enter()?;
         self.check(cf)?;
         let _full_speed = self.inner.engine.full_speed();
-        // Compact only the writes made so far: under a steady write load the compaction would otherwise never finish.
+        // Compact only the writes made so far: under a steady write load the compaction would otherwise never
+        // finish.
         let up_to = self.published_seq();
         self.flush()?;
         while !self.retry_at_pace(|| self.inner.engine.compact_range_step_to(cf, lower, upper, up_to))? {}
         Ok(())
     }
 
-    /// Runs value-log GC on the segments in which at least `discard_ratio` (between 0 and 1) of the bytes are dead.
+    /// Runs value-log GC on the segments in which at least `discard_ratio` (between 0 and 1) of the bytes are
+    /// dead.
     ///
-    /// Value-log garbage collection may move long-lived values repeatedly, because it stores them among new ones.
+    /// Value-log garbage collection may move long-lived values repeatedly, because it stores them among new
+    /// ones.
     ///
     /// # Errors
-    /// [`Error::NothingToCollect`] if no segment qualifies; [`Error::GcRejected`] if other threads are collecting all that do.
+    /// [`Error::NothingToCollect`] if no segment qualifies; [`Error::GcRejected`] if other threads are
+    /// collecting all that do.
     pub fn run_value_log_gc(&self, discard_ratio: f64) -> Result<GcReport> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
@@ -154,8 +161,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Creates a checkpoint in `target`: an independent database with every write made before the call. Immutable files
-    /// are shared by hard link where possible. Returns the checkpoint's last sequence number.
+    /// Creates a checkpoint in `target`: an independent database with every write made before the call.
+    /// Immutable files are shared by hard link where possible. Returns the checkpoint's last sequence number.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if `target` is not an empty or missing directory.
@@ -169,8 +176,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.checkpoint(target)
     }
 
-    /// Waits while garbage makes room for `bytes` of a file outside the database, or until `is_cancelled`. `free_bytes`
-    /// measures that file's disk.
+    /// Waits while garbage makes room for `bytes` of a file outside the database, or until `is_cancelled`.
+    /// `free_bytes` measures that file's disk.
     ///
     /// # Errors
     /// The error of a full disk, if the file would take the database's reserve.
@@ -190,8 +197,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Atomically ingests SSTables written by [`crate::TableWriter`], optionally replacing a key range.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for a damaged table and [`Error::InvalidArgument`] for one that cannot be ingested. The
-    /// database is unchanged in both cases.
+    /// [`Error::Corrupt`] for a damaged table and [`Error::InvalidArgument`] for one that cannot be ingested.
+    /// The database is unchanged in both cases.
     pub fn ingest(&self, tables: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
@@ -242,9 +249,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.inner.engine.approximate_size(cf, lower, upper))
     }
 
-    /// Returns a split key that divides the [`Db::approximate_size`] of a range in half. The key is strictly between
-    /// `lower` and `upper`, and need not exist. Returns `None` if the range is too small to split. Data in memtables is
-    /// not counted.
+    /// Returns a split key that divides the [`Db::approximate_size`] of a range in half. The key is strictly
+    /// between `lower` and `upper`, and need not exist. Returns `None` if the range is too small to split.
+    /// Data in memtables is not counted.
     ///
     /// # Errors
     /// [`Error::UnknownFamily`], [`Error::Closed`], or the error from reading an SSTable's index.
@@ -254,12 +261,14 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.middle_key(cf, lower, upper)
     }
 
-    /// Keeps the newest `bytes` of the WAL for [`Db::changes_since`], in whole segments, even after they are flushed. From
-    /// then on, that call fails instead of omitting writes that bypassed the WAL. Call this right after each open.
+    /// Keeps the newest `bytes` of the WAL for [`Db::changes_since`], in whole segments, even after they are
+    /// flushed. From then on, that call fails instead of omitting writes that bypassed the WAL. Call this
+    /// right after each open.
     ///
-    /// An open reads the whole WAL, so a large size slows it. An erasure drops the retained records, and value-log garbage
-    /// collection can remove their overwritten values; a follower that needs them gets an error. No more is retained
-    /// than the disk has free. A power failure undoes unsynced writes, so apply changes only up to the result of [`Db::sync`].
+    /// An open reads the whole WAL, so a large size slows it. An erasure drops the retained records, and
+    /// value-log garbage collection can remove their overwritten values; a follower that needs them gets an
+    /// error. No more is retained than the disk has free. A power failure undoes unsynced writes, so apply
+    /// changes only up to the result of [`Db::sync`].
     ///
     /// # Errors
     /// [`Error::Closed`].
@@ -269,17 +278,17 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(())
     }
 
-    /// Reads from the WAL the batches committed after sequence number `since`, in commit order. Call it once right after
-    /// each open: until then, a close or a pause in the writes may empty the WAL. Afterwards a quarter of
-    /// `wal_segment_bytes` is retained, or what [`Db::retain_log`] says.
+    /// Reads from the WAL the batches committed after sequence number `since`, in commit order. Call it once
+    /// right after each open: until then, a close or a pause in the writes may empty the WAL. Afterwards a
+    /// quarter of `wal_segment_bytes` is retained, or what [`Db::retain_log`] says.
     ///
-    /// Writes that bypassed the WAL are omitted, unless [`Db::retain_log`] was called. A transaction is too large for
-    /// the WAL if it exceeds `mem_table_bytes` without its large values. The Redis server's collections and chunked strings
-    /// appear as their stored rows.
+    /// Writes that bypassed the WAL are omitted, unless [`Db::retain_log`] was called. A transaction is too
+    /// large for the WAL if it exceeds `mem_table_bytes` without its large values. The Redis server's
+    /// collections and chunked strings appear as their stored rows.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`, or if an ingest or a transaction that
-    /// was too large for it came later. Start again from a snapshot or a checkpoint.
+    /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`, or if an ingest or a
+    /// transaction that was too large for it came later. Start again from a snapshot or a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
@@ -295,8 +304,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.touched_since(KeyRef::new(cf, key), since)
     }
 
-    /// Whether `key` may have been written after sequence number `since`. This is the conservative test used for batch
-    /// preconditions: it is also true if compaction has removed the entries needed to decide.
+    /// Whether `key` may have been written after sequence number `since`. This is the conservative test used
+    /// for batch preconditions: it is also true if compaction has removed the entries needed to decide.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -304,7 +313,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.changed_since_in(ReadMode::Latest, cf, key, since)
     }
 
-    /// As [`Db::changed_since`]. The answer is about the latest state; `mode` only says whether the call may wait.
+    /// As [`Db::changed_since`]. The answer is about the latest state; `mode` only says whether the call may
+    /// wait.
     #[doc(hidden)]
     pub fn changed_since_in(
         &self,
@@ -332,13 +342,15 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.closing.load(Ordering::Acquire)
     }
 
-    /// Flushes, syncs and closes the database. Idempotent. Afterwards, calls on any clone return [`Error::Closed`].
-    /// If small files or dead space have accumulated, it first does a bounded amount of compaction.
+    /// Flushes, syncs and closes the database. Idempotent. Afterwards, calls on any clone return
+    /// [`Error::Closed`]. If small files or dead space have accumulated, it first does a bounded amount of
+    /// compaction.
     ///
     /// A close rewrites at most about 1 GiB, or 128 MiB if the database was open for over a minute.
     ///
     /// # Errors
-    /// The error of the final flush, compaction or sync. The database is closed regardless, and the next open recovers it.
+    /// The error of the final flush, compaction or sync. The database is closed regardless, and the next open
+    /// recovers it.
     pub fn close(&self) -> Result<()> {
         self.inner.close()
     }

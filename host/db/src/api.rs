@@ -8,8 +8,8 @@ use nokv_core::{Error, ErrorKind, MemIndex, Result, Vfs};
 use super::transaction::ATTEMPTS_MAX;
 use super::{Db, Entry, Expiry, IterOptions, Snapshot, StatsSnapshot, Transaction, WriteOptions};
 
-/// The basic key-value interface. The trait is object-safe, so the same program can use an embedded database or a
-/// cluster. Unless an implementation provides batches, snapshots and transactions, they fail with
+/// The basic key-value interface. The trait is object-safe, so the same program can use an embedded database
+/// or a cluster. Unless an implementation provides batches, snapshots and transactions, they fail with
 /// [`ErrorKind::Unsupported`].
 ///
 /// ```
@@ -71,12 +71,12 @@ pub trait CoreApi: Send + Sync {
     /// As [`Db::iter`].
     fn iter(&self, options: IterOptions) -> Result<BoxedIter>;
 
-    /// Commits `batch` atomically, as durably as [`CoreApi::set`]. Returns its position in commit order: a sequence
-    /// number, or a cluster's timestamp.
+    /// Commits `batch` atomically, as durably as [`CoreApi::set`]. Returns its position in commit order: a
+    /// sequence number, or a cluster's timestamp.
     ///
     /// # Errors
-    /// As [`Db::write`]. A cluster takes puts, with or without expiry, and deletes; other operations and preconditions
-    /// fail with [`ErrorKind::Unsupported`].
+    /// As [`Db::write`]. A cluster takes puts, with or without expiry, and deletes; other operations and
+    /// preconditions fail with [`ErrorKind::Unsupported`].
     fn write_batch(&self, batch: WriteBatch) -> Result<Seq> {
         let _ = batch;
         Err(unsupported("batches"))
@@ -98,7 +98,8 @@ pub trait CoreApi: Send + Sync {
         Err(unsupported("transactions"))
     }
 
-    /// Runs `body` in a transaction and commits it. After a conflict it runs `body` again, up to 100 attempts in total.
+    /// Runs `body` in a transaction and commits it. After a conflict it runs `body` again, up to 100 attempts
+    /// in total.
     ///
     /// # Errors
     /// The error returned by `body`; otherwise as [`CoreApi::begin`] and [`CoreTransaction::commit`].
@@ -150,8 +151,9 @@ pub trait CoreSnapshot: Send + Sync {
     fn seq(&self) -> Seq;
 }
 
-/// The transaction of [`CoreApi::begin`]. It is optimistic and serializable: it reads a snapshot plus its own writes,
-/// and commits only if nothing that it read has been written or has expired since. Dropping it discards its writes.
+/// The transaction of [`CoreApi::begin`]. It is optimistic and serializable: it reads a snapshot plus its own
+/// writes, and commits only if nothing that it read has been written or has expired since. Dropping it
+/// discards its writes.
 pub trait CoreTransaction: Send {
     /// Reads `key`.
     ///
@@ -159,7 +161,8 @@ pub trait CoreTransaction: Send {
     /// As [`CoreApi::get_cf`].
     fn get(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>>;
 
-    /// An iterator that behaves as [`Transaction::iter`]: the commit validates the part of the range that it has passed.
+    /// An iterator that behaves as [`Transaction::iter`]: the commit validates the part of the range that it
+    /// has passed.
     ///
     /// # Errors
     /// As [`CoreApi::iter`].
@@ -177,8 +180,8 @@ pub trait CoreTransaction: Send {
     /// As [`Transaction::del`].
     fn del(&mut self, cf: CfId, key: &[u8]) -> Result<()>;
 
-    /// Commits, as durably as [`CoreApi::set`], and returns the position in commit order. A read-only transaction
-    /// always succeeds, and returns the position of its snapshot.
+    /// Commits, as durably as [`CoreApi::set`], and returns the position in commit order. A read-only
+    /// transaction always succeeds, and returns the position of its snapshot.
     ///
     /// # Errors
     /// [`ErrorKind::Conflict`]: nothing was written, begin again. On a cluster, a concurrent write of a key that the

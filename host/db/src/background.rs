@@ -1,5 +1,5 @@
-//! The background jobs of one database. The engine decides what is due and when; each job runs one of its lanes, on the
-//! threads of `pool`.
+//! The background jobs of one database. The engine decides what is due and when; each job runs one of its
+//! lanes, on the threads of `pool`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ pub(crate) struct Workers<V: Vfs, I: MemIndex> {
     stop: AtomicBool,
 }
 
-/// The pause of a job whose step has failed. It ends early once another step succeeds, which may have freed space.
-/// Other events do not count: two failing jobs would end each other's pause.
+/// The pause of a job whose step has failed. It ends early once another step succeeds, which may have freed
+/// space. Other events do not count: two failing jobs would end each other's pause.
 #[derive(Clone, Copy)]
 struct Backoff {
     /// [`HostSignals::successes`] before the step.

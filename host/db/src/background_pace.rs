@@ -1,4 +1,5 @@
-//! Gives the engine's [`Pacer`] the real time, and sleeps as it says. The database's own clock may stand still.
+//! Gives the engine's [`Pacer`] the real time, and sleeps as it says. The database's own clock may stand
+//! still.
 
 use std::time::{Duration, Instant};
 

@@ -74,14 +74,16 @@ pub(crate) fn join<V: Vfs, I: MemIndex>(
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Returns whether a stored entry is the head of a chunked string, which other reads replace by the string.
+    /// Returns whether a stored entry is the head of a chunked string, which other reads replace by the
+    /// string.
     #[doc(hidden)]
     #[inline]
     pub fn is_chunked(&self, cf: CfId, meta: u8, value: &[u8]) -> bool {
         meta == HEAD_META && head_of(&*self.inner.engine, cf, value).is_some()
     }
 
-    /// Reads a key of the default column family again, with an iterator, which pins the chunks of the head that it sees.
+    /// Reads a key of the default column family again, with an iterator, which pins the chunks of the head
+    /// that it sees.
     #[cold]
     pub(crate) fn get_joined(
         &self,

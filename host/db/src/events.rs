@@ -15,8 +15,8 @@ pub enum Event {
         /// How long the background step took.
         took: Duration,
     },
-    /// A background step failed. The database is now read-only, unless the error is transient (a full disk, for
-    /// example).
+    /// A background step failed. The database is now read-only, unless the error is transient (a full disk,
+    /// for example).
     StepFailed {
         /// A description of the background step that failed.
         what: String,
@@ -38,8 +38,8 @@ impl Event {
     }
 }
 
-/// Receives events synchronously on the thread that caused them. A listener must return quickly and must not call the
-/// database.
+/// Receives events synchronously on the thread that caused them. A listener must return quickly and must not
+/// call the database.
 pub trait EventListener: Send + Sync + 'static {
     /// Called once for each event.
     fn on_event(&self, event: &Event);

@@ -1,14 +1,14 @@
 //! Group sync: concurrent writers share WAL syncs.
 //!
-//! While one sync runs, other writers append and wait for the next. The writers covered by a sync return together and
-//! will probably write again soon. The next sync is therefore delayed until as many writers have arrived as were
-//! present last time; otherwise they would split into two groups that alternate. The last writer to arrive runs the
-//! sync.
+//! While one sync runs, other writers append and wait for the next. The writers covered by a sync return
+//! together and will probably write again soon. The next sync is therefore delayed until as many writers have
+//! arrived as were present last time; otherwise they would split into two groups that alternate. The last
+//! writer to arrive runs the sync.
 //!
 //! 1. A waiter has already appended, so any sync that starts after its removal from `waiting` covers it.
-//! 2. While any writer waits, either a sync is running or one waiter is the *timekeeper*, which waits only until a
-//!    deadline and then runs the sync. After such a timeout the delay is disabled for a number of syncs that doubles
-//!    with each consecutive timeout.
+//! 2. While any writer waits, either a sync is running or one waiter is the *timekeeper*, which waits only
+//!    until a deadline and then runs the sync. After such a timeout the delay is disabled for a number of
+//!    syncs that doubles with each consecutive timeout.
 //! 3. This module only schedules syncs. Each writer gets the result from the engine.
 
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 use super::mailbox::Mailbox;
 use crate::sync::{Mutex, MutexGuard, now};
 
-/// Upper bound on how long a WAL sync waits for more writers. Below this bound, it waits for half the duration of the
-/// previous sync.
+/// Upper bound on how long a WAL sync waits for more writers. Below this bound, it waits for half the
+/// duration of the previous sync.
 const DELAY_MAX: Duration = Duration::from_millis(1);
 /// Caps the backoff: after `n` consecutive timeouts, the next `2^min(n, TIMEOUTS_MAX)` syncs are not delayed.
 const TIMEOUTS_MAX: u32 = 6;
 
-/// Why a waiting writer is woken: its data was synced, or it is now the timekeeper (the waiter that runs the WAL sync
-/// when the delay expires).
+/// Why a waiting writer is woken: its data was synced, or it is now the timekeeper (the waiter that runs the
+/// WAL sync when the delay expires).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wakeup {
     Synced,
@@ -36,8 +36,8 @@ struct State {
     is_syncing: bool,
     /// The writers waiting for the next sync, oldest first.
     waiting: Vec<Arc<Mailbox<Wakeup>>>,
-    /// The number of writers that the next WAL sync waits for: those that the last sync covered plus those that arrived
-    /// during it.
+    /// The number of writers that the next WAL sync waits for: those that the last sync covered plus those
+    /// that arrived during it.
     expected_writers: usize,
     /// How long the last sync took.
     took: Duration,
@@ -58,9 +58,9 @@ impl State {
         now() + (self.took / 2).min(DELAY_MAX)
     }
 
-    /// Tells the writer that has waited longest for a group sync to run that WAL sync itself when the batching delay
-    /// ends. A waiter has one message slot, so this happens under the lock: later, it could overwrite a `Synced`
-    /// message.
+    /// Tells the writer that has waited longest for a group sync to run that WAL sync itself when the
+    /// batching delay ends. A waiter has one message slot, so this happens under the lock: later, it could
+    /// overwrite a `Synced` message.
     fn appoint_timekeeper(&self) {
         if let Some(timekeeper) = self.waiting.first() {
             timekeeper.send(Wakeup::BecomeTimekeeper);
@@ -75,8 +75,8 @@ pub(crate) struct GroupSync {
 }
 
 impl GroupSync {
-    /// Blocks until `is_done` is true or a sync that started after this call has finished. That sync is either `sync`
-    /// or another writer's. `sync` must make all earlier appends durable.
+    /// Blocks until `is_done` is true or a sync that started after this call has finished. That sync is
+    /// either `sync` or another writer's. `sync` must make all earlier appends durable.
     pub(crate) fn run(&self, is_done: impl Fn() -> bool, sync: impl FnOnce()) {
         if is_done() {
             return;
@@ -88,7 +88,8 @@ impl GroupSync {
         let own = Arc::new(Mailbox::default());
         state.waiting.push(Arc::clone(&own));
         let mut until = None;
-        // The first waiter becomes the timekeeper: it runs the sync if too few writers arrive by the deadline.
+        // The first waiter becomes the timekeeper: it runs the sync if too few writers arrive by the
+        // deadline.
         if !state.is_syncing && state.waiting.len() == 1 {
             until = Some(state.delay_deadline());
         }
@@ -105,7 +106,8 @@ impl GroupSync {
                 continue;
             };
             if is_done() {
-                // The WAL sync that was running when this writer arrived has already made the writer's data durable.
+                // The WAL sync that was running when this writer arrived has already made the writer's data
+                // durable.
                 state.waiting.remove(at);
                 return state.appoint_timekeeper();
             }
@@ -135,7 +137,8 @@ impl GroupSync {
     }
 }
 
-/// The guard of a running sync. Dropping it, even on a panic, wakes the covered writers so that none waits forever.
+/// The guard of a running sync. Dropping it, even on a panic, wakes the covered writers so that none waits
+/// forever.
 struct Leader<'a> {
     group: &'a GroupSync,
     covered: Vec<Arc<Mailbox<Wakeup>>>,
@@ -167,8 +170,8 @@ struct Log {
 
 #[cfg(any(test, shuttle))]
 impl Log {
-    /// Simulates one writer: appends to the fake log and waits for a shared sync. If this thread runs that sync, it
-    /// calls `meanwhile` during the sync.
+    /// Simulates one writer: appends to the fake log and waits for a shared sync. If this thread runs that
+    /// sync, it calls `meanwhile` during the sync.
     fn write(&self, group: &GroupSync, meanwhile: impl FnOnce()) {
         let own = {
             let mut end = self.end.lock();
@@ -191,8 +194,8 @@ impl Log {
 pub fn race_for_syncs() {
     use crate::sync::thread::spawn;
     let shared = Arc::new((Log::default(), GroupSync::default()));
-    // Use few writers with many writes each: the races need one writer to run a whole sync between two steps of
-    // another.
+    // Use few writers with many writes each: the races need one writer to run a whole sync between two steps
+    // of another.
     let writers: Vec<_> = [40, 40, 20]
         .into_iter()
         .map(|writes| {

@@ -36,8 +36,8 @@ pub struct IterOptions {
 }
 
 impl IterOptions {
-    /// Removes the prefix and the bounds, and returns their intersection as an inclusive lower and an exclusive upper
-    /// bound.
+    /// Removes the prefix and the bounds, and returns their intersection as an inclusive lower and an
+    /// exclusive upper bound.
     pub(crate) fn take_bounds(&mut self) -> (Vec<u8>, Option<Vec<u8>>) {
         let mut lower = self.lower.take().unwrap_or_default();
         let mut upper = self.upper.take();
@@ -53,12 +53,12 @@ impl IterOptions {
 
 /// An iterator over keys and values. It reads from one consistent snapshot for its whole lifetime.
 ///
-/// Use it as a Rust iterator (in the direction of [`IterOptions::reverse`]), or as a cursor: `seek`, `next_entry`,
-/// `prev_entry`, `valid`, `key`, `value`.
+/// Use it as a Rust iterator (in the direction of [`IterOptions::reverse`]), or as a cursor: `seek`,
+/// `next_entry`, `prev_entry`, `valid`, `key`, `value`.
 ///
-/// The two uses mix. After `seek`, `rewind`, `next_entry` or `prev_entry`, a loop starts with the row that the cursor is
-/// on. If that row was already read with `key`, `value`, `with_value`, `entry`, `version` or `meta`, the loop starts
-/// with the following one. `valid` reads no row.
+/// The two uses mix. After `seek`, `rewind`, `next_entry` or `prev_entry`, a loop starts with the row that
+/// the cursor is on. If that row was already read with `key`, `value`, `with_value`, `entry`, `version` or
+/// `meta`, the loop starts with the following one. `valid` reads no row.
 pub struct Iter<V: Vfs, I: MemIndex> {
     engine: Arc<Engine<V, I>>,
     scan: Scan<V, I>,
@@ -66,10 +66,11 @@ pub struct Iter<V: Vfs, I: MemIndex> {
     reverse: bool,
     /// Whether the head of a chunked string is replaced by the string.
     joins: bool,
-    /// True until the iterator is first positioned. While true, `Iterator::next` starts by seeking to the first key.
+    /// True until the iterator is first positioned. While true, `Iterator::next` starts by seeking to the
+    /// first key.
     fresh: bool,
-    /// Whether the cursor has moved to a row that the caller has not read. `Iterator::next` then yields it without
-    /// advancing. Atomic only because reads take `&self` and the iterator is `Sync`.
+    /// Whether the cursor has moved to a row that the caller has not read. `Iterator::next` then yields it
+    /// without advancing. Atomic only because reads take `&self` and the iterator is `Sync`.
     is_unread: AtomicBool,
     /// The number of times the iterator has advanced, used to choose which advances are timed.
     steps: u64,
@@ -101,8 +102,8 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         }
     }
 
-    /// Makes the iterator also return expired entries that are still stored, and the heads of chunked strings as they
-    /// are. See [`Scan::see_expired`].
+    /// Makes the iterator also return expired entries that are still stored, and the heads of chunked strings
+    /// as they are. See [`Scan::see_expired`].
     #[doc(hidden)]
     pub fn with_expired(mut self) -> Self {
         self.scan.see_expired();
@@ -251,8 +252,8 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         Ok(value.and_then(|value| chunked::head_of(&*self.engine, key.cf, &value)))
     }
 
-    /// Passes the current value to the callback `look`. The value is copied only if it is in the value log. Returns
-    /// false if the iterator is not valid.
+    /// Passes the current value to the callback `look`. The value is copied only if it is in the value log.
+    /// Returns false if the iterator is not valid.
     ///
     /// # Errors
     /// As [`Iter::value`].
@@ -364,8 +365,8 @@ pub struct InternalEntry {
     pub value: Vec<u8>,
 }
 
-/// An iterator over every stored entry of every column family, including overwritten entries and tombstones, in
-/// internal key order.
+/// An iterator over every stored entry of every column family, including overwritten entries and tombstones,
+/// in internal key order.
 pub struct InternalIter<V: Vfs, I: MemIndex> {
     scan: InternalScan<V, I>,
     fresh: bool,
@@ -411,8 +412,8 @@ pub struct InternalKey<'a> {
     pub seq: Seq,
 }
 
-/// Encodes an internal key as `cf u32, user key, version u64, seq u64`, big-endian. Only tools use this form; it is
-/// never stored.
+/// Encodes an internal key as `cf u32, user key, version u64, seq u64`, big-endian. Only tools use this form;
+/// it is never stored.
 fn internal_key(key: KeyRef<'_>, entry: &EntryRef<'_>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(key.user_key.len() + 20);
     bytes.extend_from_slice(&key.cf.0.to_be_bytes());

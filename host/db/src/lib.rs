@@ -1,7 +1,7 @@
 //! The embedded database. [`Db`] is a cheap, cloneable handle to an open database.
 //!
-//! Applications use this crate through `nokv`, which re-exports it and documents the durability guarantees. The other
-//! host packages depend on it directly.
+//! Applications use this crate through `nokv`, which re-exports it and documents the durability guarantees.
+//! The other host packages depend on it directly.
 #![forbid(unsafe_code)]
 
 use std::cell::RefCell;
@@ -147,8 +147,8 @@ impl From<Hit> for Entry {
     }
 }
 
-/// A point-in-time view of the database: reads see exactly the writes committed before the snapshot was taken. A
-/// snapshot blocks no writer, but the data that it sees stays on disk until it is dropped.
+/// A point-in-time view of the database: reads see exactly the writes committed before the snapshot was
+/// taken. A snapshot blocks no writer, but the data that it sees stays on disk until it is dropped.
 pub struct Snapshot<V: Vfs = StdFs, I: MemIndex = BuiltinIndex>(pub(crate) nokv_core::engine::Snapshot<V, I>);
 
 impl<V: Vfs, I: MemIndex> Snapshot<V, I> {
@@ -214,8 +214,8 @@ thread_local! {
     static SCRATCH: RefCell<WriteBatch> = const { RefCell::new(WriteBatch::new()) };
 }
 
-/// A handle to an open database. Clones share the database. It closes on [`Db::close`] or when the last clone is
-/// dropped.
+/// A handle to an open database. Clones share the database. It closes on [`Db::close`] or when the last clone
+/// is dropped.
 ///
 /// ```
 /// # use nokv_db as nokv;
@@ -247,25 +247,26 @@ impl<V: Vfs, I: MemIndex> std::fmt::Debug for Db<V, I> {
 impl Db {
     /// Opens the database in `options.work_dir` on the local file system, creating it if necessary.
     ///
-    /// A read-only open starts over if a concurrent writer overtakes it, and reports corruption if that happens 65
-    /// times in a row.
+    /// A read-only open starts over if a concurrent writer overtakes it, and reports corruption if that
+    /// happens 65 times in a row.
     ///
-    /// A handle stays with its directory after a rename, and stops writing within about a second if the directory or
-    /// its `LOCK` file is deleted.
+    /// A handle stays with its directory after a rename, and stops writing within about a second if the
+    /// directory or its `LOCK` file is deleted.
     ///
-    /// On Unix, a tree of symbolic links to a database, as Bazel and Nix make, opens with `read_only` and is refused
-    /// without it. The parent directory need not be readable, but only Linux and Windows can then sync a new database's
-    /// entry in it.
+    /// On Unix, a tree of symbolic links to a database, as Bazel and Nix make, opens with `read_only` and is
+    /// refused without it. The parent directory need not be readable, but only Linux and Windows can then
+    /// sync a new database's entry in it.
     ///
-    /// If a disk loses synced data from the end of the manifest, NoKV may not notice: a dropped column family can
-    /// reappear, and flushed `disable_wal` writes can vanish. The open does report a lost ingest or large transaction,
-    /// unless version 0.4.0 committed it, or a crash or a full disk kept its confirmation out of the WAL.
+    /// If a disk loses synced data from the end of the manifest, NoKV may not notice: a dropped column family
+    /// can reappear, and flushed `disable_wal` writes can vanish. The open does report a lost ingest or large
+    /// transaction, unless version 0.4.0 committed it, or a crash or a full disk kept its confirmation out of
+    /// the WAL.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for invalid options. [`Error::Locked`] if another process has the database open.
-    /// [`Error::Corrupt`] or [`Error::Io`] if its files cannot be read; they are left unchanged.
-    // Optimised builds share a generic function between packages only if it is `inline(never)`. The large entry points
-    // are, so that this function compiles them once for the local file system.
+    /// [`Error::InvalidArgument`] for invalid options. [`Error::Locked`] if another process has the database
+    /// open. [`Error::Corrupt`] or [`Error::Io`] if its files cannot be read; they are left unchanged.
+    // Optimised builds share a generic function between packages only if it is `inline(never)`. The large
+    // entry points are, so that this function compiles them once for the local file system.
     #[inline(never)]
     pub fn open(options: Options) -> Result<Self> {
         Self::open_on(StdFs::new(), options)
@@ -314,8 +315,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             tracing::info!(batches = report.replayed_batches, cut_bytes, "recovered after an unclean stop");
         }
         if options.keep_expired {
-            // ORDER: apply `keep_expired` before the background threads start, or a compaction could drop expired
-            // entries.
+            // ORDER: apply `keep_expired` before the background threads start, or a compaction could drop
+            // expired entries.
             engine.keep_expired_from(0);
         }
         maintenance::at_open(&engine, &options);
@@ -356,7 +357,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         &self.inner.options
     }
 
-    /// Returns the engine, wake-up signals and shutdown flag that a database call needs to wait for background work.
+    /// Returns the engine, wake-up signals and shutdown flag that a database call needs to wait for
+    /// background work.
     fn target(&self) -> WaitContext<'_, V, I> {
         let inner = &*self.inner;
         WaitContext {

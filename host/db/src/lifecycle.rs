@@ -1,8 +1,10 @@
 //! The calls in flight, what a panic in one of them leaves, and closing the database.
 //!
 //! 1. `close` waits for the calls that modify the database, and later ones fail.
-//! 2. A panic in such a call reaches its caller. The database becomes read-only, and all waiting writers get an error.
-//! 3. Dropping the last handle never panics: in a thread-local's destructor or during another panic, that would abort.
+//! 2. A panic in such a call reaches its caller. The database becomes read-only, and all waiting writers get
+//!    an error.
+//! 3. Dropping the last handle never panics: in a thread-local's destructor or during another panic, that
+//!    would abort.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::thread::panicking;
@@ -56,7 +58,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(Entered { inner: &self.inner, was_panicking: panicking(), has_callback: false, _guard: guard })
     }
 
-    /// Like [`Db::enter`], for a call that runs a closure of its caller. A `close` from there would wait for itself.
+    /// Like [`Db::enter`], for a call that runs a closure of its caller. A `close` from there would wait for
+    /// itself.
     pub(crate) fn enter_with_callback(&self) -> Result<Entered<'_, V, I>> {
         let mut entered = self.enter()?;
         self.inner.callback_threads.lock().push(thread_id());
@@ -93,7 +96,8 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
         if let Some(result) = &*result {
             return result.clone();
         }
-        // Wake the calls that wait for background work so that they fail, then wait for all in-flight calls to return.
+        // Wake the calls that wait for background work so that they fail, then wait for all in-flight calls
+        // to return.
         self.closing.store(true, Ordering::Release);
         self.engine.stop_merges();
         self.signals.bump();

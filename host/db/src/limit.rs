@@ -1,5 +1,5 @@
-//! A rate limiter for background I/O. Each request reserves time in proportion to its bytes, and sleeps until that time
-//! ends.
+//! A rate limiter for background I/O. Each request reserves time in proportion to its bytes, and sleeps until
+//! that time ends.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,8 @@ struct State {
 }
 
 impl State {
-    /// Extends the rate limiter's bandwidth reservation by the duration `cost`, and returns the instant at which it
-    /// ends.
+    /// Extends the rate limiter's bandwidth reservation by the duration `cost`, and returns the instant at
+    /// which it ends.
     fn reserve(&mut self, now: Instant, cost: Duration) -> Instant {
         let from = self.paid_at.map_or(now, |at| at.max(now));
         let until = from.checked_add(cost).unwrap_or(from);

@@ -8,7 +8,8 @@ use super::{Db, Inner, Options};
 
 /// After this long, the background threads have had time for the large jobs.
 const SHORT_RUN_NS: u64 = 60_000_000_000;
-/// The bytes that a short run may rewrite. It is enough to merge level 0 into a base level of the default size.
+/// The bytes that a short run may rewrite. It is enough to merge level 0 into a base level of the default
+/// size.
 const SHORT_RUN_BYTES: u64 = 256 << 20;
 /// It may also rewrite twice what it wrote, up to this much.
 const EARNED_BYTES_MAX: u64 = 768 << 20;
@@ -47,8 +48,8 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Rewrites the whole database, and frees the space of all overwritten, deleted and expired data that no open
-    /// snapshot or iterator needs. Blocks until done, while other threads can read and write.
+    /// Rewrites the whole database, and frees the space of all overwritten, deleted and expired data that no
+    /// open snapshot or iterator needs. Blocks until done, while other threads can read and write.
     ///
     /// # Errors
     /// As [`Db::flush`]. [`Closed`](crate::Error::Closed) if another thread closes the database meanwhile.
@@ -56,8 +57,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.compact_until(|| false).map(drop)
     }
 
-    /// Like [`Db::compact`], but stops soon after `is_cancelled` returns true. Finished steps are kept. Returns whether
-    /// the compaction is complete.
+    /// Like [`Db::compact`], but stops soon after `is_cancelled` returns true. Finished steps are kept.
+    /// Returns whether the compaction is complete.
     ///
     /// # Errors
     /// As [`Db::compact`].
@@ -69,8 +70,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.compact_all(&is_cancelled, &wait)
     }
 
-    /// As [`Db::compact_range`], but at the pace of background work, and only for the writes up to `up_to`. Calls with
-    /// the same `up_to` thus share one flush, and none repeats the work of another.
+    /// As [`Db::compact_range`], but at the pace of background work, and only for the writes up to `up_to`.
+    /// Calls with the same `up_to` thus share one flush, and none repeats the work of another.
     ///
     /// # Errors
     /// As [`Db::compact`].

@@ -1,8 +1,8 @@
 //! The write stall for a caller that must not sleep, such as a server's connection thread.
 //!
-//! An ordinary write sleeps before it commits. A *paced* write commits at once and leaves its delay as a debt. The
-//! caller checks [`Db::write_pace`] before the next one, and has another thread wait if there is a debt. A caller that
-//! ignores the pace is delayed as usual once the debt reaches [`DEBT_MAX`].
+//! An ordinary write sleeps before it commits. A *paced* write commits at once and leaves its delay as a
+//! debt. The caller checks [`Db::write_pace`] before the next one, and has another thread wait if there is a
+//! debt. A caller that ignores the pace is delayed as usual once the debt reaches [`DEBT_MAX`].
 
 use std::time::{Duration, Instant};
 

@@ -1,12 +1,13 @@
 //! The background threads, which the databases of a process share.
 //!
-//! A *job* runs until it has nothing to do, and then sleeps until its next poll or a wake-up. Each [`Role`] has its own
-//! queue and threads. An idle thread waits for its role's next poll itself, so that a poll costs one wake-up. The timer
-//! thread runs no job: it queues the polls that no thread waits for, and starts threads.
+//! A *job* runs until it has nothing to do, and then sleeps until its next poll or a wake-up. Each [`Role`]
+//! has its own queue and threads. An idle thread waits for its role's next poll itself, so that a poll costs
+//! one wake-up. The timer thread runs no job: it queues the polls that no thread waits for, and starts
+//! threads.
 //!
 //! 1. A job runs on one thread at a time. If it is woken meanwhile, it runs again.
-//! 2. A queue that has waited for [`QUEUE_WAIT_MAX`] gets another thread, so a job that is stuck on a slow disk delays no
-//!    other. Threads exit after [`IDLE_MAX`], except the last of a role.
+//! 2. A queue that has waited for [`QUEUE_WAIT_MAX`] gets another thread, so a job that is stuck on a slow
+//!    disk delays no other. Threads exit after [`IDLE_MAX`], except the last of a role.
 //! 3. The pool ends with its last database. A forked child gets a pool of its own.
 //!    So does an opener with another CPU affinity or priority, because threads inherit both.
 //! 4. The lock is a leaf: no job runs or is dropped under it.
@@ -202,11 +203,13 @@ impl Shared {
             let is_stuck = |queue: &Queue| queue.grows_at().is_some_and(|at| at <= now);
             while let Some((&role, queue)) = state.queues.iter_mut().find(|(_, queue)| is_stuck(queue)) {
                 queue.grown_at = Some(now);
-                // A thread that is neither idle nor in a job is about to take one, as soon as it gets the CPU.
+                // A thread that is neither idle nor in a job is about to take one, as soon as it gets the
+                // CPU.
                 let threads = queue.threads;
                 let is_busy = |job: &&Job| job.role == role && job.run.is_none();
                 if state.jobs.values().filter(is_busy).count() >= threads {
-                    // At the process's thread limit, the queue's threads go on, and the next alarm tries again.
+                    // At the process's thread limit, the queue's threads go on, and the next alarm tries
+                    // again.
                     let _ = self.spawn(&mut state, Some(role));
                 }
             }
@@ -253,7 +256,8 @@ impl Shared {
                 break;
             }
 
-            // One thread is enough to wait for a poll. If all did, they would take turns, and none would time out.
+            // One thread is enough to wait for a poll. If all did, they would take turns, and none would time
+            // out.
             let poll = queue.alarm().and(queue.next_poll());
             let until = poll.into_iter().chain(may_exit.then_some(exits_at)).min();
             queue.idle.push(IdleThread { mailbox: mailbox.clone(), until });
@@ -303,7 +307,8 @@ impl Shared {
     }
 }
 
-/// The CPU affinity, nice value, real-time priority and policy of this thread, as text. `None` without Linux's `/proc`.
+/// The CPU affinity, nice value, real-time priority and policy of this thread, as text. `None` without
+/// Linux's `/proc`.
 fn scheduling() -> Option<String> {
     if cfg!(any(miri, shuttle, not(target_os = "linux"))) {
         return None;
@@ -352,8 +357,8 @@ impl Drop for Pool {
             idle.mailbox.send(None);
         }
         self.0.alarm_changed.notify_one();
-        // A job that remains has closed its own database, perhaps on this thread. On Windows, no thread can exit while
-        // this one runs the destructors of its thread-locals.
+        // A job that remains has closed its own database, perhaps on this thread. On Windows, no thread can
+        // exit while this one runs the destructors of its thread-locals.
         let may_join = state.jobs.is_empty() && !cfg!(windows);
         let threads = std::mem::take(&mut state.threads);
         drop(state);
@@ -374,7 +379,8 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Adds jobs, which sleep until the first [`Jobs::wake`]. Fails if a role has no thread and none can be started.
+    /// Adds jobs, which sleep until the first [`Jobs::wake`]. Fails if a role has no thread and none can be
+    /// started.
     pub(crate) fn new(jobs: Vec<(Role, Run)>) -> io::Result<Self> {
         Self::in_pool(Pool::of_this_thread(), jobs)
     }
@@ -427,7 +433,8 @@ impl Jobs {
         })
     }
 
-    /// Waits until the jobs with these roles have handled every wake-up. Returns false if `until` passes first.
+    /// Waits until the jobs with these roles have handled every wake-up. Returns false if `until` passes
+    /// first.
     pub(crate) fn wait_asleep(&self, roles: &[Role], until: Instant) -> bool {
         let mut state = self.shared.state.lock();
         while !self.are_asleep(&state, |role| roles.contains(&role)) {

@@ -10,7 +10,8 @@ use nokv_vfs_std::StdFs;
 use crate::{Db, Options};
 
 impl Db {
-    /// Like [`Db::open`], but a new database is for its owner only. An existing one that others can read stays so.
+    /// Like [`Db::open`], but a new database is for its owner only. An existing one that others can read
+    /// stays so.
     ///
     /// # Errors
     /// As [`Db::open`].
@@ -58,8 +59,8 @@ fn remove_empty_tree(dir: &Path) {
     let _ = fs::remove_dir(dir);
 }
 
-/// Protects a checkpoint even if `dir` is open to others. The files in its subdirectories must keep their modes, because
-/// they are hard links to those of the database.
+/// Protects a checkpoint even if `dir` is open to others. The files in its subdirectories must keep their
+/// modes, because they are hard links to those of the database.
 fn restrict_entries(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         if let Some(permissions) = entry.metadata().ok().as_ref().and_then(without_others) {

@@ -1,5 +1,5 @@
-//! What the program knows about its memory, for `INFO`, `MEMORY PURGE` and the metrics. A library does not touch the
-//! allocator, so nothing is registered there.
+//! What the program knows about its memory, for `INFO`, `MEMORY PURGE` and the metrics. A library does not
+//! touch the allocator, so nothing is registered there.
 
 use std::sync::OnceLock;
 
@@ -19,7 +19,8 @@ pub struct ProcessMemory {
 #[doc(hidden)]
 pub static PROCESS_MEMORY: OnceLock<ProcessMemory> = OnceLock::new();
 
-/// The limit of a buffer or cache that only some workloads fill: `bytes`, and at most an eighth of the process's budget.
+/// The limit of a buffer or cache that only some workloads fill: `bytes`, and at most an eighth of the
+/// process's budget.
 #[doc(hidden)]
 #[inline]
 pub fn within_budget(bytes: usize) -> usize {

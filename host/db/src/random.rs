@@ -29,7 +29,8 @@ impl Ids {
 /// Derives an id from the standard library's random hash keys, the process id and the time.
 fn from_entropy() -> u64 {
     if cfg!(shuttle) {
-        // Return a constant: the Shuttle model checker must see the same ids when it replays a thread schedule.
+        // Return a constant: the Shuttle model checker must see the same ids when it replays a thread
+        // schedule.
         return 1;
     }
     let mut hasher = std::hash::RandomState::new().build_hasher();

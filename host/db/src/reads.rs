@@ -42,8 +42,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.get_versioned_entry(cf, key, Version::MAX)
     }
 
-    /// Like [`Db::get_entry`], but also returns an expired entry that compaction has not yet removed, and does not
-    /// join chunked strings.
+    /// Like [`Db::get_entry`], but also returns an expired entry that compaction has not yet removed, and
+    /// does not join chunked strings.
     #[doc(hidden)]
     pub fn get_stored(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         self.get_stored_in(ReadMode::Latest, cf, key)
@@ -78,7 +78,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(Some((hit.into(), len)))
     }
 
-    /// The expiry time of `key` in Unix milliseconds (0 for none), even if it has expired but is still stored.
+    /// The expiry time of `key` in Unix milliseconds (0 for none), even if it has expired but is still
+    /// stored.
     #[doc(hidden)]
     pub fn expiry_of(&self, cf: CfId, key: &[u8]) -> Result<Option<u64>> {
         self.expiry_of_in(ReadMode::Latest, cf, key)
@@ -95,8 +96,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             .map(|hit| hit.expires_at))
     }
 
-    /// The expiry time (0 for none), metadata byte and value length of `key`, even if it has expired but is still
-    /// stored. Does not read the value log.
+    /// The expiry time (0 for none), metadata byte and value length of `key`, even if it has expired but is
+    /// still stored. Does not read the value log.
     #[doc(hidden)]
     pub fn measure(&self, cf: CfId, key: &[u8]) -> Result<Option<(u64, u8, u64)>> {
         self.measure_in(ReadMode::Latest, cf, key)
@@ -120,8 +121,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     /// Reads the newest version of `key` at or below `version`. [`Entry::version`] is the version found.
     ///
-    /// Reading an old version of a key steps over its newer versions, and in SSTables over those that other snapshots
-    /// retain.
+    /// Reading an old version of a key steps over its newer versions, and in SSTables over those that other
+    /// snapshots retain.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -157,7 +158,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    /// Reads several keys of one column family from one consistent snapshot. The results are in the order of `keys`.
+    /// Reads several keys of one column family from one consistent snapshot. The results are in the order of
+    /// `keys`.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -213,8 +215,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.iter_stored_in(ReadMode::Latest, options)
     }
 
-    /// As [`Db::iter_stored`], in `mode`, which also applies to the iterator's moves and value reads. The iterator may
-    /// outlive a snapshot.
+    /// As [`Db::iter_stored`], in `mode`, which also applies to the iterator's moves and value reads. The
+    /// iterator may outlive a snapshot.
     #[doc(hidden)]
     pub fn iter_stored_in(&self, mode: ReadMode<'_, V, I>, options: IterOptions) -> Result<Iter<V, I>> {
         self.iter_from(mode, options).map(Iter::with_expired)
@@ -235,9 +237,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.iter_from(snapshot.read_mode(), options)
     }
 
-    /// Creates an iterator that returns, for each key, the newest version at or below `version`, as [`Db::get_at`]
-    /// does. It reads `snapshot` if given, otherwise the current state. [`Iter::version`] and [`Iter::meta`] describe
-    /// the current entry.
+    /// Creates an iterator that returns, for each key, the newest version at or below `version`, as
+    /// [`Db::get_at`] does. It reads `snapshot` if given, otherwise the current state. [`Iter::version`] and
+    /// [`Iter::meta`] describe the current entry.
     ///
     /// # Errors
     /// As [`Db::iter`].
@@ -258,8 +260,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(Iter::new(self.inner.engine.clone(), scan, options.key_only, options.reverse))
     }
 
-    /// Iterates over every stored entry of every column family, including overwritten entries and tombstones. For tools
-    /// and replication.
+    /// Iterates over every stored entry of every column family, including overwritten entries and tombstones.
+    /// For tools and replication.
     ///
     /// # Errors
     /// [`crate::Error::Closed`].
@@ -270,8 +272,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 }
 
-/// Returns a value's length in bytes. `stored` holds the value itself or a value-log pointer to it, depending on
-/// `kind`.
+/// Returns a value's length in bytes. `stored` holds the value itself or a value-log pointer to it, depending
+/// on `kind`.
 pub(crate) fn value_len(kind: Kind, stored: &[u8]) -> Result<u64> {
     if kind == Kind::Pointer {
         let ptr = ValuePtr::decode(stored).map_err(|m| Error::malformed("value pointer", 0, m))?;

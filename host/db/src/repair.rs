@@ -1,5 +1,5 @@
-//! Repairs a corrupt database in two phases: [`plan`] lists the steps and the data that each loses, and [`apply`]
-//! performs them.
+//! Repairs a corrupt database in two phases: [`plan`] lists the steps and the data that each loses, and
+//! [`apply`] performs them.
 //!
 //! ```no_run
 //! # use nokv_db as nokv;
@@ -18,12 +18,12 @@ use nokv_core::{Error, Result, Vfs};
 
 pub use nokv_core::engine::{RepairPlan, RepairStep};
 
-/// Plans the steps that make the database in `dir` openable again with all recoverable data. Changes no data. Holds the
-/// lock file, if there is one, while planning.
+/// Plans the steps that make the database in `dir` openable again with all recoverable data. Changes no data.
+/// Holds the lock file, if there is one, while planning.
 ///
 /// # Errors
-/// [`Error::Locked`] if the database is open. Also fails if `dir` holds no database, if its files have a newer format,
-/// or on an I/O error.
+/// [`Error::Locked`] if the database is open. Also fails if `dir` holds no database, if its files have a
+/// newer format, or on an I/O error.
 pub fn plan<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     let path = join(dir, "LOCK");
     let _lock = match fs.size(&path) {
@@ -42,12 +42,12 @@ pub fn plan<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     nokv_core::engine::plan_repair(fs, dir)
 }
 
-/// Performs the steps of `plan`. Damaged and excluded files get the suffix `.damaged`. Intact tables that it has merged
-/// are deleted by the next open. After an interruption at any point, plan and apply again.
+/// Performs the steps of `plan`. Damaged and excluded files get the suffix `.damaged`. Intact tables that it
+/// has merged are deleted by the next open. After an interruption at any point, plan and apply again.
 ///
 /// # Errors
-/// [`Error::Locked`] if the database is open; [`Error::InvalidArgument`] if the directory changed after planning;
-/// [`Error::Io`].
+/// [`Error::Locked`] if the database is open; [`Error::InvalidArgument`] if the directory changed after
+/// planning; [`Error::Io`].
 pub fn apply<V: Vfs>(fs: &V, dir: &str, plan: &RepairPlan) -> Result<()> {
     nokv_core::engine::apply_repair(fs, dir, plan)
 }

@@ -7,11 +7,11 @@ use nokv_core::{MemIndex, Result, Vfs};
 
 use super::{Db, Options, StdFs};
 
-/// The block cache, Bloom filters and open SSTable files of several databases. Busy ones get what idle ones do not use.
-/// Clones are the same cache.
+/// The block cache, Bloom filters and open SSTable files of several databases. Busy ones get what idle ones
+/// do not use. Clones are the same cache.
 ///
-/// A database that is opened through it ignores its own `block_cache_bytes`, `bloom_cache_bytes` and `open_files_max`,
-/// and its cache statistics describe the whole cache.
+/// A database that is opened through it ignores its own `block_cache_bytes`, `bloom_cache_bytes` and
+/// `open_files_max`, and its cache statistics describe the whole cache.
 ///
 /// ```
 /// # use nokv_db as nokv;

@@ -1,7 +1,8 @@
-//! Wake-ups between background threads and waiting writers, based on an *epoch*: a counter that every event increments.
+//! Wake-ups between background threads and waiting writers, based on an *epoch*: a counter that every event
+//! increments.
 //!
-//! A waiter reads the epoch, checks the engine's state, and sleeps only while the epoch is unchanged. An event between
-//! the check and the sleep is therefore never missed.
+//! A waiter reads the epoch, checks the engine's state, and sleeps only while the epoch is unchanged. An
+//! event between the check and the sleep is therefore never missed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -20,13 +21,14 @@ use super::pool::{Jobs, Role};
 use crate::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use crate::sync::{Condvar, Mutex, spin_loop, spins};
 
-/// A step that fails repeatedly, for example on a full disk, is logged as an error at most once in this interval.
+/// A step that fails repeatedly, for example on a full disk, is logged as an error at most once in this
+/// interval.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The maximum number of failing steps tracked for log suppression.
 const FAILING_MAX: usize = 64;
 
-/// Coordinates the threads of one database: wakes them on engine events, lets writers wait until their writes are
-/// visible, and paces background I/O.
+/// Coordinates the threads of one database: wakes them on engine events, lets writers wait until their writes
+/// are visible, and paces background I/O.
 #[derive(Default)]
 pub(crate) struct HostSignals {
     epoch: Mutex<u64>,
@@ -47,7 +49,8 @@ pub(crate) struct HostSignals {
     /// The watchdog's warning has been logged, and its condition still holds.
     has_watchdog_warned: AtomicBool,
     has_reserve_warned: AtomicBool,
-    /// Without background threads, how often in a row a caller has timed out waiting for another thread's step.
+    /// Without background threads, how often in a row a caller has timed out waiting for another thread's
+    /// step.
     pub(crate) idle_waits: AtomicU64,
 }
 
@@ -70,7 +73,8 @@ impl HostSignals {
         }
     }
 
-    /// Whether to log this failure of a background step as an error. False if the same step was logged recently.
+    /// Whether to log this failure of a background step as an error. False if the same step was logged
+    /// recently.
     pub(crate) fn should_log_failure(&self, step: &str, now_ns: u64) -> bool {
         let mut failing = self.failing.lock();
         let quiet = u64::try_from(FAILURE_LOG_INTERVAL.as_nanos()).unwrap_or(u64::MAX);
@@ -107,7 +111,8 @@ impl HostSignals {
         self.io.stop();
     }
 
-    /// Returns the number of background I/O requests that went through the rate limiter while a limit was set.
+    /// Returns the number of background I/O requests that went through the rate limiter while a limit was
+    /// set.
     pub(crate) fn limit_waits(&self) -> u64 {
         self.io.waits()
     }
@@ -118,7 +123,8 @@ impl HostSignals {
         *self.epoch.lock()
     }
 
-    /// Signals an engine event: increments the wake-up epoch and wakes the waiting threads and the background jobs.
+    /// Signals an engine event: increments the wake-up epoch and wakes the waiting threads and the background
+    /// jobs.
     pub(crate) fn bump(&self) {
         *self.epoch.lock() += 1;
         self.changed.notify_all();
@@ -144,8 +150,8 @@ impl HostSignals {
     /// Wakes the writers that wait for the visible sequence number to advance, if there are any.
     #[inline]
     pub(crate) fn wake_published(&self) {
-        // Pairs with the fence in `wait_published`: either the waiter sees the new sequence number or this thread sees
-        // the waiter.
+        // Pairs with the fence in `wait_published`: either the waiter sees the new sequence number or this
+        // thread sees the waiter.
         fence(Ordering::SeqCst);
         if self.publish_waiters.load(Ordering::Relaxed) > 0 {
             drop(self.publish_lock.lock());
@@ -166,7 +172,8 @@ impl HostSignals {
         fence(Ordering::SeqCst);
         let mut lock = self.publish_lock.lock();
         while !is_published() {
-            // The condition variable's timeout is only a safeguard: the fence above ensures that no wake-up is lost.
+            // The condition variable's timeout is only a safeguard: the fence above ensures that no wake-up
+            // is lost.
             self.published.wait_for(&mut lock, Duration::from_millis(100));
         }
         drop(lock);
@@ -222,8 +229,8 @@ impl Signals for HostSignals {
 mod tests {
     use super::*;
 
-    /// Regression test: on a full disk, a background step such as a flush failed ten times a second and flooded the
-    /// error log.
+    /// Regression test: on a full disk, a background step such as a flush failed ten times a second and
+    /// flooded the error log.
     #[test]
     fn a_repeated_background_failure_is_reported_once() {
         let signals = HostSignals::default();

@@ -8,8 +8,8 @@ use nokv_vfs_std::StdFs;
 
 use crate::random::Ids;
 
-/// Writes one SSTable. Keys must be added in ascending order of column family, then key bytes. [`crate::Db::ingest`]
-/// assigns a single sequence number to all entries of the ingested tables.
+/// Writes one SSTable. Keys must be added in ascending order of column family, then key bytes.
+/// [`crate::Db::ingest`] assigns a single sequence number to all entries of the ingested tables.
 ///
 /// ```
 /// # use nokv_db as nokv;
@@ -59,8 +59,8 @@ impl<V: Vfs> TableWriter<V> {
         Self::create_seeded(fs, path, compression, None)
     }
 
-    /// Like [`TableWriter::create_on`]. With a `seed`, the same entries produce a byte-identical file. The seed
-    /// determines the table's unique id, so tables for the same database need different seeds.
+    /// Like [`TableWriter::create_on`]. With a `seed`, the same entries produce a byte-identical file. The
+    /// seed determines the table's unique id, so tables for the same database need different seeds.
     ///
     /// # Errors
     /// As [`TableWriter::create_on`].
@@ -90,7 +90,8 @@ impl<V: Vfs> TableWriter<V> {
         self.add(cf, key, Version::MAX, Kind::Put, 0, expires_at, value)
     }
 
-    /// Adds one MVCC version of `key`. Add a key's unversioned entry first, then its versions in descending order.
+    /// Adds one MVCC version of `key`. Add a key's unversioned entry first, then its versions in descending
+    /// order.
     ///
     /// # Errors
     /// As [`TableWriter::put`].

@@ -1,4 +1,5 @@
-//! Iteration over all MVCC versions in a key range, used to copy the range to another database. See [`Db::versions`].
+//! Iteration over all MVCC versions in a key range, used to copy the range to another database. See
+//! [`Db::versions`].
 
 use std::sync::Arc;
 
@@ -39,7 +40,8 @@ enum State {
     /// The iterator has not yet returned the version that it is positioned on.
     Fresh,
     Given,
-    /// A read failed. The version iterator ends, because a key range copied from it would otherwise miss entries.
+    /// A read failed. The version iterator ends, because a key range copied from it would otherwise miss
+    /// entries.
     Failed,
 }
 
@@ -85,9 +87,9 @@ impl<V: Vfs, I: MemIndex> Iterator for Versions<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Iterates over every version of the keys in `lower..upper` that is visible in `snapshot`, for copying a range to
-    /// another database. A version is included exactly if [`Db::get_at`] returns it when asked for that version. The
-    /// iterator ends after the first error, and does not fill the block cache.
+    /// Iterates over every version of the keys in `lower..upper` that is visible in `snapshot`, for copying a
+    /// range to another database. A version is included exactly if [`Db::get_at`] returns it when asked for
+    /// that version. The iterator ends after the first error, and does not fill the block cache.
     ///
     /// # Errors
     /// As [`Db::get_cf`].

@@ -1,12 +1,12 @@
 //! Waits for background work, or runs it inline if the database has no background threads.
 //!
-//! Used by calls that get [`Error::Busy`] from the engine. The caller reads the event epoch, calls the engine, waits
-//! here with that epoch, and retries.
+//! Used by calls that get [`Error::Busy`] from the engine. The caller reads the event epoch, calls the
+//! engine, waits here with that epoch, and retries.
 //!
-//! 1. With background threads, a wait ends on an event, after [`POLL_INTERVAL`], or with an error if the work cannot
-//!    progress.
-//! 2. Without them, a wait runs one background step on the calling thread. No clock is read, so the same calls always
-//!    produce the same steps.
+//! 1. With background threads, a wait ends on an event, after [`POLL_INTERVAL`], or with an error if the work
+//!    cannot progress.
+//! 2. Without them, a wait runs one background step on the calling thread. No clock is read, so the same
+//!    calls always produce the same steps.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,8 @@ use crate::sync::now;
 
 /// Waiters recheck at this interval, because a background step that fails and is retried may signal no event.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Without background threads, how many times a caller polls for another thread's step to finish before it gives up.
+/// Without background threads, how many times a caller polls for another thread's step to finish before it
+/// gives up.
 const POLLS_MAX: u64 = 200;
 
 /// The parts of a database that a call needs in order to wait for background work.
@@ -45,7 +46,8 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
         }
     }
 
-    /// Waits for background work to make progress. `epoch` must have been read before the engine returned `Busy`.
+    /// Waits for background work to make progress. `epoch` must have been read before the engine returned
+    /// `Busy`.
     pub(crate) fn wait_for_work(&self, epoch: u64, deadline: Option<Instant>) -> Result<()> {
         let _full_speed = self.engine.full_speed();
         self.wait_at_pace(epoch, deadline)
@@ -75,8 +77,9 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
             self.signals.idle_waits.store(0, Ordering::Relaxed);
             return Ok(());
         }
-        // No background step can run now: another thread is busy, for example with an ingest, or the engine has only
-        // just found new work. This point is never reached if a single thread makes all database calls.
+        // No background step can run now: another thread is busy, for example with an ingest, or the engine
+        // has only just found new work. This point is never reached if a single thread makes all database
+        // calls.
         if !self.signals.wait_change(epoch, Some(now() + POLL_INTERVAL))
             && !self.engine.is_paused()
             && self.signals.idle_waits.fetch_add(1, Ordering::Relaxed) >= POLLS_MAX

@@ -1,8 +1,9 @@
 //! Access to the engine's WAL for the Raft layer, and the region catalog.
 //!
-//! Raft groups store their log entries and state as *typed records* in the same WAL as the write batches. A group's
-//! *pointer* is the WAL position from which its records are still needed. Raft stores and tools get a handle from
-//! [`Db::wal`]. The retention rules are documented at [`nokv_core::engine::Engine::append_typed`] and related methods.
+//! Raft groups store their log entries and state as *typed records* in the same WAL as the write batches. A
+//! group's *pointer* is the WAL position from which its records are still needed. Raft stores and tools get a
+//! handle from [`Db::wal`]. The retention rules are documented at [`nokv_core::engine::Engine::append_typed`]
+//! and related methods.
 
 use nokv_core::engine::watchdog::Decision;
 use nokv_core::engine::{Engine, RaftStatus, RecordKind, TypedSection, WalSegment, WalStatus};
@@ -54,13 +55,13 @@ impl<V: Vfs, I: MemIndex> std::fmt::Debug for Wal<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Wal<V, I> {
-    /// Appends a record for a Raft group and returns its start position. On return the record survives a process crash,
-    /// and with `sync` also a power failure.
+    /// Appends a record for a Raft group and returns its start position. On return the record survives a
+    /// process crash, and with `sync` also a power failure.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a custom kind below 128 or a group id of 2^56 or more; [`Error::BatchTooLarge`];
-    /// [`Error::OutcomeUnknown`] after a failed write or sync; [`Error::ReadOnly`]; [`Error::Closed`]. A full disk
-    /// returns [`Error::Io`] with nothing written.
+    /// [`Error::InvalidArgument`] for a custom kind below 128 or a group id of 2^56 or more;
+    /// [`Error::BatchTooLarge`]; [`Error::OutcomeUnknown`] after a failed write or sync; [`Error::ReadOnly`];
+    /// [`Error::Closed`]. A full disk returns [`Error::Io`] with nothing written.
     pub fn append_typed(&self, kind: RecordKind, group: u64, bytes: &[u8], sync: bool) -> Result<Position> {
         self.append_sections(&[TypedSection { kind, group, bytes }], sync)
     }
@@ -79,8 +80,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         Ok(appended.start)
     }
 
-    /// Atomically commits a write batch together with Raft records. Returns the batch's last sequence number and the
-    /// start position of the WAL record.
+    /// Atomically commits a write batch together with Raft records. Returns the batch's last sequence number
+    /// and the start position of the WAL record.
     ///
     /// # Errors
     /// As [`Db::write`] and [`Wal::append_typed`]; [`Error::InvalidArgument`] with `disable_wal`.
@@ -105,18 +106,19 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         let inner = &*self.db.inner;
         inner.queue.check(batch)?;
         let sync = options.sync.unwrap_or(inner.options.sync_writes);
-        // Do not apply the per-key write rate limit for hot keys: Raft has already committed this batch, so it must be
-        // applied.
+        // Do not apply the per-key write rate limit for hot keys: Raft has already committed this batch, so
+        // it must be applied.
         let params = CommitParams { sync, scale: 1, no_wait: false, is_paced: false };
         let _admitted = inner.admission.admit(options.deadline)?;
         inner.queue.commit_with_sections(&self.db.target(), batch, sections, options.deadline, params)
     }
 
-    /// Calls `visit` with the kind, WAL position and payload of each retained record of `group`, in log order. Records
-    /// appended during the replay are not visited.
+    /// Calls `visit` with the kind, WAL position and payload of each retained record of `group`, in log
+    /// order. Records appended during the replay are not visited.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the WAL is damaged; [`Error::Io`]; or the first error from `visit`, which ends the replay.
+    /// [`Error::Corrupt`] if the WAL is damaged; [`Error::Io`]; or the first error from `visit`, which ends
+    /// the replay.
     pub fn replay_group(
         &self,
         group: u64,
@@ -126,8 +128,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.db.inner.engine.replay_group(group, &mut visit)
     }
 
-    /// Like [`Wal::replay_group`], but replays all groups in a single pass over the WAL. `visit` also receives the
-    /// group id.
+    /// Like [`Wal::replay_group`], but replays all groups in a single pass over the WAL. `visit` also
+    /// receives the group id.
     ///
     /// # Errors
     /// As [`Wal::replay_group`].
@@ -167,27 +169,28 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.db.sync().map(|_| ())
     }
 
-    /// Returns each Raft group's pointer (the WAL position from which its records are still needed), ordered by group
-    /// id.
+    /// Returns each Raft group's pointer (the WAL position from which its records are still needed), ordered
+    /// by group id.
     pub fn raft_pointers(&self) -> Vec<RaftPointer> {
         self.db.inner.engine.raft_pointers()
     }
 
-    /// Durably sets a Raft group's pointer (its WAL retention position), which releases the group's records before that
-    /// position. The group's newest [`RecordKind::RaftState`] record is always retained and replayed.
+    /// Durably sets a Raft group's pointer (its WAL retention position), which releases the group's records
+    /// before that position. The group's newest [`RecordKind::RaftState`] record is always retained and
+    /// replayed.
     ///
     /// Earlier writes are made durable first, which requires a flush if any skipped the WAL ([`Db::apply`],
     /// `disable_wal`). To move many pointers, call [`Db::flush`] once and then this method for each group.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the pointer moves backwards or is not a valid WAL position; the old pointer is
-    /// kept. Also the errors of the sync, the flush and the manifest write.
+    /// [`Error::InvalidArgument`] if the pointer moves backwards or is not a valid WAL position; the old
+    /// pointer is kept. Also the errors of the sync, the flush and the manifest write.
     pub fn set_raft_pointer(&self, pointer: RaftPointer) -> Result<()> {
         self.when_flushed(|engine| engine.set_raft_pointer(pointer))
     }
 
-    /// Removes a Raft group's pointer (its WAL retention position) and releases its WAL records. Earlier writes are
-    /// made durable first, as in [`Wal::set_raft_pointer`].
+    /// Removes a Raft group's pointer (its WAL retention position) and releases its WAL records. Earlier
+    /// writes are made durable first, as in [`Wal::set_raft_pointer`].
     ///
     /// # Errors
     /// As [`Wal::set_raft_pointer`].
@@ -195,8 +198,8 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         self.when_flushed(|engine| engine.remove_raft_group(group))
     }
 
-    /// Runs the engine operation `change`, which may need a memtable flush. Retries it for as long as it returns `Busy`
-    /// because another thread is flushing.
+    /// Runs the engine operation `change`, which may need a memtable flush. Retries it for as long as it
+    /// returns `Busy` because another thread is flushing.
     fn when_flushed(&self, change: impl Fn(&Engine<V, I>) -> Result<()>) -> Result<()> {
         let _entered = self.db.enter()?;
         loop {
@@ -208,26 +211,28 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         }
     }
 
-    /// Releases the typed records of all groups before WAL position `at`. This is for a store that tracks its own
-    /// retention and sets no per-group pointers (WAL retention positions).
+    /// Releases the typed records of all groups before WAL position `at`. This is for a store that tracks its
+    /// own retention and sets no per-group pointers (WAL retention positions).
     ///
-    /// The release is not persisted. After a reopen, replay returns whatever records remain, which are harmless to
-    /// apply again, and this method must be called again. Frequent calls are cheap: nothing happens until a whole
-    /// segment can be removed.
+    /// The release is not persisted. After a reopen, replay returns whatever records remain, which are
+    /// harmless to apply again, and this method must be called again. Frequent calls are cheap: nothing
+    /// happens until a whole segment can be removed.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if `at` is past the end of the WAL; errors of the manifest write and the file system.
+    /// [`Error::InvalidArgument`] if `at` is past the end of the WAL; errors of the manifest write and the
+    /// file system.
     pub fn release_typed_before(&self, at: Position) -> Result<()> {
         let _entered = self.db.enter()?;
         self.db.inner.engine.release_typed_before(at)
     }
 
-    /// Copies a lagging Raft group's live records to the end of the WAL and moves its pointer (its WAL retention
-    /// position) there, so that the group no longer pins old segments. Returns the number of records copied.
+    /// Copies a lagging Raft group's live records to the end of the WAL and moves its pointer (its WAL
+    /// retention position) there, so that the group no longer pins old segments. Returns the number of
+    /// records copied.
     ///
     /// # Errors
-    /// [`Error::Busy`] if the group is written concurrently; retry. [`Error::BatchTooLarge`] if the records exceed 64
-    /// MiB. Otherwise as [`Wal::set_raft_pointer`].
+    /// [`Error::Busy`] if the group is written concurrently; retry. [`Error::BatchTooLarge`] if the records
+    /// exceed 64 MiB. Otherwise as [`Wal::set_raft_pointer`].
     pub fn rewrite_forward(&self, group: u64) -> Result<u64> {
         let _entered = self.db.enter()?;
         self.db.inner.engine.rewrite_forward(group)
@@ -250,8 +255,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.raft_status()
     }
 
-    /// Runs one pass of the WAL watchdog, which removes obsolete segments, on the calling thread and returns its
-    /// decision. Does nothing if `enable_wal_watchdog` is off.
+    /// Runs one pass of the WAL watchdog, which removes obsolete segments, on the calling thread and returns
+    /// its decision. Does nothing if `enable_wal_watchdog` is off.
     ///
     /// # Errors
     /// Errors of the manifest write and the file system.
@@ -268,14 +273,14 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Adds or updates a region in the catalog. The change is durable on return.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the start and end keys are out of order, or the epoch or state would move
-    /// backwards. Also errors of the manifest write.
+    /// [`Error::InvalidArgument`] if the start and end keys are out of order, or the epoch or state would
+    /// move backwards. Also errors of the manifest write.
     pub fn set_region(&self, region: &RegionMeta) -> Result<()> {
         self.set_regions(std::slice::from_ref(region))
     }
 
-    /// Like [`Db::set_region`], but updates several regions atomically. A split is one call with the shortened parent
-    /// and the new region.
+    /// Like [`Db::set_region`], but updates several regions atomically. A split is one call with the
+    /// shortened parent and the new region.
     ///
     /// # Errors
     /// As [`Db::set_region`]. No region is changed on error.

@@ -1,5 +1,5 @@
-//! A background thread that removes old segments of a standalone [`Log`] by calling [`Log::clean_step`] periodically. A
-//! database manages its own WAL and does not need it.
+//! A background thread that removes old segments of a standalone [`Log`] by calling [`Log::clean_step`]
+//! periodically. A database manages its own WAL and does not need it.
 //!
 //! 1. Dropping the guard waits for a running step and joins the thread.
 //! 2. The guard's lock is not held during a step.
@@ -36,14 +36,15 @@ struct State {
     ended: bool,
     /// The number of calls to [`CleanerGuard::run_now`].
     asked: u64,
-    /// The number of [`CleanerGuard::run_now`] calls that were made before the last completed cleaning step began.
+    /// The number of [`CleanerGuard::run_now`] calls that were made before the last completed cleaning step
+    /// began.
     answered: u64,
     last: Option<Result<Cleaned>>,
 }
 
 impl CleanerGuard {
-    /// Starts the cleaner, which runs immediately and then every `interval`. If `can_delete` returns false for a
-    /// segment, that segment and all later ones are kept.
+    /// Starts the cleaner, which runs immediately and then every `interval`. If `can_delete` returns false
+    /// for a segment, that segment and all later ones are kept.
     ///
     /// # Errors
     /// The operating system's error if the thread cannot be spawned.
@@ -57,7 +58,8 @@ impl CleanerGuard {
         let thread = {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name("nokv-wal-clean".into()).spawn(move || {
-                // On exit, including a panic in `can_delete`, this guard wakes the callers blocked in `run_now`.
+                // On exit, including a panic in `can_delete`, this guard wakes the callers blocked in
+                // `run_now`.
                 let ending = NotifyOnExit(shared);
                 while let Some(asked) = ending.0.next_step(interval) {
                     let done = log.clean_step(clock.unix_ms(), &can_delete);
@@ -71,8 +73,8 @@ impl CleanerGuard {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Triggers a cleaning step now, waits for it and returns its result. Returns `None` if the cleaner thread has
-    /// died.
+    /// Triggers a cleaning step now, waits for it and returns its result. Returns `None` if the cleaner
+    /// thread has died.
     pub fn run_now(&self) -> Option<Result<Cleaned>> {
         let mut state = self.shared.state.lock();
         state.asked += 1;
@@ -91,8 +93,8 @@ impl CleanerGuard {
 }
 
 impl Shared {
-    /// Waits for the interval, a `run_now` call or a stop. Returns the number of `run_now` calls so far, or `None` on a
-    /// stop.
+    /// Waits for the interval, a `run_now` call or a stop. Returns the number of `run_now` calls so far, or
+    /// `None` on a stop.
     fn next_step(&self, interval: Duration) -> Option<u64> {
         let mut state = self.state.lock();
         if state.last.is_some() && !state.stop && state.answered == state.asked {

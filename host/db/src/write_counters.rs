@@ -2,16 +2,16 @@
 //!
 //! 1. The leader's counters are protected by the queue's lock, which the leader takes anyway to hand over the
 //!    leadership.
-//! 2. The other counters are sharded by thread. A writer updates them only on a slow path (sleeping in the queue,
-//!    writing to the value log) or when its batch is sampled.
+//! 2. The other counters are sharded by thread. A writer updates them only on a slow path (sleeping in the
+//!    queue, writing to the value log) or when its batch is sampled.
 
 use nokv_core::sync::thread_number;
 
 use crate::sync::atomic::{AtomicU64, Ordering};
 
 const SHARDS: usize = 16;
-/// One batch in `2^APPLY_SAMPLE_BITS` has its memtable insertion timed, because reading the clock costs a tenth of a
-/// small write.
+/// One batch in `2^APPLY_SAMPLE_BITS` has its memtable insertion timed, because reading the clock costs a
+/// tenth of a small write.
 const APPLY_SAMPLE_BITS: u32 = 6;
 
 /// The counters that only the group-commit leader updates.
@@ -87,8 +87,8 @@ pub struct WriteSnapshot {
     pub record_batches_max: u64,
     /// How often a group leader waited for more batches (`write_batch_wait`).
     pub coalescing_waits: u64,
-    /// How often a writer slept: in the queue, waiting for more batches, or waiting for a memtable flush. Brief
-    /// spinning is not counted.
+    /// How often a writer slept: in the queue, waiting for more batches, or waiting for a memtable flush.
+    /// Brief spinning is not counted.
     pub waits: u64,
     /// Total time that writers slept, in nanoseconds.
     pub wait_ns: u64,
@@ -160,8 +160,8 @@ impl WriteCounters {
         shard.value_log_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// Whether to time the batch that ends at `seq`. Hashing the sequence number keeps the sample uniform for any batch
-    /// size.
+    /// Whether to time the batch that ends at `seq`. Hashing the sequence number keeps the sample uniform for
+    /// any batch size.
     #[inline]
     pub(crate) const fn samples(seq: u64) -> bool {
         seq.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - APPLY_SAMPLE_BITS) == 0

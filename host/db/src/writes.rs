@@ -19,9 +19,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Sets `key` to `value`.
     ///
     /// # Errors
-    /// [`Error::KeyTooLarge`] or [`Error::ValueTooLarge`]; [`Error::ReadOnly`], with the cause, after an earlier
-    /// failure; [`Error::OutcomeUnknown`] if a sync failed; [`Error::Closed`]; [`Error::HotKeyWriteThrottle`] if `key`
-    /// has reached `write_hot_key_limit`. A full disk returns [`Error::Io`] with nothing written.
+    /// [`Error::KeyTooLarge`] or [`Error::ValueTooLarge`]; [`Error::ReadOnly`], with the cause, after an
+    /// earlier failure; [`Error::OutcomeUnknown`] if a sync failed; [`Error::Closed`];
+    /// [`Error::HotKeyWriteThrottle`] if `key` has reached `write_hot_key_limit`. A full disk returns
+    /// [`Error::Io`] with nothing written.
     pub fn set(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.set_cf(CfId::DEFAULT, key, value)
     }
@@ -93,8 +94,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_one(cf, |batch| batch.delete_versioned(cf, key, version))
     }
 
-    /// Removes exactly one version of `key`, so that older versions become visible again. [`Version::MAX`] denotes the
-    /// unversioned entry.
+    /// Removes exactly one version of `key`, so that older versions become visible again. [`Version::MAX`]
+    /// denotes the unversioned entry.
     ///
     /// # Errors
     /// As [`Db::set_cf`].
@@ -113,12 +114,13 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_one(cf, |batch| batch.delete_range(cf, start, end))
     }
 
-    /// Commits a batch atomically, even across column families. Returns the sequence number of its last operation.
+    /// Commits a batch atomically, even across column families. Returns the sequence number of its last
+    /// operation.
     ///
     /// # Errors
-    /// As [`Db::set`]. These errors also occur, with nothing written: [`Error::BatchTooLarge`]; [`Error::Conflict`] if
-    /// a precondition fails; [`Error::DeadlineExceeded`]; [`Error::InvalidArgument`] for preconditions if
-    /// `detect_conflicts` is off.
+    /// As [`Db::set`]. These errors also occur, with nothing written: [`Error::BatchTooLarge`];
+    /// [`Error::Conflict`] if a precondition fails; [`Error::DeadlineExceeded`]; [`Error::InvalidArgument`]
+    /// for preconditions if `detect_conflicts` is off.
     ///
     /// ```
     /// # use nokv_db as nokv;
@@ -152,7 +154,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_batch(batch, options, Writer::Paced)
     }
 
-    /// Like [`Db::write_paced`], for a write that another database has accepted. `write_hot_key_limit` does not apply.
+    /// Like [`Db::write_paced`], for a write that another database has accepted. `write_hot_key_limit` does
+    /// not apply.
     #[doc(hidden)]
     pub fn write_replicated(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
         self.write_batch(batch, options, Writer::Replica)
@@ -194,7 +197,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         batch.clear();
         fill(&mut batch)?;
         self.commit(&batch, &WriteOptions::default(), Writer::Ordinary)?;
-        // Keep only small batches for reuse, or every thread that once wrote a large value would retain its buffer.
+        // Keep only small batches for reuse, or every thread that once wrote a large value would retain its
+        // buffer.
         if batch.bytes() <= 64 << 10 {
             batch.clear();
             let _ = SCRATCH.try_with(|scratch| scratch.replace(batch));
@@ -202,24 +206,24 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(())
     }
 
-    /// Applies a batch that is already committed elsewhere, such as in a Raft log. The batch skips the WAL, hot-key
-    /// throttling, `max_batch_count` and `max_batch_bytes`, and is visible on return. Unless it has been flushed (see
-    /// [`nokv_core::engine::Engine::flushed_seq`]), a crash loses the whole batch and all batches applied after it.
-    /// Writes to a dropped column family have no effect.
+    /// Applies a batch that is already committed elsewhere, such as in a Raft log. The batch skips the WAL,
+    /// hot-key throttling, `max_batch_count` and `max_batch_bytes`, and is visible on return. Unless it has
+    /// been flushed (see [`nokv_core::engine::Engine::flushed_seq`]), a crash loses the whole batch and all
+    /// batches applied after it. Writes to a dropped column family have no effect.
     ///
     /// Blocks during a write stall. Returns the sequence number of the batch's last operation.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the batch has preconditions; [`Error::BatchTooLarge`] if it exceeds the memtable
-    /// size; [`Error::UnknownFamily`] for a column family that never existed; [`Error::ReadOnly`]; [`Error::Closed`]. A
-    /// full disk returns [`Error::Io`] with nothing written.
+    /// [`Error::InvalidArgument`] if the batch has preconditions; [`Error::BatchTooLarge`] if it exceeds the
+    /// memtable size; [`Error::UnknownFamily`] for a column family that never existed; [`Error::ReadOnly`];
+    /// [`Error::Closed`]. A full disk returns [`Error::Io`] with nothing written.
     pub fn apply(&self, batch: WriteBatch) -> Result<Seq> {
         self.apply_batch(&batch, false)
     }
 
-    /// Like [`Db::apply`], but returns [`Error::Busy`] with nothing written instead of blocking: when the memtables are
-    /// full, level 0 has reached its stop threshold, or an ingest is running. Retry after a flush or compaction
-    /// finishes, which [`crate::Event::StepDone`] signals.
+    /// Like [`Db::apply`], but returns [`Error::Busy`] with nothing written instead of blocking: when the
+    /// memtables are full, level 0 has reached its stop threshold, or an ingest is running. Retry after a
+    /// flush or compaction finishes, which [`crate::Event::StepDone`] signals.
     ///
     /// # Errors
     /// As [`Db::apply`]; [`Error::Busy`].
@@ -279,11 +283,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Err(Error::InvalidArgument(text.to_string()))
     }
 
-    /// Runs `body` in an optimistic transaction and commits its writes if nothing that it read has changed. On
-    /// [`Error::Conflict`] it runs `body` again, up to 100 attempts in total.
+    /// Runs `body` in an optimistic transaction and commits its writes if nothing that it read has changed.
+    /// On [`Error::Conflict`] it runs `body` again, up to 100 attempts in total.
     ///
-    /// After three conflicts the transaction gets priority: the writes of other threads wait until it has committed. If
-    /// `body` then takes much longer than before, for example because it waits for one of those threads, they continue.
+    /// After three conflicts the transaction gets priority: the writes of other threads wait until it has
+    /// committed. If `body` then takes much longer than before, for example because it waits for one of those
+    /// threads, they continue.
     ///
     /// # Errors
     /// The error returned by `body`; [`Error::Conflict`] after the last attempt; otherwise as [`Db::write`].

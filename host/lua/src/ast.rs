@@ -1,7 +1,7 @@
 //! A program as a tree. Names are resolved already: what a function declares has a number in it.
 //!
-//! Chains of operators and of calls are flat, so that the depth of a tree is the depth of its brackets and blocks, which the
-//! parser bounds.
+//! Chains of operators and of calls are flat, so that the depth of a tree is the depth of its brackets and
+//! blocks, which the parser bounds.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! What the machine runs: instructions over the registers of a function.
 //!
-//! An operand (`u16`) below [`CONSTANT`] is a register; the others are constants. A count of [`OPEN`] means "as many as there
-//! are": up to `top` of the thread.
+//! An operand (`u16`) below [`CONSTANT`] is a register; the others are constants. A count of [`OPEN`] means
+//! "as many as there are": up to `top` of the thread.
 
 use std::rc::Rc;
 

@@ -1,14 +1,15 @@
 //! Lua 5.1 for scripts that run inside a server.
 //!
-//! The server owns the interpreter and calls it; a script calls the server through [`Host`]. Three things make it fit for
-//! scripts of others:
+//! The server owns the interpreter and calls it; a script calls the server through [`Host`]. Three things
+//! make it fit for scripts of others:
 //!
-//! 1. A script runs for a number of steps and is paused then, wherever it is. The server decides what comes next.
+//! 1. A script runs for a number of steps and is paused then, wherever it is. The server decides what comes
+//!    next.
 //! 2. Its memory is bounded. A script that needs more ends, and nothing that it does can prevent that.
 //! 3. It reaches nothing but its values and what the server gives it: no files, no programs, no threads.
 //!
-//! Beside `string`, `table`, `math` and `coroutine` there are the libraries that scripts of Redis know: `cjson`, `cmsgpack`,
-//! `struct` and `bit`.
+//! Beside `string`, `table`, `math` and `coroutine` there are the libraries that scripts of Redis know:
+//! `cjson`, `cmsgpack`, `struct` and `bit`.
 //!
 //! ```
 //! use nokv_lua::{Args, Error, Host, Lua, Step, Value};

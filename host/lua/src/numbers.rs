@@ -1,6 +1,7 @@
 //! Numbers and their texts, as C reads, writes and casts them.
 //!
-//! C leaves a cast undefined if the number is out of range. The casts here give what Redis gives on x86-64, on every machine.
+//! C leaves a cast undefined if the number is out of range. The casts here give what Redis gives on x86-64,
+//! on every machine.
 
 use std::fmt::Write as _;
 

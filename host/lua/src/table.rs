@@ -1,7 +1,8 @@
 //! Tables, with the layout of Lua 5.1: an array part, and a chained scatter table for the other keys.
 //!
-//! Scripts can observe the layout through `#` of a table with holes and through the order of `pairs`. So the sizes of both parts,
-//! the time of a rehash and the position of each key follow the reference implementation.
+//! Scripts can observe the layout through `#` of a table with holes and through the order of `pairs`. So the
+//! sizes of both parts, the time of a rehash and the position of each key follow the reference
+//! implementation.
 //!
 //! 1. A key whose value is `nil` keeps its node until another key takes it, so a traversal may clear fields.
 //! 2. A key that is not in its main position is in the chain that starts there.
@@ -29,7 +30,8 @@ pub(crate) struct Table {
     free_end: u32,
     /// Values in `array` that are not `nil`.
     filled: u32,
-    /// So many values at the start of `array` are known not to be `nil`. If this equals `filled`, there are no holes.
+    /// So many values at the start of `array` are known not to be `nil`. If this equals `filled`, there are
+    /// no holes.
     prefix: u32,
     pub(crate) meta: Option<TableId>,
     pub(crate) is_readonly: bool,
@@ -114,7 +116,8 @@ impl Table {
         self.find(key).map_or(Value::Nil, |at| self.nodes[at].value)
     }
 
-    /// Sets a key that is neither `nil` nor NaN, unless that needs a [`Table::rehash`]. A new key takes a node even for `nil`.
+    /// Sets a key that is neither `nil` nor NaN, unless that needs a [`Table::rehash`]. A new key takes a
+    /// node even for `nil`.
     #[inline]
     pub(crate) fn try_set(&mut self, key: Value, value: Value) -> bool {
         if let Some(at) = offset(key)
@@ -171,8 +174,8 @@ impl Table {
         Some(at)
     }
 
-    /// Makes room for a new key. The array part gets the largest size, a power of two, of which more than half would be used.
-    /// Returns the slots that were visited.
+    /// Makes room for a new key. The array part gets the largest size, a power of two, of which more than
+    /// half would be used. Returns the slots that were visited.
     pub(crate) fn rehash(&mut self, new: Value) -> usize {
         let is_append = self.nodes.is_empty() && self.filled as usize == self.array.len();
         if is_append && offset(new) == Some(self.array.len()) && self.array.len() < 1 << ARRAY_BITS_MAX {

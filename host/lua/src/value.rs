@@ -1,5 +1,5 @@
-//! The values of Lua: small, copied freely. Texts, tables and functions live in the [`Heap`](crate::Heap) and are numbers
-//! here.
+//! The values of Lua: small, copied freely. Texts, tables and functions live in the [`Heap`](crate::Heap) and
+//! are numbers here.
 
 /// A table's number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

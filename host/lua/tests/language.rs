@@ -366,7 +366,8 @@ fn tables_and_numbers() {
     ]);
 }
 
-/// A program ends when it needs too much, whatever it does about errors; the next one has all the memory again.
+/// A program ends when it needs too much, whatever it does about errors; the next one has all the memory
+/// again.
 #[test]
 fn memory_is_bounded() {
     let mut lua = Lua::new(8 << 20);

@@ -1,4 +1,5 @@
-//! Parses metrics listen addresses. The host defaults to loopback, and other hosts must be allowed explicitly.
+//! Parses metrics listen addresses. The host defaults to loopback, and other hosts must be allowed
+//! explicitly.
 
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
@@ -23,8 +24,8 @@ pub(super) fn parse(text: &str, allow_remote: bool) -> Result<Vec<SocketAddr>, S
     }
 }
 
-/// Returns whether a `Host` header is `localhost` or an IP address. Rejecting other names prevents DNS rebinding
-/// attacks from web pages.
+/// Returns whether a `Host` header is `localhost` or an IP address. Rejecting other names prevents DNS
+/// rebinding attacks from web pages.
 pub(super) fn is_local_host(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(v6) => v6.split(']').next().unwrap_or(""),

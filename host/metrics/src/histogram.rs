@@ -1,4 +1,5 @@
-//! Latency histograms in the Prometheus text format. Unlike summaries, they can be added up over processes and periods.
+//! Latency histograms in the Prometheus text format. Unlike summaries, they can be added up over processes
+//! and periods.
 
 use std::fmt::Write;
 use std::ops::RangeInclusive;
@@ -7,8 +8,8 @@ use nokv_db::internal::LatencyHistogram;
 
 use super::prometheus::sample;
 
-/// The bucket bounds are these powers of two in nanoseconds, from 16 µs to 17 s. They coincide with bounds of the recorded
-/// buckets, so the counts are exact.
+/// The bucket bounds are these powers of two in nanoseconds, from 16 µs to 17 s. They coincide with bounds of
+/// the recorded buckets, so the counts are exact.
 const BOUNDS: RangeInclusive<u32> = 14..=34;
 
 /// Appends the histogram `name`. Each of `series` is labelled `label` with its own name.

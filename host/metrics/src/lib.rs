@@ -1,4 +1,5 @@
-//! An HTTP server for the metrics of a running process, used by Prometheus, `nokv stats --expvar` and `nokv top`.
+//! An HTTP server for the metrics of a running process, used by Prometheus, `nokv stats --expvar` and
+//! `nokv top`.
 //!
 //! | path | answer |
 //! |---|---|
@@ -9,14 +10,14 @@
 //! | `/ready` | 200 if the process can serve requests, else 503 with the cause |
 //! | `/live` | 200 unless the process needs a restart; never depends on other processes |
 //!
-//! 1. The server listens only on loopback unless [`MetricsOptions::allow_remote`] is set, because the statistics reveal
-//!    hot keys and there is no authentication. Without that option, a `Host` header other than `localhost` or an IP
-//!    address gets 403.
-//! 2. One dedicated thread serves one request per connection, so a slow or hostile client cannot block the database.
-//!    Limits: 128 open connections (the oldest is closed for a new one), 16 concurrent responses, 64 headers in 16 KiB
-//!    within 5 s, and 30 s per connection. Only `GET` and `HEAD` are allowed.
-//! 3. The server holds a database handle, so the database closes on [`Db::close`], or when the server and all other
-//!    handles are dropped. After that, the endpoints return 503.
+//! 1. The server listens only on loopback unless [`MetricsOptions::allow_remote`] is set, because the
+//!    statistics reveal hot keys and there is no authentication. Without that option, a `Host` header other
+//!    than `localhost` or an IP address gets 403.
+//! 2. One dedicated thread serves one request per connection, so a slow or hostile client cannot block the
+//!    database. Limits: 128 open connections (the oldest is closed for a new one), 16 concurrent responses,
+//!    64 headers in 16 KiB within 5 s, and 30 s per connection. Only `GET` and `HEAD` are allowed.
+//! 3. The server holds a database handle, so the database closes on [`Db::close`], or when the server and all
+//!    other handles are dropped. After that, the endpoints return 503.
 //!
 //! ```
 //! # mod nokv { pub use {nokv_db::*, nokv_metrics as metrics}; }
@@ -114,12 +115,12 @@ impl std::error::Error for ServeError {
     }
 }
 
-/// Serves the metrics of `db` at `addr` until the returned guard is dropped. `addr` is `HOST:PORT`, or `PORT` or
-/// `:PORT` for 127.0.0.1. Port 0 picks a free port.
+/// Serves the metrics of `db` at `addr` until the returned guard is dropped. `addr` is `HOST:PORT`, or `PORT`
+/// or `:PORT` for 127.0.0.1. Port 0 picks a free port.
 ///
 /// # Errors
-/// Fails if the address is invalid or cannot be bound. A non-loopback address gives [`ServeError::NotLoopback`]; use
-/// [`serve_with`] to allow it.
+/// Fails if the address is invalid or cannot be bound. A non-loopback address gives
+/// [`ServeError::NotLoopback`]; use [`serve_with`] to allow it.
 pub fn serve<V: Vfs, I: MemIndex>(db: &Db<V, I>, addr: &str) -> Result<MetricsServer, ServeError> {
     serve_with(db, addr, MetricsOptions::default())
 }

@@ -1,7 +1,7 @@
 //! The statistics in the Prometheus text format, version 0.0.4.
 //!
-//! Values are looked up by JSON path, so they match `/debug/vars`. An absent value produces no sample. Booleans are 0
-//! or 1.
+//! Values are looked up by JSON path, so they match `/debug/vars`. An absent value produces no sample.
+//! Booleans are 0 or 1.
 
 use std::fmt::Write;
 
@@ -176,7 +176,8 @@ fn at<'a>(value: &'a Json, path: &str) -> Option<&'a Json> {
     path.split('.').try_fold(value, |value, name| value.get(name))
 }
 
-/// Collects every value that matches the path `rest`, which may contain `[]` and `*`. `done` is the path of `value`.
+/// Collects every value that matches the path `rest`, which may contain `[]` and `*`. `done` is the path of
+/// `value`.
 fn find<'a>(
     value: &'a Json,
     rest: &str,

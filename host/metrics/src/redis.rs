@@ -17,7 +17,8 @@ pub fn redis_json(redis: &dyn RedisMetrics) -> Json {
     shown
 }
 
-/// Appends the latencies of a Redis server's commands, its keys, its replication, and the waits of its requests.
+/// Appends the latencies of a Redis server's commands, its keys, its replication, and the waits of its
+/// requests.
 pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
     let Some(redis) = redis else { return };
     let help = "Execution time of Redis commands, as in INFO latencystats.";

@@ -1,7 +1,7 @@
 //! The HTTP server: one named thread with a runtime of its own.
 //!
-//! 1. A connection carries one request and is closed after [`CONNECTION_MAX`]. At [`CONNECTIONS_MAX`] open connections
-//!    the oldest is closed, so idle clients cannot lock others out.
+//! 1. A connection carries one request and is closed after [`CONNECTION_MAX`]. At [`CONNECTIONS_MAX`] open
+//!    connections the oldest is closed, so idle clients cannot lock others out.
 //! 2. A request's line and headers take at most [`REQUEST_BYTES_MAX`]; its body is not read.
 //! 3. Responses are built one at a time. A request that waits for other processes delays no other.
 
@@ -57,7 +57,8 @@ const PATHS: &str = "\
 /live         liveness probe
 ";
 
-/// A bound socket. Binding is separate from serving, so that a port conflict is found before a database is opened.
+/// A bound socket. Binding is separate from serving, so that a port conflict is found before a database is
+/// opened.
 pub struct Listener {
     name: String,
     at: SocketAddr,

@@ -34,8 +34,8 @@ pub enum Need {
 
 /// A provider of statistics and health for the metrics server.
 pub trait Source: Send + Sync {
-    /// Called before the other methods, so that a source can poll other processes first. Many requests may call it at
-    /// once, so the source must bound that work.
+    /// Called before the other methods, so that a source can poll other processes first. Many requests may
+    /// call it at once, so the source must bound that work.
     fn refresh(&self, _need: Need) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(std::future::ready(()))
     }

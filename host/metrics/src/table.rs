@@ -1,13 +1,13 @@
-//! The table of Prometheus metrics: name, type, JSON path in the statistics, and HELP text. The HELP text is the
-//! metric's reference documentation.
+//! The table of Prometheus metrics: name, type, JSON path in the statistics, and HELP text. The HELP text is
+//! the metric's reference documentation.
 //!
 //! 1. Every numeric statistic is listed here, or in [`NOT_METRICS`] with a reason. A test enforces this.
-//! 2. Names start with `nokv_` and end in their unit; counters end in `_total`. A metric named `_seconds` is converted
-//!    from the unit at the end of its path (`_ms`, `_ns`).
-//! 3. In a path, `[]` matches each element of a list and `*` each key of a map. [`LABELS`] defines the resulting
-//!    labels.
-//! 4. Counters, means, maxima and ratios cover the time since the database was opened, and are 0 before the first
-//!    event.
+//! 2. Names start with `nokv_` and end in their unit; counters end in `_total`. A metric named `_seconds` is
+//!    converted from the unit at the end of its path (`_ms`, `_ns`).
+//! 3. In a path, `[]` matches each element of a list and `*` each key of a map. [`LABELS`] defines the
+//!    resulting labels.
+//! 4. Counters, means, maxima and ratios cover the time since the database was opened, and are 0 before the
+//!    first event.
 
 /// The Prometheus type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

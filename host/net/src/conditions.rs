@@ -1,8 +1,8 @@
-//! What is wrong with a process or its cluster. Health checks, metrics, `nokv cluster status` and the log derive from
-//! these conditions, and judge nothing themselves.
+//! What is wrong with a process or its cluster. Health checks, metrics, `nokv cluster status` and the log
+//! derive from these conditions, and judge nothing themselves.
 //!
-//! A part of the process owns a [`Reporter`], and tells it what holds now. [`of_process`] lists the conditions of all
-//! reporters. Each start and each end of a condition is one log line.
+//! A part of the process owns a [`Reporter`], and tells it what holds now. [`of_process`] lists the
+//! conditions of all reporters. Each start and each end of a condition is one log line.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

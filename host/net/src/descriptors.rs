@@ -1,6 +1,7 @@
 //! The process's open-file limit (`RLIMIT_NOFILE`), which bounds the number of connections.
 
-/// Raises the soft open-file limit to `wanted`, or as far as the hard limit allows. Returns the resulting limit.
+/// Raises the soft open-file limit to `wanted`, or as far as the hard limit allows. Returns the resulting
+/// limit.
 #[cfg(unix)]
 pub fn raise_descriptor_limit(wanted: u64) -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -1,7 +1,7 @@
 //! When the certificates that this process uses expire, for its log, health endpoints and metrics.
 //!
-//! Each certificate has a role: `node`, `client`, `CA`, `Redis` or `Redis CA`. A successful load replaces the entry of
-//! its role, so a renewed file that cannot be used ends no warning.
+//! Each certificate has a role: `node`, `client`, `CA`, `Redis` or `Redis CA`. A successful load replaces the
+//! entry of its role, so a renewed file that cannot be used ends no warning.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -50,7 +50,8 @@ pub fn warning(role: &str, seconds_left: i64) -> Option<String> {
     Some(format!("the {role} certificate {when}"))
 }
 
-/// The condition of a certificate that has expired, or will soon. None fails `/live`: a restart would not renew it.
+/// The condition of a certificate that has expired, or will soon. None fails `/live`: a restart would not
+/// renew it.
 pub fn condition(role: &str, seconds_left: i64) -> Option<Condition> {
     let severity = match role {
         "Redis" if seconds_left < 0 => Severity::Unavailable,
@@ -62,7 +63,8 @@ pub fn condition(role: &str, seconds_left: i64) -> Option<Condition> {
     Some(Condition::new("certificate", severity, warning(role, seconds_left)?, "renew it").about(role))
 }
 
-/// Updates the conditions. Their texts change daily at first, and hourly in the last two days. Call it periodically.
+/// Updates the conditions. Their texts change daily at first, and hourly in the last two days. Call it
+/// periodically.
 pub fn report() {
     REPORTER.report(seconds_left().into_iter().filter_map(|(role, left)| condition(role, left)));
 }

@@ -1,7 +1,8 @@
 //! Listeners that stop listening when they are dropped.
 //!
-//! Closing is not enough. A child process that another thread is starting holds a copy of every descriptor until its
-//! `exec`. Until then the port accepts connections and cannot be bound again. `shutdown` acts on all copies.
+//! Closing is not enough. A child process that another thread is starting holds a copy of every descriptor
+//! until its `exec`. Until then the port accepts connections and cannot be bound again. `shutdown` acts on
+//! all copies.
 
 #[cfg(not(unix))]
 use std::marker::Sized as Socket;
@@ -14,7 +15,8 @@ pub struct ShutdownOnDrop<L: Socket>(pub L);
 
 impl<L: Socket> Drop for ShutdownOnDrop<L> {
     fn drop(&mut self) {
-        // Only streams have `shutdown` in `std`. Where it fails on a listener, as on macOS, closing has to do.
+        // Only streams have `shutdown` in `std`. Where it fails on a listener, as on macOS, closing has to
+        // do.
         #[cfg(unix)]
         if let Ok(copy) = self.0.as_fd().try_clone_to_owned() {
             let _ = std::net::TcpStream::from(copy).shutdown(std::net::Shutdown::Both);

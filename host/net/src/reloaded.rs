@@ -1,7 +1,8 @@
 //! A value that is loaded from files, and reloaded when they change.
 //!
 //! 1. Changes are detected by content, not by modification time, so swapping a symbolic link is noticed.
-//! 2. If the new files are invalid, such as a new certificate with the old key, the last valid value stays in use.
+//! 2. If the new files are invalid, such as a new certificate with the old key, the last valid value stays in
+//!    use.
 
 use std::io;
 use std::path::PathBuf;
@@ -35,8 +36,8 @@ pub fn check_now() {
 pub struct Reloaded<T> {
     paths: Vec<PathBuf>,
     load: Box<dyn Fn() -> io::Result<T> + Send + Sync>,
-    /// The state of the last reload. This lock is held while the files are read, and is taken before the lock on
-    /// `value`.
+    /// The state of the last reload. This lock is held while the files are read, and is taken before the lock
+    /// on `value`.
     seen: Mutex<Seen>,
     value: Mutex<Arc<T>>,
     /// Held by the task that repeats a failed reload.
@@ -62,8 +63,8 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
         paths: Vec<PathBuf>,
         load: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<Arc<Self>> {
-        // ORDER: hash the files before loading them, here and in `reload`, so that a change in between is noticed by
-        // the next check.
+        // ORDER: hash the files before loading them, here and in `reload`, so that a change in between is
+        // noticed by the next check.
         let seen = Mutex::new(Seen { digests: digests(&paths), reporter: Reporter::default() });
         let value = Mutex::new(Arc::new(load()?));
         Ok(Arc::new(Self { paths, load: Box::new(load), seen, value, retrying: Arc::default() }))

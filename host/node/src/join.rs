@@ -1,5 +1,5 @@
-//! Joins a node with a new data directory to a cluster. An existing member skips this, because its directory lists the
-//! other nodes.
+//! Joins a node with a new data directory to a cluster. An existing member skips this, because its directory
+//! lists the other nodes.
 //!
 //! A thread polls the seed addresses until the node is a member:
 //!
@@ -43,7 +43,8 @@ type Report = mpsc::Sender<Result<(), NodeError>>;
 /// The result of one attempt to join.
 enum Attempt {
     Joined,
-    /// All seeds that answered are new, or a cluster was found that cannot allocate an id now. Holds the reason.
+    /// All seeds that answered are new, or a cluster was found that cannot allocate an id now. Holds the
+    /// reason.
     Waiting(String),
     /// No seed answered.
     Unanswered(NodeError),
@@ -60,7 +61,8 @@ pub(super) struct Seeds {
 }
 
 impl Seeds {
-    /// Returns `None` if the node needs no help: stores contact each other once they know their ids and addresses.
+    /// Returns `None` if the node needs no help: stores contact each other once they know their ids and
+    /// addresses.
     pub fn of(options: &NodeOptions) -> Option<Self> {
         let has_chosen_id = options.id != 0;
         let peers = options.others.iter().filter(|peer| peer.id == 0 || !has_chosen_id);
@@ -79,8 +81,8 @@ impl Seeds {
 pub(super) struct Joining(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 
 impl Joining {
-    /// Starts joining the node that can be reached at `own`. Returns when it is a member, or has to wait for other
-    /// nodes or for `init`.
+    /// Starts joining the node that can be reached at `own`. Returns when it is a member, or has to wait for
+    /// other nodes or for `init`.
     pub fn start(seeds: Seeds, own: String, credentials: Credentials) -> Result<Self, NodeError> {
         let options = ClusterOptions { deadline_ms: REQUEST_MS, ..ClusterOptions::default() };
         let client = Client::with_credentials(&seeds.addresses, options, credentials)
@@ -180,8 +182,8 @@ impl Joiner<'_> {
             Ok((cluster, StoreInfo { address: address.clone(), ..store.unwrap_or_default() }))
         });
         let answers: Vec<Result<_, ClusterError>> = join_all(asked).await;
-        // ORDER: ask this store last. `init` assigns all ids before it founds the cluster, so a store that has no id
-        // after a member was found is not one of that cluster's first stores.
+        // ORDER: ask this store last. `init` assigns all ids before it founds the cluster, so a store that
+        // has no id after a member was found is not one of that cluster's first stores.
         let own = self.own_status().await?;
         if own.cluster != 0 {
             return Ok(Attempt::Joined);
@@ -219,8 +221,8 @@ impl Joiner<'_> {
         }))
     }
 
-    /// Contacts the stores of the cluster of `members`, and waits until this store is a member. `id` is 0 if the store
-    /// has none yet.
+    /// Contacts the stores of the cluster of `members`, and waits until this store is a member. `id` is 0 if
+    /// the store has none yet.
     async fn enter(&self, mut id: u64, mut members: Vec<StoreInfo>) -> Result<Attempt, NodeError> {
         let cluster = self.client.cluster();
         if id == 0 {
@@ -245,7 +247,8 @@ impl Joiner<'_> {
         });
         for store in overview.stores {
             let Some(info) = store.store else { continue };
-            // A live store with this id is a duplicate, unless it is this node, which the cluster has just admitted.
+            // A live store with this id is a duplicate, unless it is this node, which the cluster has just
+            // admitted.
             let is_twin = self.seeds.has_chosen_id && info.id == id && store.silent_ms < ALIVE_MS;
             if is_twin && self.own_status().await?.cluster == 0 {
                 return Err(NodeError::Taken { id, address: info.address });
@@ -265,8 +268,8 @@ impl Joiner<'_> {
         self.await_admission(id).await.map(|()| Attempt::Joined)
     }
 
-    /// Returns the address of another node that answers as the member `id`. The store list alone proves nothing: it may
-    /// hold an earlier address of this node.
+    /// Returns the address of another node that answers as the member `id`. The store list alone proves
+    /// nothing: it may hold an earlier address of this node.
     async fn other_member_with(&self, id: u64, stores: &[StoreInfo]) -> Result<Option<String>, NodeError> {
         for StoreInfo { address, .. } in stores.iter().filter(|store| store.id == id) {
             // A node that does not answer is asked again by the next attempt.
@@ -297,8 +300,8 @@ impl Joiner<'_> {
         if ![0, joined].contains(&cluster.id()) {
             return Err(self.seeds.refused("this directory belongs to another cluster"));
         }
-        // Wait until the store list includes this store. Stop if the list is unavailable: it cannot change without a
-        // quorum.
+        // Wait until the store list includes this store. Stop if the list is unavailable: it cannot change
+        // without a quorum.
         while let Ok(overview) = cluster.overview().await {
             let mut stores = overview.stores.iter().flat_map(|store| &store.store);
             if stores.any(|store| store.id == id) || Instant::now() >= end {

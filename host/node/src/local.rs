@@ -1,14 +1,15 @@
 //! Runs and supervises a cluster on this machine: one process per node, restarted when it exits.
 //!
-//! `nokv cluster` uses this module. The cluster directory holds a data directory and a log file for each node, and
-//! `cluster.json`:
+//! `nokv cluster` uses this module. The cluster directory holds a data directory and a log file for each
+//! node, and `cluster.json`:
 //!
 //! ```text
 //! {"pd": ["HOST:PORT"], "redis": "HOST:PORT", "nodes": [{"id": 1, "pid": 123, "addr": "HOST:PORT", "workdir": "..."}]}
 //! ```
 //! A node that serves metrics also has `"metrics": "HOST:PORT"`.
 //!
-//! 1. A node exits when its standard input closes, so no node outlives the supervisor, even if that is killed.
+//! 1. A node exits when its standard input closes, so no node outlives the supervisor, even if that is
+//!    killed.
 //! 2. A restarted node reuses its port if the port is free. `cluster.json` always has the current address.
 //! 3. A lock on the file `LOCK` prevents two clusters from running in one directory.
 
@@ -106,7 +107,8 @@ fn free_port(before: Option<&str>) -> io::Result<String> {
 
 /// Leaves the listener's port in `TIME_WAIT`, so that it stays free until the node binds it.
 ///
-/// For a minute Linux assigns the port to no other socket. The node sets `SO_REUSEADDR` and can bind it by number.
+/// For a minute Linux assigns the port to no other socket. The node sets `SO_REUSEADDR` and can bind it by
+/// number.
 fn reserve_port(listener: &TcpListener) -> io::Result<()> {
     let client = TcpStream::connect_timeout(&listener.local_addr()?, RESERVE_TIMEOUT)?;
     let own = client.local_addr()?;
@@ -164,17 +166,20 @@ pub fn node_count(dir: &Path, nodes: Option<u64>) -> io::Result<u64> {
 }
 
 impl Local {
-    /// Starts `nodes` processes of `program`, with their data under `dir`. If `nodes` is `None`, an existing cluster
-    /// keeps its size and a new one gets three nodes. `config` is an options file that is passed to every node.
+    /// Starts `nodes` processes of `program`, with their data under `dir`. If `nodes` is `None`, an existing
+    /// cluster keeps its size and a new one gets three nodes. `config` is an options file that is passed to
+    /// every node.
     ///
     /// # Errors
-    /// Returns [`io::ErrorKind::InvalidInput`] if `nodes` is even for a new cluster or differs from the size of the
-    /// existing one, or if a cluster already runs in `dir`. Other errors come from creating files and processes.
+    /// Returns [`io::ErrorKind::InvalidInput`] if `nodes` is even for a new cluster or differs from the size
+    /// of the existing one, or if a cluster already runs in `dir`. Other errors come from creating files and
+    /// processes.
     pub fn start(dir: &Path, nodes: Option<u64>, program: &Path, config: Option<&Path>) -> io::Result<Self> {
         Self::start_with(dir, nodes, program, config, false)
     }
 
-    /// Like [`Local::start`]. If `metrics` is true, each node also serves its metrics on a free loopback port.
+    /// Like [`Local::start`]. If `metrics` is true, each node also serves its metrics on a free loopback
+    /// port.
     ///
     /// # Errors
     /// The same as for [`Local::start`].
@@ -230,8 +235,8 @@ impl Local {
             redis: None,
             _lock: lock,
         };
-        // ORDER: write `cluster.json` before creating any node directory, so that an interrupted start records the
-        // cluster size.
+        // ORDER: write `cluster.json` before creating any node directory, so that an interrupted start
+        // records the cluster size.
         local.write()?;
         for at in 0..local.nodes.len() {
             local.spawn(at)?;
@@ -278,7 +283,8 @@ impl Local {
         let files = [("NOKV_CLUSTER_CA", ca), ("NOKV_CLUSTER_CERT", cert), ("NOKV_CLUSTER_KEY", key)];
         command.envs(files.into_iter().filter_map(|(name, path)| Some((name, path?))));
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
-        // Use a separate process group, so that Ctrl-C reaches only the supervisor, which then stops the nodes cleanly.
+        // Use a separate process group, so that Ctrl-C reaches only the supervisor, which then stops the
+        // nodes cleanly.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         node.child = Some(command.spawn()?);
@@ -295,7 +301,8 @@ impl Local {
         self.write()
     }
 
-    /// Restarts nodes that have exited, and returns a message for each exit and restart. Call this periodically.
+    /// Restarts nodes that have exited, and returns a message for each exit and restart. Call this
+    /// periodically.
     ///
     /// # Errors
     /// Returns the I/O error if a process cannot be started or [`FILE`] cannot be written.
@@ -307,7 +314,8 @@ impl Local {
                 let Some(status) = child.try_wait()? else { continue };
                 node.child = None;
                 events.push(format!("node {} exited ({status})", node.spec.id));
-                // A node that was killed by a signal does not increase the backoff: its next start may well succeed.
+                // A node that was killed by a signal does not increase the backoff: its next start may well
+                // succeed.
                 let fails = node.since.elapsed() < UPTIME_MIN && status.code().is_some();
                 node.backoff = if fails { (2 * node.backoff).clamp(BACKOFF, BACKOFF_MAX) } else { BACKOFF };
                 if node.since.elapsed() < UPTIME_MIN {
@@ -363,8 +371,8 @@ impl Local {
             }
         }
         self.redis = None;
-        // Clear the process ids in `cluster.json`, since the system may reuse them. If this fails, the next start
-        // rewrites the file.
+        // Clear the process ids in `cluster.json`, since the system may reuse them. If this fails, the next
+        // start rewrites the file.
         let _ = self.write();
     }
 }

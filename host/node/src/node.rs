@@ -36,33 +36,35 @@ const LOG_TARGET: &str = "nokv::cluster::node";
 /// | Message | 32 MiB |
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
-    /// The node's store id. A data directory is permanently bound to one id. With 0, the node uses the id in its
-    /// directory, or is assigned one by `init` or by the cluster that it joins.
+    /// The node's store id. A data directory is permanently bound to one id. With 0, the node uses the id in
+    /// its directory, or is assigned one by `init` or by the cluster that it joins.
     pub id: u64,
     /// The address to listen on, for both clients and other nodes.
     pub listen: SocketAddr,
-    /// The address advertised to clients and other nodes, as `HOST:PORT`. If empty, the listening address is used.
+    /// The address advertised to clients and other nodes, as `HOST:PORT`. If empty, the listening address is
+    /// used.
     pub address: String,
-    /// The other nodes, if known. They need not be running yet. An existing member uses them only to find nodes that
-    /// have moved. An entry's id may be 0 if only the address is known.
+    /// The other nodes, if known. They need not be running yet. An existing member uses them only to find
+    /// nodes that have moved. An entry's id may be 0 if only the address is known.
     pub others: Vec<StoreInfo>,
-    /// Seed addresses of a running cluster for a new node to join. One reachable address is enough. An existing member
-    /// uses them only to find nodes that have moved.
+    /// Seed addresses of a running cluster for a new node to join. One reachable address is enough. An
+    /// existing member uses them only to find nodes that have moved.
     pub join: Vec<String>,
-    /// The node's failure domain, such as a rack. The replicas of a region are spread over zones. May be empty.
+    /// The node's failure domain, such as a rack. The replicas of a region are spread over zones. May be
+    /// empty.
     pub zone: String,
-    /// A region splits when it grows beyond this many bytes. Default: 256 MiB, or up to 2 GiB while every node holds
-    /// every region.
+    /// A region splits when it grows beyond this many bytes. Default: 256 MiB, or up to 2 GiB while every
+    /// node holds every region.
     pub split_bytes: Option<u64>,
-    /// A region splits when it receives more than this many commands per second. Default: 3,000, and only while its
-    /// leader's node is saturated. 0 disables load-based splits.
+    /// A region splits when it receives more than this many commands per second. Default: 3,000, and only
+    /// while its leader's node is saturated. 0 disables load-based splits.
     pub split_load: Option<u64>,
     /// The GC lifetime: how long old MVCC versions are kept. Open snapshots extend it. Default: 15 minutes.
     pub history: Option<Duration>,
     /// The disk counts as full when fewer bytes than this are free. Default: 512 MiB.
     pub reserve_bytes: Option<u64>,
-    /// Caps the cluster version, so that an upgrade can be rolled back. Default: the highest version that this build
-    /// supports.
+    /// Caps the cluster version, so that an upgrade can be rolled back. Default: the highest version that
+    /// this build supports.
     pub level: Option<u32>,
     /// If true, the node hosts no data regions, only a replica of the control region.
     pub no_data: bool,
@@ -74,23 +76,23 @@ pub struct NodeOptions {
     pub database: Options,
     /// Allows listening on a non-loopback address without TLS or authentication.
     pub insecure: bool,
-    /// The node's TLS files: CA certificates, certificate and key. Default: those of [`Credentials::of_process`]. Nodes
-    /// do not use a token.
+    /// The node's TLS files: CA certificates, certificate and key. Default: those of
+    /// [`Credentials::of_process`]. Nodes do not use a token.
     pub credentials: CredentialFiles,
-    /// The path of the [`tokens`] file that clients authenticate against. Without one, a node with TLS requires client
-    /// certificates.
+    /// The path of the [`tokens`] file that clients authenticate against. Without one, a node with TLS
+    /// requires client certificates.
     pub tokens: Option<PathBuf>,
     /// Requires a client certificate even from clients that present a token.
     pub require_client_cert: bool,
-    /// The rate limit for Raft snapshots in bytes per second, sent and received combined. Minimum: 1 MiB. Default: 100
-    /// MiB.
+    /// The rate limit for Raft snapshots in bytes per second, sent and received combined. Minimum: 1 MiB.
+    /// Default: 100 MiB.
     pub snapshot_rate: Option<u64>,
     /// The maximum number of client connections. Default: 4,096.
     pub max_clients: Option<usize>,
     /// The memory limit for client requests and responses, in bytes. Minimum: 128 MiB. Default: 1 GiB.
     pub client_bytes: Option<usize>,
-    /// Discards the records that are used to detect a rolled-back disk. Use this only for a single start of all nodes
-    /// from disk copies of different ages.
+    /// Discards the records that are used to detect a rolled-back disk. Use this only for a single start of
+    /// all nodes from disk copies of different ages.
     pub trust_disks: bool,
 }
 
@@ -194,13 +196,14 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node. A new data directory belongs to no cluster until a cluster is initialised with it, contacts it,
-    /// or is joined through [`NodeOptions::join`]. An existing member starts without waiting for other nodes. If the
-    /// nodes to join belong to no cluster yet, this returns, and the node keeps trying in the background.
+    /// Starts a node. A new data directory belongs to no cluster until a cluster is initialised with it,
+    /// contacts it, or is joined through [`NodeOptions::join`]. An existing member starts without waiting for
+    /// other nodes. If the nodes to join belong to no cluster yet, this returns, and the node keeps trying in
+    /// the background.
     ///
     /// # Errors
-    /// Returns a [`NodeError`] if the security settings are invalid, the database or the listening socket cannot be
-    /// opened, or joining fails.
+    /// Returns a [`NodeError`] if the security settings are invalid, the database or the listening socket
+    /// cannot be opened, or joining fails.
     pub fn start(options: NodeOptions) -> Result<Self, NodeError> {
         Self::start_with_threads(options, NodeThreads::default())
     }
@@ -213,7 +216,8 @@ impl Node {
         Self::start_within(options, RaftMemory::default(), threads)
     }
 
-    /// Like [`Node::start_with_threads`], with explicit limits for the memory that [`NodeOptions`] does not cover.
+    /// Like [`Node::start_with_threads`], with explicit limits for the memory that [`NodeOptions`] does not
+    /// cover.
     #[doc(hidden)]
     pub fn start_within(
         options: NodeOptions,
@@ -303,8 +307,8 @@ impl Node {
         self_address(self.address())
     }
 
-    /// The node's store, for a client in this process: see [`Wire::with_local`]. Such a client has the node's own
-    /// permissions.
+    /// The node's store, for a client in this process: see [`Wire::with_local`]. Such a client has the node's
+    /// own permissions.
     #[doc(hidden)]
     pub fn local_store(&self) -> Arc<dyn LocalStore> {
         OwnStore::shared(self.server.local(), self.address())
@@ -342,8 +346,8 @@ impl Node {
         self.server.announce_stop();
     }
 
-    /// Stops the node and closes its database. The node first transfers its leaders to other nodes and completes the
-    /// commands in flight, for at most five seconds.
+    /// Stops the node and closes its database. The node first transfers its leaders to other nodes and
+    /// completes the commands in flight, for at most five seconds.
     ///
     /// # Errors
     /// Returns the error that had already stopped the node, if any, or the error from closing the database.
@@ -351,8 +355,8 @@ impl Node {
         drop(self.joining);
         self.server.stop()?;
         match self.db.close() {
-            // A full disk is harmless here: unflushed writes are in the Raft log, and the next start applies them
-            // again.
+            // A full disk is harmless here: unflushed writes are in the Raft log, and the next start applies
+            // them again.
             Err(error) if error.is_no_space() => Ok(()),
             closed => Ok(closed?),
         }

@@ -1,5 +1,5 @@
-//! Connects the clients inside a node (its Redis gateway, lock resolver and NoKV 0.7 services) to the node's own store,
-//! without the network.
+//! Connects the clients inside a node (its Redis gateway, lock resolver and NoKV 0.7 services) to the node's
+//! own store, without the network.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use super::node::self_address;
 
 pub(super) struct OwnStore {
     calls: LocalCalls,
-    /// The address at which this process could connect to the store. Routes have the advertised address instead.
+    /// The address at which this process could connect to the store. Routes have the advertised address
+    /// instead.
     address: String,
 }
 

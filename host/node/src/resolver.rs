@@ -1,6 +1,7 @@
 //! Resolves locks on behalf of clients whose tokens do not permit them to do so.
 //!
-//! A node runs this task on its network's runtime. The task acts as a cluster client with the store's own permissions.
+//! A node runs this task on its network's runtime. The task acts as a cluster client with the store's own
+//! permissions.
 
 use futures_util::future::join_all;
 use nokv_client::{Cluster, Wire};

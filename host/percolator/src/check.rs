@@ -1,5 +1,5 @@
-//! Transaction status checks, like TiKV's `CheckTxnStatus`. A client that finds a lock runs one on the lock's primary
-//! key.
+//! Transaction status checks, like TiKV's `CheckTxnStatus`. A client that finds a lock runs one on the lock's
+//! primary key.
 
 use crate::two_phase::roll_back_key;
 use crate::types::{Change, FinalStatus, Lock, Refusal, Rows, expiry_of_lock, unix_ms};
@@ -20,8 +20,8 @@ pub enum Status {
 
 /// Returns the status of a transaction, and rolls it back if its primary lock has expired or is missing.
 ///
-/// `now` is a timestamp obtained after the caller found the lock. If the transaction is alive, its minimum commit
-/// timestamp is raised above `push` (0: unchanged), so that a reader at `push` need not wait for it.
+/// `now` is a timestamp obtained after the caller found the lock. If the transaction is alive, its minimum
+/// commit timestamp is raised above `push` (0: unchanged), so that a reader at `push` need not wait for it.
 ///
 /// # Errors
 /// [`Refusal::Store`] if a storage read fails.
@@ -56,10 +56,12 @@ pub fn check<R: Rows>(
     Ok(Status::Alive { left_ms })
 }
 
-/// Like [`check`], for a caller that found a secondary lock with a TTL of `ttl_ms`, counted from the start timestamp.
+/// Like [`check`], for a caller that found a secondary lock with a TTL of `ttl_ms`, counted from the start
+/// timestamp.
 ///
-/// All keys are prewritten in parallel, so the primary may be locked last. Until the secondary lock expires, a missing
-/// primary lock therefore causes no rollback: the function returns `None`, and the caller should retry shortly.
+/// All keys are prewritten in parallel, so the primary may be locked last. Until the secondary lock expires,
+/// a missing primary lock therefore causes no rollback: the function returns `None`, and the caller should
+/// retry shortly.
 ///
 /// # Errors
 /// [`Refusal::Store`] if a storage read fails.

@@ -1,5 +1,5 @@
-//! Two-phase commit, for transactions that span regions: prewrite all keys, commit the primary, then commit the
-//! secondaries.
+//! Two-phase commit, for transactions that span regions: prewrite all keys, commit the primary, then commit
+//! the secondaries.
 //!
 //! | step | state if the client crashes after the step |
 //! |---|---|
@@ -13,13 +13,13 @@ use crate::types::{
 
 /// Locks the keys of `mutations` for the transaction with start timestamp `start` and primary key `primary`.
 ///
-/// The client requests the commit timestamp after the last prewrite has succeeded, so it exceeds the timestamp of every
-/// read served before the locks existed.
+/// The client requests the commit timestamp after the last prewrite has succeeded, so it exceeds the
+/// timestamp of every read served before the locks existed.
 ///
 /// # Errors
-/// [`Refusal::Locked`] or [`Refusal::Conflict`] if another transaction has locked a key or written it after `start`;
-/// [`Refusal::RolledBack`] or [`Refusal::Committed`] if this transaction has already finished. Nothing is written on
-/// error.
+/// [`Refusal::Locked`] or [`Refusal::Conflict`] if another transaction has locked a key or written it after
+/// `start`; [`Refusal::RolledBack`] or [`Refusal::Committed`] if this transaction has already finished.
+/// Nothing is written on error.
 pub fn prewrite<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -40,12 +40,14 @@ pub fn prewrite<R: Rows>(
             if lock.start != start {
                 return Err(Refusal::Locked { key: mutation.key.to_vec(), lock: Box::new(lock) });
             }
-            // A retried prewrite. Keep the existing lock: readers may have raised its minimum commit timestamp.
+            // A retried prewrite. Keep the existing lock: readers may have raised its minimum commit
+            // timestamp.
             continue;
         }
         let newest = rows.newest(mutation.key)?;
         if newest > start {
-            // The first committer wins: this version is not in the snapshot, so overwriting it could lose an update.
+            // The first committer wins: this version is not in the snapshot, so overwriting it could lose an
+            // update.
             return Err(Refusal::Conflict { key: mutation.key.to_vec(), version: newest });
         }
         fresh.push(mutation);
@@ -69,9 +71,9 @@ pub fn prewrite<R: Rows>(
 /// Commits the locked `keys` at timestamp `commit`. Committing the primary key commits the transaction.
 ///
 /// # Errors
-/// [`Refusal::CommitTooLow`] if a reader has pushed the minimum commit timestamp above `commit`: retry with a new
-/// timestamp. [`Refusal::RolledBack`] or [`Refusal::Committed`] if the transaction has already finished differently.
-/// Nothing is written on error.
+/// [`Refusal::CommitTooLow`] if a reader has pushed the minimum commit timestamp above `commit`: retry with a
+/// new timestamp. [`Refusal::RolledBack`] or [`Refusal::Committed`] if the transaction has already finished
+/// differently. Nothing is written on error.
 pub fn commit<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -87,7 +89,8 @@ pub fn commit<R: Rows>(
         let lock = rows.lock(key)?.filter(|lock| lock.start == start);
         let is_primary = *key == primary;
         match lock {
-            // Readers push only the primary lock. Once the primary has committed, the secondaries must follow it.
+            // Readers push only the primary lock. Once the primary has committed, the secondaries must follow
+            // it.
             Some(lock) if is_primary && commit < lock.commit_min => {
                 return Err(Refusal::CommitTooLow(lock.commit_min));
             }
@@ -117,15 +120,16 @@ pub fn commit<R: Rows>(
     Ok(())
 }
 
-/// Commits `keys`, which must include the primary, at `least` or at the primary lock's minimum commit timestamp,
-/// whichever is higher. Returns the commit timestamp, which the caller must also use for the remaining keys.
+/// Commits `keys`, which must include the primary, at `least` or at the primary lock's minimum commit
+/// timestamp, whichever is higher. Returns the commit timestamp, which the caller must also use for the
+/// remaining keys.
 ///
-/// [`commit`] rejects a timestamp that is too low. On a hot key, readers could then push the minimum faster than the
-/// client fetches new timestamps, and the transaction would starve.
+/// [`commit`] rejects a timestamp that is too low. On a hot key, readers could then push the minimum faster
+/// than the client fetches new timestamps, and the transaction would starve.
 ///
 /// # Errors
-/// [`Refusal::RolledBack`] if the transaction was rolled back; [`Refusal::Invalid`] if `keys` lacks the primary.
-/// Nothing is written on error.
+/// [`Refusal::RolledBack`] if the transaction was rolled back; [`Refusal::Invalid`] if `keys` lacks the
+/// primary. Nothing is written on error.
 pub fn commit_primary<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -136,8 +140,8 @@ pub fn commit_primary<R: Rows>(
     commit_primary_before(rows, start, primary, keys, (least, 0))?.ok_or(Refusal::RolledBack)
 }
 
-/// Like [`commit_primary`], with a commit deadline as in [`write_before`](crate::write_before). Returns `None` if the
-/// deadline has passed.
+/// Like [`commit_primary`], with a commit deadline as in [`write_before`](crate::write_before). Returns
+/// `None` if the deadline has passed.
 ///
 /// # Errors
 /// See [`commit_primary`].

@@ -142,8 +142,9 @@ impl<E> From<E> for Refusal<E> {
     }
 }
 
-/// Returns the physical part of a timestamp, in milliseconds of cluster time. A timestamp has 46 physical bits above an
-/// 18-bit logical counter. Cluster time starts as Unix time, but does not follow later wall-clock adjustments.
+/// Returns the physical part of a timestamp, in milliseconds of cluster time. A timestamp has 46 physical
+/// bits above an 18-bit logical counter. Cluster time starts as Unix time, but does not follow later
+/// wall-clock adjustments.
 pub const fn unix_ms(timestamp: u64) -> u64 {
     timestamp >> 18
 }

@@ -1,4 +1,5 @@
-//! One-phase commit (1PC), for writes and transactions whose keys lie in one region: one round trip and no locks.
+//! One-phase commit (1PC), for writes and transactions whose keys lie in one region: one round trip and no
+//! locks.
 
 use crate::types::{Change, FinalStatus, Mutation, Refusal, Rows, is_expired};
 
@@ -11,14 +12,14 @@ pub struct Written {
     pub before: bool,
 }
 
-/// Commits `mutations` in one phase. `max_read_ts` is the highest timestamp at which the region has served a read. A
-/// `blind` write skips the check for write conflicts.
+/// Commits `mutations` in one phase. `max_read_ts` is the highest timestamp at which the region has served a
+/// read. A `blind` write skips the check for write conflicts.
 ///
 /// The commit timestamp is the lowest one above `start`, `max_read_ts` and all existing versions of the keys.
 ///
 /// # Errors
-/// [`Refusal::Locked`] or [`Refusal::Conflict`] if another transaction has locked a key or written it after `start`;
-/// [`Refusal::RolledBack`] if this one was rolled back. Nothing is written on error.
+/// [`Refusal::Locked`] or [`Refusal::Conflict`] if another transaction has locked a key or written it after
+/// `start`; [`Refusal::RolledBack`] if this one was rolled back. Nothing is written on error.
 pub fn write<R: Rows>(
     rows: &mut R,
     start: u64,
@@ -29,9 +30,9 @@ pub fn write<R: Rows>(
     write_before(rows, start, mutations, blind, (max_read_ts, 0))?.ok_or(Refusal::RolledBack)
 }
 
-/// Like [`write()`], for a transaction that depends on a value which expires at `deadline_ms` (0: no deadline). Returns
-/// `None` and writes nothing if the commit would not precede the deadline, because a reader may already have seen the
-/// value as expired.
+/// Like [`write()`], for a transaction that depends on a value which expires at `deadline_ms` (0: no
+/// deadline). Returns `None` and writes nothing if the commit would not precede the deadline, because a
+/// reader may already have seen the value as expired.
 ///
 /// # Errors
 /// See [`write()`].
@@ -55,7 +56,8 @@ pub fn write_before<R: Rows>(
     let mut above = start.max(max_read_ts);
     for mutation in mutations {
         if let Some(lock) = rows.lock(mutation.key)? {
-            // This holds for a blind write too: the lock's owner has passed its conflict check, and relies on it.
+            // This holds for a blind write too: the lock's owner has passed its conflict check, and relies on
+            // it.
             return Err(Refusal::Locked { key: mutation.key.to_vec(), lock: Box::new(lock) });
         }
         let newest = rows.newest(mutation.key)?;

@@ -1,5 +1,5 @@
-//! Co-located ("attached") rows: rows that sort directly after the Redis key that owns them, so that one region holds
-//! both.
+//! Co-located ("attached") rows: rows that sort directly after the Redis key that owns them, so that one
+//! region holds both.
 //!
 //! ```text
 //! attached row := owner MARK 'e' row           an element; `row` is its key in the Redis server's table
@@ -8,24 +8,26 @@
 //! hint         := expiry index key, MARK       an expiry index entry that refers to a co-located expiry
 //! homed value  := 0x80 value | 0x81 length u16, key, value
 //! ```
-//! Integers are big-endian. A homed value is a collection's header, prefixed with its *home*: the key under which its
-//! rows are stored. 0x80 means the collection's own key.
+//! Integers are big-endian. A homed value is a collection's header, prefixed with its *home*: the key under
+//! which its rows are stored. 0x80 means the collection's own key.
 //!
-//! 1. Co-located rows are ordinary MVCC rows. Scans and change feeds omit them unless the caller requests them.
-//! 2. No user key contains [`MARK`]. Only the marker's first byte is zero, so its first occurrence ends the owner key.
+//! 1. Co-located rows are ordinary MVCC rows. Scans and change feeds omit them unless the caller requests
+//!    them.
+//! 2. No user key contains [`MARK`]. Only the marker's first byte is zero, so its first occurrence ends the
+//!    owner key.
 //! 3. [`FENCE`] is written before the first co-located row.
 
 /// The cluster version that introduced co-located rows.
 pub const LEVEL: u32 = crate::features::Feature::ColocatedRows.since();
 /// Separates the owner key from the suffix of a co-located row.
 pub const MARK: &[u8] = b"\0\x01\xf5nokv\xc0\x9e\xd3";
-/// A key that every backup and export scans. Once it exists, stores reject such scans from clients that would miss
-/// co-located rows.
+/// A key that every backup and export scans. Once it exists, stores reject such scans from clients that would
+/// miss co-located rows.
 pub const FENCE: &[u8] = b"\xcd";
 /// Maximum length of a key whose elements are co-located with it. Each row repeats the key.
 pub const HOME_BYTES_MAX: usize = 512;
-/// Special value of `RegionReport::expires_at`: a co-located expiry is older than the GC safe point, and no Redis
-/// server has handled it.
+/// Special value of `RegionReport::expires_at`: a co-located expiry is older than the GC safe point, and no
+/// Redis server has handled it.
 pub const OVERDUE: u64 = 1;
 
 /// The tag byte that follows [`MARK`] in an element row.
@@ -35,8 +37,8 @@ pub const SCORE: u8 = b's';
 /// The tag byte of an expiry row.
 pub const EXPIRY: u8 = b'x';
 
-/// Bits set in the type byte of a collection with co-located rows. Older releases do not recognise the type, so they
-/// reject a command before it changes anything.
+/// Bits set in the type byte of a collection with co-located rows. Older releases do not recognise the type,
+/// so they reject a command before it changes anything.
 pub const HOMED_KIND: u8 = 0xd0;
 
 /// The key-space prefixes of Redis keys, and of the expiry index.
@@ -90,8 +92,8 @@ pub fn expiry(key: &[u8]) -> Option<u64> {
     split(key)?.1.strip_prefix(&[EXPIRY])?.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// Prefixes a collection header with its home, the key that owns its rows (at most [`HOME_BYTES_MAX`] bytes). `None`
-/// means the collection's own key.
+/// Prefixes a collection header with its home, the key that owns its rows (at most [`HOME_BYTES_MAX`] bytes).
+/// `None` means the collection's own key.
 pub fn with_home(home: Option<&[u8]>, value: &[u8]) -> Vec<u8> {
     match home {
         None => [&[OWN_HOME], value].concat(),
@@ -111,8 +113,8 @@ pub fn split_home(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
     }
 }
 
-/// Returns the type byte and value of a Redis key, with any home prefix removed. Returns `None` for a string, and for a
-/// row that is not a Redis key.
+/// Returns the type byte and value of a Redis key, with any home prefix removed. Returns `None` for a string,
+/// and for a row that is not a Redis key.
 pub fn without_home<'a>(key: &[u8], meta: u8, value: &'a [u8]) -> Option<(u8, &'a [u8])> {
     let plain = match split_home(value) {
         Some((_, plain)) => (meta ^ HOMED_KIND, plain),

@@ -1,7 +1,9 @@
 //! The cluster's features, and the cluster version that enables each.
 //!
-//! 1. Anything that an earlier release would reject or misread is a [`Feature`], and is used only at its version.
-//! 2. A released version never gains a feature. Raise [`NEWEST_VERSION`] for the first feature after a release.
+//! 1. Anything that an earlier release would reject or misread is a [`Feature`], and is used only at its
+//!    version.
+//! 2. A released version never gains a feature. Raise [`NEWEST_VERSION`] for the first feature after a
+//!    release.
 
 use crate::v1::{StoreInfo, StoreState};
 
@@ -53,7 +55,8 @@ pub enum Feature {
     RedisSpaces,
     /// GC progress is replicated.
     ReplicatedGcProgress,
-    /// By default, regions are large while every store holds all of them, and load splits only a saturated leader.
+    /// By default, regions are large while every store holds all of them, and load splits only a saturated
+    /// leader.
     LargeRegions,
     /// Regions on the same stores share a leader store until one of those is busy.
     ColocatedLeaders,
@@ -106,7 +109,8 @@ impl Feature {
 
 /// Returns the ids of the stores that keep a cluster at `version`, if that is below [`NEWEST_VERSION`].
 ///
-/// A dead store counts until it is removed, but its state is `Gone` either way. It is named only if no other store is.
+/// A dead store counts until it is removed, but its state is `Gone` either way. It is named only if no other
+/// store is.
 pub fn held_back_by<'a>(version: u32, stores: impl Iterator<Item = (&'a StoreInfo, StoreState)>) -> Vec<u64> {
     // A store that has never reported has level 0, and keeps the cluster at version 1.
     let lowest = stores.filter(|(store, _)| version < NEWEST_VERSION && store.level.max(1) == version);

@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 
-/// Marks a refusal because the cluster version is too low. The protocol has no code for that, and released stores send
-/// this phrase, so it cannot change.
+/// Marks a refusal because the cluster version is too low. The protocol has no code for that, and released
+/// stores send this phrase, so it cannot change.
 pub const NEEDS_CLUSTER_VERSION: &str = "needs cluster version";
 /// That refusal for a command that needs cluster settings.
 pub const SETTINGS_NEED_UPGRADE: &str = "this command needs cluster version 5: upgrade all nodes";
@@ -14,8 +14,8 @@ const CHUNK_BYTES: usize = 2048;
 /// Longer byte strings get an allocation of their own.
 const SHORT_BYTES_MAX: usize = 256;
 
-/// Copies short byte strings into shared chunks. A separate [`Bytes`] allocates once for the copy and once for its first
-/// clone. Any string keeps its whole chunk alive, so use this only for short-lived ones.
+/// Copies short byte strings into shared chunks. A separate [`Bytes`] allocates once for the copy and once
+/// for its first clone. Any string keeps its whole chunk alive, so use this only for short-lived ones.
 #[derive(Debug, Default)]
 pub struct Arena(BytesMut);
 

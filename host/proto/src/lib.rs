@@ -1,8 +1,9 @@
 //! The cluster's wire protocol: protobuf messages and gRPC services.
 //!
-//! The `.proto` files in `proto/` are the source, also for clients in other languages. The code generated from them is
-//! checked in under `src/generated`, so building needs neither `protoc` nor a generator. `NOKV_BLESS=1 cargo test -p
-//! nokv-proto` regenerates it; without the variable, the test fails if the code is out of date.
+//! The `.proto` files in `proto/` are the source, also for clients in other languages. The code generated
+//! from them is checked in under `src/generated`, so building needs neither `protoc` nor a generator.
+//! `NOKV_BLESS=1 cargo test -p nokv-proto` regenerates it; without the variable, the test fails if the code
+//! is out of date.
 //!
 //! 1. Field numbers are never reused.
 //! 2. A reader skips unknown fields, and a missing field has its zero value.

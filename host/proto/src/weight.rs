@@ -1,7 +1,7 @@
 //! Estimates, without allocating, how much memory a request will need once it is decoded.
 //!
-//! An empty element of a repeated field takes two bytes on the wire but up to hundreds in memory. The table of repeated
-//! fields is generated from the `.proto` files.
+//! An empty element of a repeated field takes two bytes on the wire but up to hundreds in memory. The table
+//! of repeated fields is generated from the `.proto` files.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 
@@ -9,14 +9,15 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 enum Field {
     /// A repeated numeric field, packed or not.
     Numbers,
-    /// The in-memory size of each element (0 if the field is not repeated), and its nested fields by field number.
+    /// The in-memory size of each element (0 if the field is not repeated), and its nested fields by field
+    /// number.
     Items(usize, &'static [(u32, Field)]),
 }
 
 include!("generated/lists.rs");
 
-/// Returns the decoded size in bytes of the repeated fields in a request to the gRPC method `path`; `None` if the
-/// request is malformed or the method unknown. Counting stops once the size exceeds `most`.
+/// Returns the decoded size in bytes of the repeated fields in a request to the gRPC method `path`; `None` if
+/// the request is malformed or the method unknown. Counting stops once the size exceeds `most`.
 pub fn of_lists(path: &str, request: &[u8], most: usize) -> Option<usize> {
     // A `Vec` grows by doubling, so it may allocate twice its length.
     walk(fields_of(path)?, request, most / 2).map(|bytes| bytes.saturating_mul(2))

@@ -1,13 +1,13 @@
-//! Affinities: prefixes of keys that coprocessor units use together, such as those of a job queue. Automatic splits
-//! avoid them.
+//! Affinities: prefixes of keys that coprocessor units use together, such as those of a job queue. Automatic
+//! splits avoid them.
 //!
 //! ```text
 //! PeerState.affinities := (length u8, prefix)*
 //! ```
-//! 1. The common prefix of a unit's keys becomes an affinity if one key is the lowest, or the highest, in about a
-//!    quarter or more of the units with that prefix. Units of random keys have no such hot key.
-//! 2. Affinities are replicated, because an idle backlog teaches a new leader nothing. They are only hints: older
-//!    releases drop them, so replicas may disagree.
+//! 1. The common prefix of a unit's keys becomes an affinity if one key is the lowest, or the highest, in
+//!    about a quarter or more of the units with that prefix. Units of random keys have no such hot key.
+//! 2. Affinities are replicated, because an idle backlog teaches a new leader nothing. They are only hints:
+//!    older releases drop them, so replicas may disagree.
 
 use std::collections::VecDeque;
 

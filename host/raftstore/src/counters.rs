@@ -1,4 +1,5 @@
-//! The totals of a region's Redis keys: what one key adds to them, their row, and the scan that computes them.
+//! The totals of a region's Redis keys: what one key adds to them, their row, and the scan that computes
+//! them.
 //!
 //! They cover the newest version of each key, even if it has expired. `group/counting.rs` keeps them current.
 

@@ -1,7 +1,7 @@
 //! The locks of prepared flushes. Each stands for a lock on every row of some Redis spaces in a key range.
 //!
-//! Commands meet such a lock as an ordinary one on the key that they access. So clients of every release push it, wait
-//! for it and resolve it. `group/flush.rs` has the protocol.
+//! Commands meet such a lock as an ordinary one on the key that they access. So clients of every release push
+//! it, wait for it and resolve it. `group/flush.rs` has the protocol.
 
 use nokv_db::core::formats::redis::SPACES;
 use nokv_percolator::{Lock, MutationKind};
@@ -77,7 +77,8 @@ impl<'a> FlushLocks<'a> {
         self.0.iter().find(covers).map(row_lock)
     }
 
-    /// For each flush that overlaps `start..end`: a key of the overlap, and its lock. An empty `end` is no bound.
+    /// For each flush that overlaps `start..end`: a key of the overlap, and its lock. An empty `end` is no
+    /// bound.
     pub(crate) fn overlapping(self, start: &[u8], end: &[u8]) -> impl Iterator<Item = (Vec<u8>, Lock)> {
         self.0.iter().filter_map(move |flush| Some((first_key(flush, start, end)?, row_lock(flush))))
     }

@@ -1,7 +1,9 @@
-//! The multi-Raft store: each region is a Raft group, and all groups of a store share one storage engine and one log.
+//! The multi-Raft store: each region is a Raft group, and all groups of a store share one storage engine and
+//! one log.
 //!
-//! [`store::Store`] is a state machine without threads, clocks or sockets: it takes events and returns messages and
-//! replies. The `server` module drives one with real I/O; the simulator drives many in one thread.
+//! [`store::Store`] is a state machine without threads, clocks or sockets: it takes events and returns
+//! messages and replies. The `server` module drives one with real I/O; the simulator drives many in one
+//! thread.
 //!
 //! | Stage | Threads | Work | File |
 //! |---|---|---|---|
@@ -11,10 +13,11 @@
 //! | Log | `nokv-wal` | appends and syncs one batch for all groups | `store/raft_log/log.rs` |
 //! | Cold reads | `nokv-read` | scans, and reads and commands that miss the cache | `server/calls/mod.rs`, `group/cold_reads.rs` |
 //!
-//! Stores flush at 75 to 100 % of the memtable size, by store id, so that replicas do not load their disks at the same time.
-//! The event loop still makes some file system calls itself: it appends large values to the value log, asks for the free space,
-//! opens SSTables to measure regions, and flushes when it first meets a store. Clients inside a node put their requests
-//! straight into the event loop's queue, under the quotas of a connection.
+//! Stores flush at 75 to 100 % of the memtable size, by store id, so that replicas do not load their disks at
+//! the same time. The event loop still makes some file system calls itself: it appends large values to the
+//! value log, asks for the free space, opens SSTables to measure regions, and flushes when it first meets a
+//! store. Clients inside a node put their requests straight into the event loop's queue, under the quotas of
+//! a connection.
 //!
 //! These files explain the protocols:
 //!

@@ -17,12 +17,14 @@ pub const fn apply_bytes(mem_table_bytes: usize) -> usize {
     // Use at most an eighth of a memtable, where small rows take several times their encoded size.
     if mem_table_bytes < 4 << 20 { mem_table_bytes / 8 } else { 512 << 10 }
 }
-/// Returns the size limit in bytes of one WAL record of Raft entries; a record always holds at least one entry. The
-/// limit is a fraction of the memtable size, because the engine rejects a record larger than a memtable.
+/// Returns the size limit in bytes of one WAL record of Raft entries; a record always holds at least one
+/// entry. The limit is a fraction of the memtable size, because the engine rejects a record larger than a
+/// memtable.
 pub const fn record_bytes(mem_table_bytes: usize) -> usize {
     if mem_table_bytes < 16 << 20 { mem_table_bytes / 4 } else { 4 << 20 }
 }
-/// Maximum size in bytes of a replica's unapplied log. Above it, the replica accepts no more entries from its leader.
+/// Maximum size in bytes of a replica's unapplied log. Above it, the replica accepts no more entries from its
+/// leader.
 pub const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
 /// Returns a follower's limit for its unapplied log, which shrinks with the memory budget.
 pub(crate) fn unapplied_bytes(log_bytes_kept: usize) -> usize {
@@ -59,32 +61,33 @@ const _: () = assert!(
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Target size of a batch of Raft messages, in bytes. A batch always has room for one message.
 pub const BATCH_BYTES: usize = 4 << 20;
-/// Maximum memory in bytes for a request's decoded protobuf repeated fields. It fits the 262,144 mutations that
-/// [`ROWS_BYTES_MAX`] allows in one command, at 160 bytes each.
+/// Maximum memory in bytes for a request's decoded protobuf repeated fields. It fits the 262,144 mutations
+/// that [`ROWS_BYTES_MAX`] allows in one command, at 160 bytes each.
 pub const REQUEST_LISTS_BYTES_MAX: usize = 40 << 20;
-/// Maximum memory in bytes for a Raft batch's decoded protobuf repeated fields. It fits [`BATCH_BYTES`] of Raft
-/// heartbeats plus a store heartbeat that reports [`REGIONS_MAX`] regions.
+/// Maximum memory in bytes for a Raft batch's decoded protobuf repeated fields. It fits [`BATCH_BYTES`] of
+/// Raft heartbeats plus a store heartbeat that reports [`REGIONS_MAX`] regions.
 pub const BATCH_LISTS_BYTES_MAX: usize = 224 << 20;
 /// Default limit on client connections.
 pub const CLIENTS: usize = 4096;
-/// Default memory limit for client requests and responses, in bytes. Commands being executed may use at most a quarter
-/// of it.
+/// Default memory limit for client requests and responses, in bytes. Commands being executed may use at most
+/// a quarter of it.
 pub const CLIENT_BYTES: usize = 1 << 30;
 /// Minimum client memory limit in bytes, which fits the largest request and the largest response.
 pub const CLIENT_BYTES_MIN: usize = 128 << 20;
-/// The client memory limit divided by this many bytes is the maximum number of concurrent coprocessor requests. The
-/// value is twice the size of the largest reply.
+/// The client memory limit divided by this many bytes is the maximum number of concurrent coprocessor
+/// requests. The value is twice the size of the largest reply.
 pub const CLIENT_BYTES_PER_COPROCESSOR: usize = 8 << 20;
 /// The client memory limit divided by this many bytes is the maximum number of concurrent large reads.
 pub const CLIENT_BYTES_PER_READ: usize = 32 << 20;
-/// File descriptors reserved in addition to those for SSTables: logs, compactions, snapshots, metrics and outgoing
-/// connections.
+/// File descriptors reserved in addition to those for SSTables: logs, compactions, snapshots, metrics and
+/// outgoing connections.
 pub const OWN_FILES: usize = 512;
 /// Maximum total size in bytes of one client stream's commands whose responses have not been sent.
 pub const STREAM_BYTES_WAITING: usize = 64 << 20;
 /// Maximum number of one client stream's commands whose responses have not been sent.
 pub const STREAM_CALLS_WAITING: usize = 8192;
-/// The store stops reading a client stream while more than this many bytes of large responses are queued for it.
+/// The store stops reading a client stream while more than this many bytes of large responses are queued for
+/// it.
 pub const STREAM_BACKLOG_BYTES: usize = 4 << 20;
 /// Maximum total size in bytes of incoming Raft batches that wait for the event loop.
 pub const RAFT_BYTES_WAITING: usize = 256 << 20;
@@ -102,11 +105,11 @@ pub const SPLIT_BYTES: u64 = 256 << 20;
 pub(crate) const LARGE_SPLIT_BYTES: u64 = 2 << 30;
 /// Default load, in commands per second, above which a region is split if the load persists.
 pub const SPLIT_LOAD: u64 = 3000;
-/// Default free space, in bytes, below which a disk counts as full. The reserve is kept for deletes, flushes and
-/// compactions.
+/// Default free space, in bytes, below which a disk counts as full. The reserve is kept for deletes, flushes
+/// and compactions.
 pub const RESERVE_BYTES: u64 = 512 << 20;
-/// Maximum length of a region's start key, in bytes. It is below the engine's key size limit, because the control
-/// region adds a prefix to the start key to form the key of the region's metadata row.
+/// Maximum length of a region's start key, in bytes. It is below the engine's key size limit, because the
+/// control region adds a prefix to the start key to form the key of the region's metadata row.
 pub const BOUNDARY_BYTES_MAX: usize = nokv_db::core::formats::key::KEY_BYTES_MAX - 16;
 /// Maximum number of regions in a cluster. At the limit, regions grow instead of splitting.
 pub const REGIONS_MAX: usize = 20_000;

@@ -1,8 +1,9 @@
-//! Links between the parts of a transaction that committed in two phases. Offline recovery follows them to find the
-//! transactions that only some of the surviving replicas have. The transaction protocol never reads them.
+//! Links between the parts of a transaction that committed in two phases. Offline recovery follows them to
+//! find the transactions that only some of the surviving replicas have. The transaction protocol never reads
+//! them.
 //!
-//! A link is a row of the column family `write`, at a key and the transaction's start timestamp. The row's meta byte
-//! tells the two kinds from other status records:
+//! A link is a row of the column family `write`, at a key and the transaction's start timestamp. The row's
+//! meta byte tells the two kinds from other status records:
 //!
 //! ```text
 //! link := status of a committed transaction, (length u16, key)*      an empty key stands for keys that did not fit

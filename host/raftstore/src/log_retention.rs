@@ -1,7 +1,7 @@
 //! Tracks which records of the shared Raft log are still needed, so that older segments can be deleted.
 //!
-//! A record of Raft entries is needed until their applied effects are flushed to SSTables. A hard state record (a vote)
-//! is needed until an apply state row that contains a copy of it is flushed.
+//! A record of Raft entries is needed until their applied effects are flushed to SSTables. A hard state
+//! record (a vote) is needed until an apply state row that contains a copy of it is flushed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,11 +19,11 @@ struct AppliedWrite {
 
 #[derive(Debug, Default)]
 struct Need {
-    /// For each record of the shared log that holds this replica's Raft entries: the index of its last entry, and the
-    /// record's position.
+    /// For each record of the shared log that holds this replica's Raft entries: the index of its last entry,
+    /// and the record's position.
     entries: VecDeque<(u64, Position)>,
-    /// The log position of the replica's latest Raft hard state record; `None` once the engine has flushed a copy of
-    /// it.
+    /// The log position of the replica's latest Raft hard state record; `None` once the engine has flushed a
+    /// copy of it.
     vote: Option<Position>,
     /// The writes that the engine has not flushed yet.
     rows: VecDeque<AppliedWrite>,
@@ -36,7 +36,8 @@ pub struct LogRetention {
 }
 
 impl LogRetention {
-    /// Registers a log record written at `at`, which holds entries up to index `last`, a hard state (`vote`), or both.
+    /// Registers a log record written at `at`, which holds entries up to index `last`, a hard state (`vote`),
+    /// or both.
     pub fn stored(&mut self, peer: u64, at: Position, last: Option<u64>, vote: bool) {
         let need = self.peers.entry(peer).or_default();
         if let Some(last) = last {
@@ -47,15 +48,16 @@ impl LogRetention {
         }
     }
 
-    /// Records that the engine write with sequence number `seq` applied a replica's Raft entries up to `index`. `vote`
-    /// is true if that write also stores a copy of the latest Raft hard state.
+    /// Records that the engine write with sequence number `seq` applied a replica's Raft entries up to
+    /// `index`. `vote` is true if that write also stores a copy of the latest Raft hard state.
     pub fn applied(&mut self, peer: u64, seq: Seq, index: u64, vote: bool) {
         let need = self.peers.entry(peer).or_default();
         let vote = if vote { need.vote } else { None };
         need.rows.push_back(AppliedWrite { seq, index, vote });
     }
 
-    /// Marks Raft log records as no longer needed once the engine has flushed all writes up to sequence number `seq`.
+    /// Marks Raft log records as no longer needed once the engine has flushed all writes up to sequence
+    /// number `seq`.
     pub fn flushed(&mut self, seq: Seq) {
         for need in self.peers.values_mut() {
             while need.rows.front().is_some_and(|write| write.seq <= seq) {
@@ -80,8 +82,8 @@ impl LogRetention {
         self.peers.values().filter_map(Self::first_of).min()
     }
 
-    /// Returns the replicas that still need a Raft log record before `position`, and have no unflushed engine write
-    /// whose flush could make that record obsolete.
+    /// Returns the replicas that still need a Raft log record before `position`, and have no unflushed engine
+    /// write whose flush could make that record obsolete.
     pub fn behind(&self, position: Position) -> Vec<u64> {
         let is_behind =
             |need: &Need| need.rows.is_empty() && Self::first_of(need).is_some_and(|at| at < position);
@@ -89,8 +91,8 @@ impl LogRetention {
         needs.map(|(peer, _)| *peer).collect()
     }
 
-    /// Stops retaining a replica's records in the shared Raft log. The caller must append to the log a new copy of any
-    /// record that the replica still needs.
+    /// Stops retaining a replica's records in the shared Raft log. The caller must append to the log a new
+    /// copy of any record that the replica still needs.
     pub fn forget(&mut self, peer: u64) {
         self.peers.remove(&peer);
     }

@@ -1,7 +1,7 @@
 //! The sizes of the buffers and caches that a store has besides those of its engine and its clients.
 //!
-//! All sizes are multiples of one unit, the Raft log that one region keeps in memory, so they shrink together. Each has
-//! a minimum that fits its largest single item.
+//! All sizes are multiples of one unit, the Raft log that one region keeps in memory, so they shrink
+//! together. Each has a minimum that fits its largest single item.
 
 use crate::limits::MESSAGE_BYTES_MAX;
 

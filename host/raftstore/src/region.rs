@@ -22,9 +22,9 @@ pub const fn epoch(region: &Region) -> Epoch {
     Epoch { region: region.id, version: region.version, members_version: region.members_version }
 }
 
-/// Returns whether region `new` proves that region `old` was merged away: `new` is another region with a higher epoch
-/// version, and it covers the start key of `old`. This suffices because a region never changes its start key, and the
-/// version of the region that covers a key only increases.
+/// Returns whether region `new` proves that region `old` was merged away: `new` is another region with a
+/// higher epoch version, and it covers the start key of `old`. This suffices because a region never changes
+/// its start key, and the version of the region that covers a key only increases.
 pub fn replaces(new: &Region, old: &Region) -> bool {
     new.id != old.id && old.version > 0 && new.version > old.version && covers(new, &old.start)
 }

@@ -1,7 +1,7 @@
 //! The store's metadata rows: its identity, and the state of each replica.
 //!
-//! They are in the column family `nokv.peers`, and are written atomically with the data they describe. `state.proto`
-//! defines their formats.
+//! They are in the column family `nokv.peers`, and are written atomically with the data they describe.
+//! `state.proto` defines their formats.
 
 use std::collections::BTreeMap;
 
@@ -86,13 +86,15 @@ pub(crate) fn put_founder_vote(batch: &mut WriteBatch, vote: FounderVote) -> Res
     }
 }
 
-/// Returns the bootstrap vote and the assigned id of a store that belongs to no cluster. Each is 0 if there is none.
+/// Returns the bootstrap vote and the assigned id of a store that belongs to no cluster. Each is 0 if there
+/// is none.
 pub(crate) fn founder_vote<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<FounderVote> {
     let row = db.get_at(&db.snapshot()?, FAMILY, FOUNDER, nokv_db::Version::MAX)?;
     row.map_or(Ok(FounderVote::default()), |row| decode(&row.value))
 }
 
-/// Returns the last known address of this store and of each store it has heard from. Older releases stored none.
+/// Returns the last known address of this store and of each store it has heard from. Older releases stored
+/// none.
 ///
 /// # Errors
 /// Returns the engine's error if the read fails.
@@ -135,7 +137,8 @@ fn decode<M: Message + Default>(row: &[u8]) -> Result<M> {
     M::decode(row).map_err(|_| Error::corrupt(format!("family {FAMILY_NAME}"), 0, "a row of the store"))
 }
 
-/// Returns the store's identity, with its cluster id and cluster version; `None` if it has not joined a cluster.
+/// Returns the store's identity, with its cluster id and cluster version; `None` if it has not joined a
+/// cluster.
 ///
 /// # Errors
 /// Returns the engine's error if the read fails.
@@ -149,8 +152,8 @@ pub fn identity<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Option<StoreIdenti
 /// Loads all metadata rows. Creates the column family if the database is new.
 ///
 /// # Errors
-/// [`Error::InvalidArgument`] if the database does not belong to a cluster store; [`Error::Corrupt`] if a row is
-/// corrupt.
+/// [`Error::InvalidArgument`] if the database does not belong to a cluster store; [`Error::Corrupt`] if a row
+/// is corrupt.
 pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
     let family = match db.cf(FAMILY_NAME) {
         Some(family) => family,

@@ -1,6 +1,7 @@
 //! The cluster settings: values that all stores must agree on, and that an administrator changes at run time.
 //!
-//! The control region stores them (`group/control/settings.rs`), and its leader distributes them (`store/settings.rs`).
+//! The control region stores them (`group/control/settings.rs`), and its leader distributes them
+//! (`store/settings.rs`).
 
 use nokv_proto::v1::Settings;
 

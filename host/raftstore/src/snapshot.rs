@@ -1,5 +1,5 @@
-//! Raft snapshots: exports a region's data from an engine snapshot, receives it into a file, and installs it on a
-//! lagging replica.
+//! Raft snapshots: exports a region's data from an engine snapshot, receives it into a file, and installs it
+//! on a lagging replica.
 //!
 //! ```text
 //! file   := frame*
@@ -33,8 +33,8 @@ use crate::rows;
 
 /// Size in bytes of a frame header in a snapshot file: length and checksum.
 const FRAME_HEAD: usize = 8;
-/// Sanity limit on the length of a frame in a snapshot file, in bytes. A data frame exceeds [`PIECE_BYTES`] by at most
-/// one entry.
+/// Sanity limit on the length of a frame in a snapshot file, in bytes. A data frame exceeds [`PIECE_BYTES`]
+/// by at most one entry.
 const FRAME_BYTES_MAX: usize = 2 << 30;
 /// The subdirectory of the database that holds received snapshots.
 const FOLDER: &str = "snapshots";
@@ -49,7 +49,8 @@ pub struct Export<V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> Export<V, I> {
-    /// Takes an engine snapshot of a replica's current data. Returns `None` if the replica is not initialised.
+    /// Takes an engine snapshot of a replica's current data. Returns `None` if the replica is not
+    /// initialised.
     ///
     /// # Errors
     /// Returns the engine's error if reading the replica's state fails.
@@ -140,7 +141,8 @@ pub fn is_here<V: Vfs, I: MemIndex>(db: &Db<V, I>, peer: u64, file: u64) -> bool
     db.engine().fs().size(&path(db, peer, file)).is_ok()
 }
 
-/// Writes the chunks of an incoming snapshot to a temporary file, which is deleted if this is dropped unfinished.
+/// Writes the chunks of an incoming snapshot to a temporary file, which is deleted if this is dropped
+/// unfinished.
 pub struct Receive<V: Vfs> {
     file: V::File,
     write_back: WriteBack,
@@ -179,7 +181,8 @@ impl<V: Vfs> Receive<V> {
     /// Appends the next chunk.
     ///
     /// # Errors
-    /// [`Error::Io`] if the write fails; [`Error::InvalidArgument`] if `offset` is not the current end of the file.
+    /// [`Error::Io`] if the write fails; [`Error::InvalidArgument`] if `offset` is not the current end of the
+    /// file.
     pub fn piece(&mut self, offset: u64, bytes: &[u8]) -> Result<()> {
         if offset != self.bytes {
             return Err(Error::InvalidArgument(format!(
@@ -216,8 +219,8 @@ impl<V: Vfs> Drop for Receive<V> {
 /// A task that replaces a replica's data with a received snapshot.
 pub struct Install<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
-    /// The replica's state before the snapshot is installed. The installation keeps the peer id and increments the
-    /// generation number, which invalidates the old Raft log.
+    /// The replica's state before the snapshot is installed. The installation keeps the peer id and
+    /// increments the generation number, which invalidates the old Raft log.
     old: PeerState,
     file: u64,
     /// The replica's Raft hard state, which must survive the installation.
@@ -267,19 +270,19 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         Self { db, old, file, vote, replaced: Vec::new() }
     }
 
-    /// Makes the snapshot installation also remove, in its first write, the local replicas in `replaced`, whose regions
-    /// were merged into the snapshot's region.
+    /// Makes the snapshot installation also remove, in its first write, the local replicas in `replaced`,
+    /// whose regions were merged into the snapshot's region.
     #[must_use]
     pub fn replacing(self, replaced: Vec<PeerState>) -> Self {
         Self { replaced, ..self }
     }
 
-    /// Durably replaces the replica's data, and returns its new state. It is idempotent, so it can be rerun after a
-    /// crash or an error.
+    /// Durably replaces the replica's data, and returns its new state. It is idempotent, so it can be rerun
+    /// after a crash or an error.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if a checksum does not match, before anything is changed; the engine's error if a write
-    /// fails.
+    /// [`Error::Corrupt`] if a checksum does not match, before anything is changed; the engine's error if a
+    /// write fails.
     pub fn run(&self) -> Result<(PeerState, AppliedState)> {
         let peer = self.old.peer.as_ref().map_or(0, |peer| peer.id);
         let fs = self.db.engine().fs().clone();
@@ -302,8 +305,8 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         let state = PeerState { peer: self.old.peer, generation, installing: self.file, ..state };
         let applied = AppliedState { vote: Some(self.vote), ..applied };
         self.write(|batch| {
-            // ORDER: delete the replaced replicas' data in the batch that overwrites their region descriptors.
-            // Otherwise a crash would leave data that belongs to no region.
+            // ORDER: delete the replaced replicas' data in the batch that overwrites their region
+            // descriptors. Otherwise a crash would leave data that belongs to no region.
             for old in self.replaced.iter().chain([&self.old]) {
                 let Some(range) = old.region.as_ref().filter(|range| range.version > 0) else { continue };
                 clear(&self.db, batch, range)?;
@@ -369,7 +372,8 @@ pub fn clear<V: Vfs, I: MemIndex>(db: &Db<V, I>, batch: &mut WriteBatch, region:
             batch.delete_range(family, &region.start, &region.end)?;
             continue;
         }
-        // Avoid the maximum end key if possible: it takes 64 KiB in every SSTable and manifest record that contains it.
+        // Avoid the maximum end key if possible: it takes 64 KiB in every SSTable and manifest record that
+        // contains it.
         let from = region.start.clone().max(Bytes::from_static(&[0xff]));
         let has_more = db.versions(&db.snapshot()?, family, &from, None)?.next().transpose()?.is_some();
         let end = if has_more { vec![0xff; KEY_BYTES_MAX].into() } else { from };
@@ -399,21 +403,23 @@ pub(crate) fn received<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> impl Iterator<Item
     })
 }
 
-/// Removes the snapshot files of a replica that is not installing one. If a removal fails, [`sweep_unused`] retries it.
+/// Removes the snapshot files of a replica that is not installing one. If a removal fails, [`sweep_unused`]
+/// retries it.
 pub fn sweep_peer<V: Vfs, I: MemIndex>(db: &Db<V, I>, peer: u64) {
     for (_, path) in received(db).filter(|(of, _)| *of == peer) {
         let _ = db.engine().fs().unlink(&path);
     }
 }
 
-/// Removes the snapshot files that two consecutive calls find unused. A file is unused if its replica is not in `busy`.
-/// Returns the unused files that remain; pass them as `before` to the next call.
+/// Removes the snapshot files that two consecutive calls find unused. A file is unused if its replica is not
+/// in `busy`. Returns the unused files that remain; pass them as `before` to the next call.
 pub fn sweep_unused<V: Vfs, I: MemIndex>(db: &Db<V, I>, busy: &[u64], before: &[String]) -> Vec<String> {
     let unused = received(db).filter(|(peer, _)| !busy.contains(peer)).map(|(_, path)| path);
     unused.filter(|path| !before.contains(path) || db.engine().fs().unlink(path).is_err()).collect()
 }
 
-/// Removes all received snapshot files. Called at startup, after interrupted installations have been completed.
+/// Removes all received snapshot files. Called at startup, after interrupted installations have been
+/// completed.
 ///
 /// # Errors
 /// [`Error::Io`] if a file cannot be removed.

@@ -1,10 +1,12 @@
 //! MVCC range tombstones over Redis spaces, which make `FLUSHDB` one Raft entry per region.
 //!
-//! A tombstone stands for a delete, at its commit timestamp, of each row that it hides. Every reader of versions must
-//! apply it: point reads, scans, the change feed, coprocessor requests, conflict checks and offline recovery.
+//! A tombstone stands for a delete, at its commit timestamp, of each row that it hides. Every reader of
+//! versions must apply it: point reads, scans, the change feed, coprocessor requests, conflict checks and
+//! offline recovery.
 //!
 //! 1. Tombstones are part of the region's state, so snapshots, splits and merges carry them.
-//! 2. Once a tombstone is proposed, no version up to its `up_to` is added to the rows that it covers (`group/flush.rs`).
+//! 2. Once a tombstone is proposed, no version up to its `up_to` is added to the rows that it covers
+//!    (`group/flush.rs`).
 //! 3. It is removed after the safe point has passed it and the hidden versions are gone (`group/purge.rs`).
 
 use nokv_proto::Bytes;
@@ -46,7 +48,8 @@ pub(crate) fn clip((start, end): (&Bytes, &Bytes), region: &Region) -> Option<(B
 pub struct Tombstones<'a>(pub &'a [SpaceTombstone]);
 
 impl Tombstones<'_> {
-    /// The timestamp at which `version` of `key` was deleted, for a reader at `at` (0: latest) that sees no newer version.
+    /// The timestamp at which `version` of `key` was deleted, for a reader at `at` (0: latest) that sees no
+    /// newer version.
     pub(crate) fn deleted_at(self, key: &[u8], version: u64, at: u64) -> Option<u64> {
         let visible = self.0.iter().filter(|tombstone| at == 0 || tombstone.commit <= at);
         let hiding = visible.filter(|tombstone| version <= tombstone.up_to && covers(tombstone, key));
@@ -62,7 +65,8 @@ impl Tombstones<'_> {
         }
     }
 
-    /// The last commit timestamp of a tombstone over `key`, or 0. For conflicts it counts as a write, even of a missing key.
+    /// The last commit timestamp of a tombstone over `key`, or 0. For conflicts it counts as a write, even of
+    /// a missing key.
     pub(crate) fn newest(self, key: &[u8]) -> u64 {
         self.0
             .iter()

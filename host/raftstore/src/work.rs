@@ -1,7 +1,7 @@
 //! The one measure of load. It drives splits, leader transfers and replica moves.
 //!
-//! It comes from counts, so a simulation measures the same. Counts do not show how long a script computes, so the
-//! utilization of a store's event loop says whether its work is too much.
+//! It comes from counts, so a simulation measures the same. Counts do not show how long a script computes, so
+//! the utilization of a store's event loop says whether its work is too much.
 
 use nokv_proto::v1::{Mutation, RegionReport};
 

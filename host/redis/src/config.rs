@@ -306,8 +306,8 @@ pub struct Config {
     pub debug: DebugAccess,
     /// Who may change protected settings.
     pub protected_settings: DebugAccess,
-    /// Settings without a field of their own that differ from their default: name and value. One further entry
-    /// records the sources of all settings.
+    /// Settings without a field of their own that differ from their default: name and value. One further
+    /// entry records the sources of all settings.
     pub noted: BTreeMap<&'static str, String>,
     /// Keys expire actively: `DEBUG SET-ACTIVE-EXPIRE`.
     pub active_expire: bool,
@@ -425,7 +425,8 @@ impl Config {
         self.noted.contains_key(SKIP_UNSUPPORTED)
     }
 
-    /// Sets `maxmemory-clients` to a value that the user has not chosen, and that `CONFIG REWRITE` must not store.
+    /// Sets `maxmemory-clients` to a value that the user has not chosen, and that `CONFIG REWRITE` must not
+    /// store.
     #[doc(hidden)]
     pub fn derive_clients_limit(&mut self, bytes: usize) {
         // The caller's marker for "not set" must not count as a choice.
@@ -438,8 +439,9 @@ impl Config {
         self.noted.get(SENTINEL_MASTER).map_or("mymaster", String::as_str)
     }
 
-    /// Returns whether `maxmemory-policy` is `allkeys-lrm` or `volatile-lrm` (least recently modified). They are stored
-    /// as the LRU policies plus an entry in [`Config::noted`], because a new enum variant would break the public API.
+    /// Returns whether `maxmemory-policy` is `allkeys-lrm` or `volatile-lrm` (least recently modified). They
+    /// are stored as the LRU policies plus an entry in [`Config::noted`], because a new enum variant would
+    /// break the public API.
     pub(crate) fn evicts_by_modification(&self) -> bool {
         self.eviction.policy.is_lru() && self.noted.contains_key("maxmemory-policy")
     }

@@ -1,4 +1,5 @@
-//! What the other packages of NoKV need from the server. It is not offered to other programs, and changes freely.
+//! What the other packages of NoKV need from the server. It is not offered to other programs, and changes
+//! freely.
 
 pub use nokv_redis_data::internal::is_redis_place;
 pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};

@@ -28,43 +28,48 @@
 //! what is free, which leaves room for smaller ones. One request and one reply at a time may take more, up to
 //! `maxmemory-clients`; the others wait.
 //!
-//! The rest of `maxmemory-clients` is for subscribers, replicas, allowances and *stuck* clients, which have moved
-//! less than 4 KiB in a second in the middle of a request, a `MULTI` or a reply. Apart from
+//! The rest of `maxmemory-clients` is for subscribers, replicas, allowances and *stuck* clients, which have
+//! moved less than 4 KiB in a second in the middle of a request, a `MULTI` or a reply. Apart from
 //! `client-output-buffer-limit`, clients are disconnected in two cases:
 //!
-//! - Stuck clients hold more than a quarter of the limit, one has been stuck for three seconds, and another client
-//!   waits for its memory. The reply to a write, script or transaction gets 20 seconds, since TCP can hide 100 KB or
-//!   more of a reader's progress. Each stuck client in a queue has its own time.
-//! - All clients exceed the limit. The largest one goes: a subscriber or a stuck client if those hold more than a
-//!   quarter. The reply to a write does not count while it is being read.
+//! - Stuck clients hold more than a quarter of the limit, one has been stuck for three seconds, and another
+//!   client waits for its memory. The reply to a write, script or transaction gets 20 seconds, since TCP can
+//!   hide 100 KB or more of a reader's progress. Each stuck client in a queue has its own time.
+//! - All clients exceed the limit. The largest one goes: a subscriber or a stuck client if those hold more
+//!   than a quarter. The reply to a write does not count while it is being read.
 //!
-//! Tables that only some workloads fill can each add a share of the memory budget. `docs/limits.md` lists them.
+//! Tables that only some workloads fill can each add a share of the memory budget. `docs/limits.md` lists
+//! them.
 //!
 //! # Cancellation
 //!
-//! `docs/redis.md` has the rule. A wait counts from the second tick that finds it, which is after 0.1 to 0.2 seconds. If
-//! over 8 MiB of an upload arrive after its wait, the client was still there, and the wait is forgotten.
+//! `docs/redis.md` has the rule. A wait counts from the second tick that finds it, which is after 0.1 to 0.2
+//! seconds. If over 8 MiB of an upload arrive after its wait, the client was still there, and the wait is
+//! forgotten.
 //!
-//! After a pause of a second or more, a gateway cancels the requests that it finds on closed connections, and a
-//! standalone server runs them before all others.
+//! After a pause of a second or more, a gateway cancels the requests that it finds on closed connections, and
+//! a standalone server runs them before all others.
 //!
 //! # Costs
 //!
-//! - A `PFADD` right after `PFCOUNT` writes two chunks of 2 KiB, and `BF.ADD` about 280 bytes for each hash function.
-//! - Rank queries in `MULTI` or a script take a step per earlier change in that request. After large changes or a
-//!   rename, they scan the collection.
+//! - A `PFADD` right after `PFCOUNT` writes two chunks of 2 KiB, and `BF.ADD` about 280 bytes for each hash
+//!   function.
+//! - Rank queries in `MULTI` or a script take a step per earlier change in that request. After large changes
+//!   or a rename, they scan the collection.
 //!
 //! # Other behavior
 //!
-//! Outside scripts and transactions, a standalone server streams `LRANGE`, `SMEMBERS`, `HGETALL`, `HKEYS` and `HVALS`
-//! without a size limit, and holds a snapshot until the client has read the reply.
+//! Outside scripts and transactions, a standalone server streams `LRANGE`, `SMEMBERS`, `HGETALL`, `HKEYS` and
+//! `HVALS` without a size limit, and holds a snapshot until the client has read the reply.
 //!
-//! After a failed sync with `appendfsync always`, the server sends one `MISCONF` error to each client that was waiting,
-//! and closes its connection. It then answers commands without keys, and reads of keys whose last write is durable.
-//! Writes, scans, scripts, `EXEC` and other reads get `MISCONF`. `CONFIG SET appendfsync no` allows all reads.
+//! After a failed sync with `appendfsync always`, the server sends one `MISCONF` error to each client that
+//! was waiting, and closes its connection. It then answers commands without keys, and reads of keys whose
+//! last write is durable. Writes, scans, scripts, `EXEC` and other reads get `MISCONF`.
+//! `CONFIG SET appendfsync no` allows all reads.
 //!
-//! After another program has written to its database, an embedded server counts its keys again at startup. `DBSIZE`,
-//! `INFO keyspace` and eviction wait for that. Every start counts while that program's expiring keys remain.
+//! After another program has written to its database, an embedded server counts its keys again at startup.
+//! `DBSIZE`, `INFO keyspace` and eviction wait for that. Every start counts while that program's expiring
+//! keys remain.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

@@ -109,8 +109,8 @@ impl Bench {
         connect(&mut self.server)
     }
 
-    /// Runs a command written as an inline request, where `'two words'` and `"a\x00b"` are quoted. Returns the reply as
-    /// formatted by [`show`].
+    /// Runs a command written as an inline request, where `'two words'` and `"a\x00b"` are quoted. Returns
+    /// the reply as formatted by [`show`].
     pub fn run(&mut self, command: &str) -> String {
         let client = self.client.clone();
         self.run_as(&client, command)

@@ -1,9 +1,9 @@
-//! `simulate [--copies | --lasting] FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every failure, then
-//! the statistics of the runs that passed. `--copies` also starts copies of the nodes beside the real ones.
-//! `--lasting` ends each run with the liveness check.
+//! `simulate [--copies | --lasting] FIRST [LAST]`: one simulation run for each seed in this range, on all
+//! cores. Prints every failure, then the statistics of the runs that passed. `--copies` also starts copies of
+//! the nodes beside the real ones. `--lasting` ends each run with the liveness check.
 //!
-//! Unlike the test campaign (`product_campaigns cluster`), this program continues after a failure, changes no file and builds much
-//! faster.
+//! Unlike the test campaign (`product_campaigns cluster`), this program continues after a failure, changes no
+//! file and builds much faster.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a tool, not a simulation")]
 
 use std::process::ExitCode;

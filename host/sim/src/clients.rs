@@ -3,9 +3,10 @@
 //! ```text
 //! client -> SimNet: call, sleep, spawn -> Clients -> World -> Clients -> client
 //! ```
-//! 1. As with TCP, a store that is down refuses connections at once, and a store that dies resets its connections.
-//! 2. When the network duplicates a request that commits, the client sees a connection reset. [`Net::call`] allows a
-//!    duplicate only in that case.
+//! 1. As with TCP, a store that is down refuses connections at once, and a store that dies resets its
+//!    connections.
+//! 2. When the network duplicates a request that commits, the client sees a connection reset. [`Net::call`]
+//!    allows a duplicate only in that case.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -47,7 +48,8 @@ struct Shared {
 #[derive(Clone)]
 pub struct SimNet {
     shared: Arc<Mutex<Shared>>,
-    /// Prewrite and commit requests that this client may still send before it crashes. `None`: no crash is planned.
+    /// Prewrite and commit requests that this client may still send before it crashes. `None`: no crash is
+    /// planned.
     steps_left: Option<Arc<AtomicU64>>,
     /// The machine whose links the client shares; 0 for one that reaches all stores.
     machine: u64,
@@ -154,7 +156,8 @@ pub struct Clients {
     pending: BTreeMap<Call, PendingCall>,
     /// The callers whose requests a failed link has dropped, until they time out.
     dropped: Vec<oneshot::Sender<Answer>>,
-    /// How many times simulated stores had died when the in-flight requests were last checked for broken connections.
+    /// How many times simulated stores had died when the in-flight requests were last checked for broken
+    /// connections.
     deaths: u64,
     woken: Arc<Woken>,
 }

@@ -7,7 +7,8 @@ pub struct Faults {
     pub lost: u64,
     /// Probability that a message or a client request is delivered twice.
     pub doubled: u64,
-    /// Probability that a message or a client request is delayed by up to `late_ms`, which can reorder messages.
+    /// Probability that a message or a client request is delayed by up to `late_ms`, which can reorder
+    /// messages.
     pub late: u64,
     /// Maximum delay of a delayed message.
     pub late_ms: u64,

@@ -1,8 +1,9 @@
-//! Deterministic simulation of a NoKV cluster in one thread. The stores and clients are production code; disks, network
-//! and time are simulated and driven by a seed.
+//! Deterministic simulation of a NoKV cluster in one thread. The stores and clients are production code;
+//! disks, network and time are simulated and driven by a seed.
 //!
-//! Use it in tests, including those of your own application. [`World`] is the cluster, [`Clients`] runs clients against
-//! it, [`simulation`] runs random workloads with fault injection, and [`history`] has the consistency checkers.
+//! Use it in tests, including those of your own application. [`World`] is the cluster, [`Clients`] runs
+//! clients against it, [`simulation`] runs random workloads with fault injection, and [`history`] has the
+//! consistency checkers.
 //!
 //! 1. The same calls with the same seed produce the same execution on every machine.
 //! 2. Nothing sleeps: simulated time jumps to the next event.

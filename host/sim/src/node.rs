@@ -53,8 +53,8 @@ pub(crate) struct Node {
     pub(crate) paused: bool,
     /// The simulated time in milliseconds at which the monotonic clock was frozen; `None` while it runs.
     pub(crate) frozen_since: Option<u64>,
-    /// The total time for which this machine's monotonic clock was frozen, in milliseconds, excluding a freeze in
-    /// progress.
+    /// The total time for which this machine's monotonic clock was frozen, in milliseconds, excluding a
+    /// freeze in progress.
     pub(crate) lost_ms: u64,
     /// The highest cluster version that the store's build supports.
     pub(crate) level: u32,
@@ -68,9 +68,11 @@ pub(crate) struct Node {
     pub(crate) disk: Disk,
     /// Whether reads beside the event loop hang.
     pub(crate) reads_hang: bool,
-    /// The store's up-to-date disk, saved here while fault injection runs the store on an older copy of that disk.
+    /// The store's up-to-date disk, saved here while fault injection runs the store on an older copy of that
+    /// disk.
     pub(crate) set_aside: Option<MemFs>,
-    /// The disk image captured by a power failure in the middle of a step. The store is stopped when that step returns.
+    /// The disk image captured by a power failure in the middle of a step. The store is stopped when that
+    /// step returns.
     crash: Arc<OnceLock<MemFs>>,
 }
 
@@ -195,8 +197,8 @@ impl Node {
         }
     }
 
-    /// The number of rows that one command finds in memory. The simulated disk never makes a read wait, so in a world
-    /// with little memory two of the stores imitate a cache that admits nothing, or next to nothing.
+    /// The number of rows that one command finds in memory. The simulated disk never makes a read wait, so in
+    /// a world with little memory two of the stores imitate a cache that admits nothing, or next to nothing.
     const fn cached_rows(&self, world: &WorldOptions) -> u64 {
         match self.id {
             1 if world.mem_table_bytes <= SMALL_MEM_TABLE_BYTES => 0,
@@ -239,8 +241,8 @@ impl Node {
         self.stop(self.fs.kill_clone());
     }
 
-    /// Schedules a power failure after `changes` more disk operations, which may be in the middle of a step of the
-    /// store.
+    /// Schedules a power failure after `changes` more disk operations, which may be in the middle of a step
+    /// of the store.
     pub(crate) fn power_cut_within(&mut self, changes: u64, seed: u64) {
         let fs = self.fs.clone();
         let crash = self.crash.clone();

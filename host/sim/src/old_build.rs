@@ -1,5 +1,5 @@
-//! Emulates a store of an older release: the current code at a lower cluster version, with newer message fields
-//! removed.
+//! Emulates a store of an older release: the current code at a lower cluster version, with newer message
+//! fields removed.
 
 use nokv_db::core::formats::cluster::{Change, decode_change};
 use nokv_proto::Message;
@@ -89,7 +89,8 @@ pub(crate) fn strip_request(request: &mut Request) {
     }
 }
 
-/// Returns whether a Raft batch holds data that a build of cluster version `level` would fail on or misinterpret.
+/// Returns whether a Raft batch holds data that a build of cluster version `level` would fail on or
+/// misinterpret.
 pub(crate) fn is_too_new(batch: &RaftBatch, level: u32) -> bool {
     let is_abridged = |message: &GroupMessage| message.message.is_some() && message.range.is_none();
     if level < 5

@@ -87,13 +87,14 @@ pub(crate) fn describe(world: &World) -> String {
     lines
 }
 
-/// Checks that replicas of a region with the same applied index hold the same rows, and that their counters match
-/// those rows. This must hold at all times.
+/// Checks that replicas of a region with the same applied index hold the same rows, and that their counters
+/// match those rows. This must hold at all times.
 pub(crate) fn compare(world: &World) -> Result<(), String> {
     let mut first = BTreeMap::new();
     for store in world.running() {
         for group in store.groups() {
-            // Read the applied index from the database: the Raft group learns of an installed snapshot only later.
+            // Read the applied index from the database: the Raft group learns of an installed snapshot only
+            // later.
             let Some(export) = Export::new(store.db(), group.peer()).map_err(|error| error.to_string())?
             else {
                 continue;
@@ -128,7 +129,8 @@ pub(crate) fn compare(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// Describes a gap or overlap between regions, or a stale, missing or lagging replica. `None` if there is none.
+/// Describes a gap or overlap between regions, or a stale, missing or lagging replica. `None` if there is
+/// none.
 fn layout_error(world: &World) -> Option<String> {
     let regions = newest(world);
     let mut by_start: Vec<&Region> = regions.values().collect();
@@ -173,15 +175,16 @@ fn stray_row(store: &Store<MemFs>) -> Result<Option<Row>, String> {
     Ok(None)
 }
 
-/// Finds an MVCC version that garbage collection should remove: a tombstone, or a version that has been superseded.
+/// Finds an MVCC version that garbage collection should remove: a tombstone, or a version that has been
+/// superseded.
 fn old_version(db: &Db<MemFs>) -> Result<Option<Row>, String> {
     let all = rows(db, &[CfId::DEFAULT], (&[1], &[]), usize::MAX)?;
     let deleted = all.iter().find(|(.., value)| matches!(Version::decode(value), Ok(Version::Deleted)));
     Ok(deleted.or_else(|| all.windows(2).find(|two| two[0].1 == two[1].1)?.last()).cloned())
 }
 
-/// Describes a region layout error or leftover data, for [`World::unfinished`]. With `is_swept`, transaction status
-/// records and old MVCC versions also count as leftovers.
+/// Describes a region layout error or leftover data, for [`World::unfinished`]. With `is_swept`, transaction
+/// status records and old MVCC versions also count as leftovers.
 pub(crate) fn leftovers(world: &World, is_swept: bool) -> Result<Option<String>, String> {
     if let Some(what) = layout_error(world) {
         return Ok(Some(what));

@@ -1,4 +1,5 @@
-//! End-to-end tests of the `nokv` program: every command, every exit code, `kill -9`, and two concurrent processes.
+//! End-to-end tests of the `nokv` program: every command, every exit code, `kill -9`, and two concurrent
+//! processes.
 
 use std::collections::BTreeMap;
 use std::fs;

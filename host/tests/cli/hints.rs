@@ -1,5 +1,5 @@
-//! Usability of the command line: the generated options file, shell completion, the man page, and the messages of
-//! commands that run beside a Redis server.
+//! Usability of the command line: the generated options file, shell completion, the man page, and the
+//! messages of commands that run beside a Redis server.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

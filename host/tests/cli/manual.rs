@@ -1,8 +1,8 @@
-//! The README and the manual against the program: every shell example runs as written, and every command and flag that a
-//! page names is there.
+//! The README and the manual against the program: every shell example runs as written, and every command and
+//! flag that a page names is there.
 //!
-//! Examples run in an empty directory. A line that starts a server runs in the background, and the next one waits until it
-//! says that it listens. Ports are replaced by free ones.
+//! Examples run in an empty directory. A line that starts a server runs in the background, and the next one
+//! waits until it says that it listens. Ports are replaced by free ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -46,7 +46,8 @@ fn pages() -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Shell examples of a page with the number of their first line; lines that go on behind a backslash are joined.
+/// Shell examples of a page with the number of their first line; lines that go on behind a backslash are
+/// joined.
 fn examples(page: &str) -> Vec<(usize, Vec<String>)> {
     let mut examples = Vec::new();
     let mut open: Option<(usize, Vec<String>)> = None;

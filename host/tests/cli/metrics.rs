@@ -505,7 +505,8 @@ fn every_metric_in_the_manual_exists() {
     nokv::metrics::prometheus::render(&mut text, &full());
     let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
     let mut known = names_in(&samples.join("\n"));
-    // Only nodes and servers export these, so their names are taken from the source. Crate names are not metrics.
+    // Only nodes and servers export these, so their names are taken from the source. Crate names are not
+    // metrics.
     for file in [
         "cli/src/commands/cluster/monitor/metrics.rs",
         "cli/src/commands/cluster/monitor/page.rs",

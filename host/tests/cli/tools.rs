@@ -1,5 +1,5 @@
-//! Tests the monitoring and inspection commands against a process that serves metrics, and against a database that is
-//! being written.
+//! Tests the monitoring and inspection commands against a process that serves metrics, and against a database
+//! that is being written.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -234,8 +234,8 @@ fn ctrl_c_ends_a_workload_cleanly() {
     assert_eq!(at(&stats, "engine.recovery.clean"), Some(&Json::Bool(true)), "{stats}");
 }
 
-/// Names of the reference below lists, maps and rings: they are there once there is a level, a family, a hot key, a
-/// head.
+/// Names of the reference below lists, maps and rings: they are there once there is a level, a family, a hot
+/// key, a head.
 fn reference_names_of_parts() -> Vec<String> {
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/engine/tests/engine/stats_names/reference.txt");

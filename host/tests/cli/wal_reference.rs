@@ -1,5 +1,5 @@
-//! Checks `nokv wal append` against the published walfs format. An independent reader, written from that specification,
-//! reads the command's output, also while the command is suspended.
+//! Checks `nokv wal append` against the published walfs format. An independent reader, written from that
+//! specification, reads the command's output, also while the command is suspended.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 /// Far above what any wait here takes; it ends a test that would hang.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Lines that are fed at most between two stops. Each stop reads the whole log, which must not grow with a busy machine's delays.
+/// Lines that are fed at most between two stops. Each stop reads the whole log, which must not grow with a
+/// busy machine's delays.
 const LINES_AHEAD_MAX: u64 = 1_000;
 
 /// CRC-32C, reflected, from its polynomial.
@@ -60,7 +61,8 @@ struct Segment {
     zeros_behind: bool,
 }
 
-/// "The first 64 bytes contain segment metadata"; then "each record is written in its own 8-byte aligned frame".
+/// "The first 64 bytes contain segment metadata"; then "each record is written in its own 8-byte aligned
+/// frame".
 fn read_segment(crc: &Crc, bytes: &[u8], what: &str) -> Segment {
     assert_eq!(number(bytes, 0, 4), 0x5557_414c, "{what}: magic");
     assert_eq!(number(bytes, 4, 4), 1, "{what}: version");
@@ -325,7 +327,8 @@ fn records_in(crc: &Crc, bytes: &[u8]) -> u64 {
     count
 }
 
-/// Records of a segment and the next, without checks: the process runs meanwhile, and would outrun a look at all.
+/// Records of a segment and the next, without checks: the process runs meanwhile, and would outrun a look at
+/// all.
 fn records_from(crc: &Crc, log: &Path, segment: u32) -> u64 {
     let files = [segment, segment + 1].map(|n| fs::read(log.join(format!("{n:09}.wal"))));
     files.iter().flatten().map(|bytes| records_in(crc, bytes)).sum()

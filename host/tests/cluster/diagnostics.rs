@@ -1,4 +1,5 @@
-//! What real nodes report about latencies, events and busy keys: in `stores`, `top`, the page's data and the metrics.
+//! What real nodes report about latencies, events and busy keys: in `stores`, `top`, the page's data and the
+//! metrics.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

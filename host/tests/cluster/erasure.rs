@@ -6,7 +6,8 @@ use nokv_sim::Rng;
 
 use crate::fixture::{Nodes, Redis, Server, files, wait_until};
 
-/// Stores values that do not compress, and removes them in many ways. Returns a part of each, and of one that stays.
+/// Stores values that do not compress, and removes them in many ways. Returns a part of each, and of one that
+/// stays.
 fn write_and_delete(redis: &mut Redis) -> (Vec<String>, String) {
     let (mut rng, mut parts) = (Rng::new(7), Vec::new());
     let letter = |rng: &mut Rng| {

@@ -1,7 +1,7 @@
 //! Kills nodes under write load, and checks that no acknowledged write is lost.
 //!
-//! `NOKV_KILLS=50 cargo test --release -p nokv --features cluster --test cluster -- --nocapture kills` runs longer, and
-//! prints how long writes were stalled.
+//! `NOKV_KILLS=50 cargo test --release -p nokv --features cluster --test cluster -- --nocapture kills` runs
+//! longer, and prints how long writes were stalled.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -18,7 +18,8 @@ const WRITERS: u64 = 8;
 const KEYS: u64 = 64;
 const KILLS: u64 = 4;
 
-/// What a writer knows of one of its keys: the last value that was acknowledged, and the last one that was tried.
+/// What a writer knows of one of its keys: the last value that was acknowledged, and the last one that was
+/// tried.
 type Known = BTreeMap<String, (u64, u64)>;
 
 /// Writes until the end; gives what it knows, and the time that each write took.

@@ -1,5 +1,5 @@
-//! Servers as a service manager runs them: SIGHUP, lost output, a configuration file, the gateway inside a node, the
-//! memory budget and `NOKV_CLUSTER`.
+//! Servers as a service manager runs them: SIGHUP, lost output, a configuration file, the gateway inside a
+//! node, the memory budget and `NOKV_CLUSTER`.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

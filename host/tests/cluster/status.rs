@@ -1,4 +1,5 @@
-//! `status`, `stores`, `regions`, `top` and the health endpoints of real nodes, through failures and replacements.
+//! `status`, `stores`, `regions`, `top` and the health endpoints of real nodes, through failures and
+//! replacements.
 
 use serde_json::{Value as Json, json};
 

@@ -1,4 +1,5 @@
-//! Directories and backups that releases wrote open with all their content. Their READMEs say how they were made.
+//! Directories and backups that releases wrote open with all their content. Their READMEs say how they were
+//! made.
 
 use std::path::Path;
 use std::process::Command;

@@ -31,8 +31,8 @@ impl ArtCursor {
         let leaf = self.leaf.expect("the cursor is on a key");
         let tree = self.tree.clone();
         let mut guard = tree.marks().try_mark();
-        // The number of trailing path steps pushed by this call. Only they are known to be current and scanned in
-        // full.
+        // The number of trailing path steps pushed by this call. Only they are known to be current and
+        // scanned in full.
         let mut fresh = 0;
         let mut below = resolve(&tree, leaf);
         loop {

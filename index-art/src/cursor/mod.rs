@@ -3,10 +3,11 @@
 //! A seek descends from the root, skipping compressed bytes, and compares the key with a leaf. This finds the
 //! node at which the key diverges from the tree. That node's whole subtree is either before or after the key.
 //!
-//! A step climbs the saved path and validates each node first. If the node is not marked `replaced` and its slot
-//! still points to the node below, that part of the path is current (rule 5 in the crate docs: an unreplaced node
-//! is in the tree), so the step misses no key inserted before it. If a check fails, the cursor seeks its key
-//! again and steps from there. The new path was found after the step began, so it needs no validation.
+//! A step climbs the saved path and validates each node first. If the node is not marked `replaced` and its
+//! slot still points to the node below, that part of the path is current (rule 5 in the crate docs: an
+//! unreplaced node is in the tree), so the step misses no key inserted before it. If a check fails, the
+//! cursor seeks its key again and steps from there. The new path was found after the step began, so it needs
+//! no validation.
 #![allow(unsafe_code)]
 
 mod living;
@@ -71,8 +72,8 @@ pub struct ArtCursor {
     entry: EntryPosition,
 }
 
-// SAFETY: the pointers lead into the arena of `tree`, which is `Send` and `Sync` and which the cursor keeps alive.
-// Its contents are immutable except for atomics.
+// SAFETY: the pointers lead into the arena of `tree`, which is `Send` and `Sync` and which the cursor keeps
+// alive. Its contents are immutable except for atomics.
 unsafe impl Send for ArtCursor {}
 // SAFETY: as above; moving takes `&mut self`.
 unsafe impl Sync for ArtCursor {}

@@ -1,5 +1,5 @@
-//! Hot paths of the engine: log append, table lookup, merge, `get`, `set`. Figures mean something only as ratios
-//! of one run.
+//! Hot paths of the engine: log append, table lookup, merge, `get`, `set`. Figures mean something only as
+//! ratios of one run.
 #![allow(missing_docs)]
 
 use std::hint::black_box;

@@ -1,7 +1,8 @@
-//! The memtable's indexes beside `crossbeam-skiplist` and a `BTreeMap` under a lock: insert, lookup, short scan.
+//! The memtable's indexes beside `crossbeam-skiplist` and a `BTreeMap` under a lock: insert, lookup, short
+//! scan.
 //!
-//! Keys of 24 bytes in random order, values of 256 bytes. The rivals keep one value to a key and no versions, which
-//! the indexes do: they do less.
+//! Keys of 24 bytes in random order, values of 256 bytes. The rivals keep one value to a key and no versions,
+//! which the indexes do: they do less.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;

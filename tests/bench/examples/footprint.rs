@@ -1,8 +1,8 @@
 //! Memory, disk and opening time of a large database, in one run:
 //! `cargo run --release --example footprint -- DIR [RECORDS]`
 //!
-//! DIR must not exist yet. Values are 256 random bytes, which no codec makes smaller. The killed process is this program itself, started
-//! again with `kill` as its third argument.
+//! DIR must not exist yet. Values are 256 random bytes, which no codec makes smaller. The killed process is
+//! this program itself, started again with `kill` as its third argument.
 
 use std::path::Path;
 use std::time::Instant;

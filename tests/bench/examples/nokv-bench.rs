@@ -1,4 +1,5 @@
-//! `nokv-bench run`: YCSB beside the rivals of this build. `nokv-bench regress BASE HEAD`: two revisions in pairs.
+//! `nokv-bench run`: YCSB beside the rivals of this build. `nokv-bench regress BASE HEAD`: two revisions in
+//! pairs.
 
 use std::process::ExitCode;
 

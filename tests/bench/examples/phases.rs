@@ -1,4 +1,5 @@
-//! A bulk load, small commits, reads and removals on one database: the kinds of rows that redb's README compares.
+//! A bulk load, small commits, reads and removals on one database: the kinds of rows that redb's README
+//! compares.
 //!
 //! Keys have 24 random bytes and values 150. Each phase includes the background work that it causes.
 

@@ -12,8 +12,8 @@ pub struct Args {
     /// Engines, in turn within each repeat; `all` for each one in this build.
     #[arg(long, value_delimiter = ',', default_value = "null,nokv-art,nokv-skiplist")]
     pub engines: Vec<String>,
-    /// Workloads, in YCSB's order whatever the order here: A B C F D on one load, then E, then G on loads of their own.
-    /// LOAD alone loads and does nothing else.
+    /// Workloads, in YCSB's order whatever the order here: A B C F D on one load, then E, then G on loads of
+    /// their own. LOAD alone loads and does nothing else.
     #[arg(long, value_delimiter = ',', default_value = "A,B,C,D,E,F", value_enum, ignore_case = true)]
     pub workloads: Vec<Workload>,
     /// Records that LOAD inserts.
@@ -49,13 +49,15 @@ pub struct Args {
     /// Request all records equally often, instead of by the scrambled zipfian distribution.
     #[arg(long)]
     pub uniform: bool,
-    /// Operations a second, all threads together, to compare latencies at equal load. LOAD runs at full speed.
+    /// Operations a second, all threads together, to compare latencies at equal load. LOAD runs at full
+    /// speed.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub rate: Option<u64>,
     /// Compare what is read with what was written; slow, and no figures to use.
     #[arg(long)]
     pub check: bool,
-    /// Where the directories of the engines are made; they are removed afterwards. Default: the temporary directory.
+    /// Where the directories of the engines are made; they are removed afterwards. Default: the temporary
+    /// directory.
     #[arg(long)]
     pub dir: Option<PathBuf>,
     /// Write each phase of each repeat to this file.

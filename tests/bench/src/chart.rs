@@ -1,5 +1,5 @@
-//! The medians as an SVG picture: a panel for each workload, each with a scale of its own, a bar for each engine and
-//! a thin line from the least to the most.
+//! The medians as an SVG picture: a panel for each workload, each with a scale of its own, a bar for each
+//! engine and a thin line from the least to the most.
 
 use std::fmt::Write as _;
 

@@ -1,7 +1,7 @@
 //! `--check`: is what the engine gives right?
 //!
-//! - With any number of threads: each value is a whole value of its key; a scan is in order, starts where it was told
-//!   to, and what is loaded is there.
+//! - With any number of threads: each value is a whole value of its key; a scan is in order, starts where it
+//!   was told to, and what is loaded is there.
 //! - With one thread also: it is the newest value, and a scan leaves out no key.
 
 use std::collections::BTreeMap;

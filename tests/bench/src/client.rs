@@ -47,8 +47,8 @@ pub struct Client<'a> {
 }
 
 impl Client<'_> {
-    /// Each operation is timed from the end of the one before: making its key and value is in it, as in `null`.
-    /// With an `interval`, operations start that far apart on average. Pauses are not timed.
+    /// Each operation is timed from the end of the one before: making its key and value is in it, as in
+    /// `null`. With an `interval`, operations start that far apart on average. Pauses are not timed.
     pub fn run(&mut self, ops: u64, interval: Option<Duration>) {
         let started = Instant::now();
         let mut last = started;

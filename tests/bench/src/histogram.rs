@@ -1,5 +1,5 @@
-//! A histogram of times in nanoseconds: 32 steps to each doubling, so a percentile is at most 3.2 % too high. The
-//! largest and the count are exact.
+//! A histogram of times in nanoseconds: 32 steps to each doubling, so a percentile is at most 3.2 % too high.
+//! The largest and the count are exact.
 
 const STEP_BITS: u32 = 5;
 const STEPS: usize = 1 << STEP_BITS;

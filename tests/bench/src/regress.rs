@@ -1,8 +1,8 @@
 //! `regress BASE HEAD`: is HEAD slower or faster than BASE?
 //!
-//! Both revisions are built in worktrees of their own, with the bench of HEAD (or each with its own: `--own-bench`),
-//! and run in pairs. Odd pairs run BASE first, even ones HEAD. A ratio is of one pair: what is slow for both at a
-//! time does not count.
+//! Both revisions are built in worktrees of their own, with the bench of HEAD (or each with its own:
+//! `--own-bench`), and run in pairs. Odd pairs run BASE first, even ones HEAD. A ratio is of one pair: what
+//! is slow for both at a time does not count.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

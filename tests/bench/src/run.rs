@@ -1,8 +1,8 @@
 //! Runs workloads on engines and measures each phase.
 //!
-//! Engines run in turn within each repeat (A B A B), so that noise of the machine hits all alike. LOAD is a phase of
-//! its own. After each phase the engine may finish its background work; that is not in the phase's time, but its
-//! processor time and its written bytes are told.
+//! Engines run in turn within each repeat (A B A B), so that noise of the machine hits all alike. LOAD is a
+//! phase of its own. After each phase the engine may finish its background work; that is not in the phase's
+//! time, but its processor time and its written bytes are told.
 
 use std::path::{Path, PathBuf};
 use std::sync::Barrier;
@@ -42,8 +42,8 @@ pub struct Phase {
     /// Bytes of all keys and values in it, and what they take on the disk.
     pub live_bytes: u64,
     pub disk_bytes: u64,
-    /// Peak of resident memory above what the process had before the engine was opened; cached files that are mapped
-    /// are part of it.
+    /// Peak of resident memory above what the process had before the engine was opened; cached files that are
+    /// mapped are part of it.
     pub peak_bytes: Option<u64>,
     /// Anonymous memory above that, at the end of the phase.
     pub anonymous_bytes: Option<u64>,

@@ -1,9 +1,9 @@
-//! Mutation testing of the cluster's tests: every planted bug must be detected, and the same runs must pass without the
-//! bug.
+//! Mutation testing of the cluster's tests: every planted bug must be detected, and the same runs must pass
+//! without the bug.
 //!
-//! A planted bug affects the whole process, so this is a single test. `NOKV_PLANTED=NAME` selects one bug. To save
-//! time, the simulation runs for a bug enable only the parts that it needs. With `NOKV_SWARM=COUNT` they are the first
-//! runs of `product_campaigns cluster` instead.
+//! A planted bug affects the whole process, so this is a single test. `NOKV_PLANTED=NAME` selects one bug. To
+//! save time, the simulation runs for a bug enable only the parts that it needs. With `NOKV_SWARM=COUNT` they
+//! are the first runs of `product_campaigns cluster` instead.
 #![allow(missing_docs)]
 
 use std::panic::{catch_unwind, set_hook, take_hook};

@@ -1,4 +1,5 @@
-//! `cargo run --release -p nokv-tests --example campaigns -- [--slice] [CAMPAIGN...]` runs the engine's campaigns.
+//! `cargo run --release -p nokv-tests --example campaigns -- [--slice] [CAMPAIGN...]` runs the engine's
+//! campaigns.
 
 use nokv_harness::{campaign, campaigns};
 

@@ -11,7 +11,8 @@ use nokv_core::planted::{ALL, Bug, plant};
 use nokv_harness::campaign::{be_quiet, text_of};
 use nokv_harness::planted::{PLANTED, Probe};
 
-/// Runs a probe with a bug planted, quietly. Gives the number of cases or what it found, and how long it took.
+/// Runs a probe with a bug planted, quietly. Gives the number of cases or what it found, and how long it
+/// took.
 fn outcome(bug: Bug, probe: Probe) -> (Result<u64, String>, f64) {
     let hook = take_hook();
     set_hook(Box::new(|_| {}));

@@ -1,4 +1,5 @@
-//! `nokv_core::Store` against a model: power cuts, failed calls, full storage, damage, and its files under the engine.
+//! `nokv_core::Store` against a model: power cuts, failed calls, full storage, damage, and its files under
+//! the engine.
 #![allow(missing_docs)]
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! `cargo run --release -p nokv-product-tests --example product_campaigns -- [--slice] [CAMPAIGN...]` runs the campaigns
-//! of the layers above the engine.
+//! `cargo run --release -p nokv-product-tests --example product_campaigns -- [--slice] [CAMPAIGN...]` runs
+//! the campaigns of the layers above the engine.
 
 use nokv_harness::campaign::{self, Campaign};
 use nokv_harness::hostile::suite::run_targets;

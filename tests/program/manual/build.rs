@@ -1,7 +1,7 @@
 //! Makes a module of each block of Rust in the README and the pages under `docs`.
 //!
-//! A block with a `main` is taken as a program. Any other becomes the body of a function, as in documentation tests.
-//! A line `mod NAME; // a copy of PATH` loads that file of the repository.
+//! A block with a `main` is taken as a program. Any other becomes the body of a function, as in documentation
+//! tests. A line `mod NAME; // a copy of PATH` loads that file of the repository.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};

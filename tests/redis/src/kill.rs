@@ -1,15 +1,17 @@
 //! The server is killed under load, again and again, on one database; then a model says what must be there.
 //!
-//! Each client has keys of its own, and all have a list and a counter in common. A client sends pipelines of steps; a step
-//! is a command, or a transaction. What must hold of the keys of a client after the kill:
+//! Each client has keys of its own, and all have a list and a counter in common. A client sends pipelines of
+//! steps; a step is a command, or a transaction. What must hold of the keys of a client after the kill:
 //!
-//! 1. They are as after all steps that were acknowledged and some of those that were not, from the first one on: nothing
-//!    acknowledged is lost, and transactions are whole.
-//! 2. What was deleted does not show: no old element in a collection that was made anew, and no other keys at all.
+//! 1. They are as after all steps that were acknowledged and some of those that were not, from the first one
+//!    on: nothing acknowledged is lost, and transactions are whole.
+//! 2. What was deleted does not show: no old element in a collection that was made anew, and no other keys at
+//!    all.
 //! 3. What had an expiry is gone: the check waits for longer than that.
 //! 4. LLEN, HLEN, ZCARD and DBSIZE are the numbers of what is there; ranks are the places in the order.
 //!
-//! And of the list that all push to, in transactions with a counter: it has exactly what the clients' steps put there.
+//! And of the list that all push to, in transactions with a counter: it has exactly what the clients' steps
+//! put there.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -400,8 +402,8 @@ impl Reader {
     }
 }
 
-/// Checks what the server has against the writers; gives the number of keys and of steps that were not acknowledged and
-/// are there.
+/// Checks what the server has against the writers; gives the number of keys and of steps that were not
+/// acknowledged and are there.
 fn verify(client: Client, writers: &mut [Writer]) -> Result<(u64, u64), String> {
     let mut reader = Reader(client);
     std::thread::sleep(Duration::from_millis(BRIEF_MS + 10));

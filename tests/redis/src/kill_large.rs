@@ -1,8 +1,9 @@
-//! The server is killed while it copies a hash that is larger than what it writes at once: its elements go to the store ahead
-//! of the head, and must not show without it.
+//! The server is killed while it copies a hash that is larger than what it writes at once: its elements go to
+//! the store ahead of the head, and must not show without it.
 //!
-//! One client goes round: `COPY src dst REPLACE`, `DEL dst`, `HSET dst` with one field. After a kill `dst` is as after what was
-//! acknowledged last, or as after the command behind it: whole, absent, or with the one field, and `src` is as ever.
+//! One client goes round: `COPY src dst REPLACE`, `DEL dst`, `HSET dst` with one field. After a kill `dst` is
+//! as after what was acknowledged last, or as after the command behind it: whole, absent, or with the one
+//! field, and `src` is as ever.
 //!
 //! The database has its usual options: a small memtable would not take the batches.
 
@@ -38,8 +39,8 @@ impl Copied {
     }
 }
 
-/// Kills a server `kills` times; gives how often it was in the middle of a copy as far as its client knows, and how many
-/// commands were acknowledged.
+/// Kills a server `kills` times; gives how often it was in the middle of a copy as far as its client knows,
+/// and how many commands were acknowledged.
 ///
 /// # Panics
 /// When what is there is neither.

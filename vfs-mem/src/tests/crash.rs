@@ -421,8 +421,8 @@ fn the_hook_sees_each_changing_call_and_may_take_images() {
     assert_eq!(fs.create("a").err().unwrap().kind, IoErrorKind::AlreadyExists);
 }
 
-/// Random work on a few files: the image with everything is what the process sees, also after flushes of parts,
-/// and the image with nothing is what was there at the last full sync.
+/// Random work on a few files: the image with everything is what the process sees, also after flushes of
+/// parts, and the image with nothing is what was there at the last full sync.
 #[test]
 fn random_operations_keep_the_disk_state_consistent() {
     let mut rng = crate::rng::Rng::new(42);

@@ -1,5 +1,5 @@
-//! The system calls behind [`StdFs`](crate::StdFs). Each system provides the same functions, with the behaviour that
-//! [`Vfs`](nokv_core::vfs::Vfs) specifies.
+//! The system calls behind [`StdFs`](crate::StdFs). Each system provides the same functions, with the
+//! behaviour that [`Vfs`](nokv_core::vfs::Vfs) specifies.
 
 #[cfg(unix)]
 mod unix;

@@ -1,4 +1,5 @@
-//! A closed store as a read-only database: CURRENT, a manifest without tables, and one WAL segment with all keys.
+//! A closed store as a read-only database: CURRENT, a manifest without tables, and one WAL segment with all
+//! keys.
 //!
 //! The size of the segment costs a scan. Opening it takes a snapshot in RAM.
 

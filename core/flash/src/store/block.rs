@@ -16,8 +16,9 @@
 //! op      := shared varint, rest_len varint, (0 to delete, or value_len + 1) varint, rest of the key, value
 //! bodies of the log := the operations of a batch as in `nokv_formats::batch`, or nothing once they are applied
 //! ```
-//! An op shares the first bytes of its key with the op before it in the frame. A mark is a program of its own, after all that
-//! it confirms. A frame starts with a zero byte unless it is huge, so that a torn program of it leaves a trace.
+//! An op shares the first bytes of its key with the op before it in the frame. A mark is a program of its
+//! own, after all that it confirms. A frame starts with a zero byte unless it is huge, so that a torn program
+//! of it leaves a trace.
 
 use nokv_core::formats::crc::{crc32c, extend};
 use nokv_core::formats::versions::FLASH_STORE;
@@ -161,7 +162,8 @@ impl BlockHeader {
     }
 }
 
-/// How a mark reads. Unstable bits can make it change to a neighbouring state, but never between blank and whole.
+/// How a mark reads. Unstable bits can make it change to a neighbouring state, but never between blank and
+/// whole.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
     Blank,
@@ -200,8 +202,8 @@ pub(super) fn frame_len(head: [u8; FRAME_HEAD_BYTES]) -> Option<(usize, bool)> {
     })
 }
 
-/// Checks `bytes`, which end with their checksum continued from `seed`, and corrects one flipped bit. `None` if there is more
-/// damage; otherwise the index of the corrected byte, if any.
+/// Checks `bytes`, which end with their checksum continued from `seed`, and corrects one flipped bit. `None`
+/// if there is more damage; otherwise the index of the corrected byte, if any.
 pub(crate) fn correct(seed: u32, bytes: &mut [u8]) -> Option<Option<usize>> {
     let (data, crc) = bytes.split_last_chunk::<4>()?;
     let bit = flipped_bit(extend(seed, data) ^ u32::from_le_bytes(*crc), bytes.len())?;
@@ -210,8 +212,8 @@ pub(crate) fn correct(seed: u32, bytes: &mut [u8]) -> Option<Option<usize>> {
 
 /// The bit among `len` bytes that explains the `difference` between their computed and their stored checksum.
 ///
-/// A CRC is linear, so the difference depends only on the distance of the bit from the end. CRC-32C has a Hamming distance of 4
-/// at these lengths, so two flipped bits are never taken for one.
+/// A CRC is linear, so the difference depends only on the distance of the bit from the end. CRC-32C has a
+/// Hamming distance of 4 at these lengths, so two flipped bits are never taken for one.
 pub(super) fn flipped_bit(difference: u32, len: usize) -> Option<Option<usize>> {
     const POLYNOMIAL: u32 = 0x82f6_3b78;
     if difference == 0 {

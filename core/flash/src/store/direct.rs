@@ -67,8 +67,9 @@ impl<F> From<Refused<F>> for Error {
     }
 }
 
-/// The store `db` on a whole chip, as [`Store`](nokv_core::Store) keeps it on a [`FlashVfs`](crate::FlashVfs), and with the same
-/// limits and errors. It links no code for files, so it refuses a chip with files, or with a store of flash format 1.
+/// The store `db` on a whole chip, as [`Store`](nokv_core::Store) keeps it on a
+/// [`FlashVfs`](crate::FlashVfs), and with the same limits and errors. It links no code for files, so it
+/// refuses a chip with files, or with a store of flash format 1.
 ///
 /// ```
 /// use nokv_flash::embedded_storage::nor_flash::NorFlash;
@@ -84,16 +85,18 @@ impl<F> From<Refused<F>> for Error {
 pub struct FlashStore<F>(Tree<Owned<F>>);
 
 impl<F: NorFlash> FlashStore<F> {
-    /// Opens the store with a heap of at most `ram_bytes`. A blank chip gets an empty one. `driver` may be a `&mut`.
+    /// Opens the store with a heap of at most `ram_bytes`. A blank chip gets an empty one. `driver` may be a
+    /// `&mut`.
     ///
     /// # Errors
-    /// Those of [`FlashVfs::mount`](crate::FlashVfs::mount) and [`Store::open`](nokv_core::Store::open). A chip with files is
-    /// [`MountError::UnsupportedVersion`].
+    /// Those of [`FlashVfs::mount`](crate::FlashVfs::mount) and [`Store::open`](nokv_core::Store::open). A
+    /// chip with files is [`MountError::UnsupportedVersion`].
     pub fn mount(driver: F, ram_bytes: usize) -> core::result::Result<Self, Refused<F>> {
         Self::open(driver, ram_bytes, Mode::Mount)
     }
 
-    /// As [`FlashStore::mount`], with the lower wear of [`FlashVfs::mount_multiwrite`](crate::FlashVfs::mount_multiwrite).
+    /// As [`FlashStore::mount`], with the lower wear of
+    /// [`FlashVfs::mount_multiwrite`](crate::FlashVfs::mount_multiwrite).
     ///
     /// # Errors
     /// As [`FlashStore::mount`].

@@ -1,4 +1,5 @@
-//! What a directory holds: a store, a database on files, or an interrupted export (`bridge/export.rs`). Names are normalized.
+//! What a directory holds: a store, a database on files, or an interrupted export (`bridge/export.rs`). Names
+//! are normalized.
 
 use alloc::string::String;
 

@@ -1,16 +1,19 @@
 //! The store on raw flash: a B-tree of two levels, whose root is in RAM and whose leaves are small logs.
 //!
-//! A *leaf* holds one key range, usually in one block: a sorted base, and then the writes since. A write appends a frame to its
-//! leaf. A full leaf is merged into a new block, or split into two. Nothing else is written, so the work of a call does not
-//! depend on the size of the store, and each finished leaf is saved progress.
+//! A *leaf* holds one key range, usually in one block: a sorted base, and then the writes since. A write
+//! appends a frame to its leaf. A full leaf is merged into a new block, or split into two. Nothing else is
+//! written, so the work of a call does not depend on the size of the store, and each finished leaf is saved
+//! progress.
 //!
-//! 1. A leaf records its key range and a sequence number. A key belongs to the newest complete leaf that covers it.
+//! 1. A leaf records its key range and a sequence number. A key belongs to the newest complete leaf that
+//!    covers it.
 //! 2. Leaves are replaced from left to right, so a newer leaf hides all of an older one, or its start.
-//! 3. A batch that is not one frame goes to the *log* first. An open finishes a batch that the log does not show as applied.
+//! 3. A batch that is not one frame goes to the *log* first. An open finishes a batch that the log does not
+//!    show as applied.
 //! 4. The reserve of free blocks suffices to rewrite any leaf and to replace the log.
 //!
-//! A full leaf whose live keys fill the share f of a block costs one erase for 1 - f blocks of appends. Leaves are split at
-//! f = 3/4 while there is space, and grow to 7/8 after that.
+//! A full leaf whose live keys fill the share f of a block costs one erase for 1 - f blocks of appends.
+//! Leaves are split at f = 3/4 while there is space, and grow to 7/8 after that.
 
 pub(crate) mod block;
 mod direct;
@@ -126,7 +129,8 @@ struct Tree<D> {
     /// That of the newest segment.
     seq: u32,
     is_importing: bool,
-    /// The longest append to a leaf since the open, and the last one to the log. `maintain` makes room for them.
+    /// The longest append to a leaf since the open, and the last one to the log. `maintain` makes room for
+    /// them.
     append_bytes: usize,
     log_bytes: usize,
     /// Where the search for sparse leaves goes on.

@@ -128,7 +128,8 @@ impl Drop for Mounted {
 }
 
 impl Volume {
-    /// Voids the journal if it has only the directories of the store `name`. The next header of a store makes that durable.
+    /// Voids the journal if it has only the directories of the store `name`. The next header of a store makes
+    /// that durable.
     fn drop_journal(&mut self, name: &str) -> bool {
         let is_unused = self.entries.iter().all(|entry| match entry.kind {
             Kind::Directory => below(&entry.path, name).or(below(name, &entry.path)).is_some(),

@@ -1,4 +1,5 @@
-//! Opening a store: finding its leaves, and settling what a power cut left in doubt. After a clean stop it only reads.
+//! Opening a store: finding its leaves, and settling what a power cut left in doubt. After a clean stop it
+//! only reads.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -31,8 +32,9 @@ fn intact<T>(outcome: Outcome<T>) -> Outcome<Option<T>> {
 type Candidate = ([u8; 4], u16);
 
 impl Buffers {
-    /// At the peak, a scan holds a page and a value while a get holds a frame and a value, or a write holds a page, a frame
-    /// and its batch. Either has up to eight keys. What that leaves is for entries that a larger RAM number has written.
+    /// At the peak, a scan holds a page and a value while a get holds a frame and a value, or a write holds a
+    /// page, a frame and its batch. Either has up to eight keys. What that leaves is for entries that a
+    /// larger RAM number has written.
     fn new(limits: Limits, list_bytes: usize, block_bytes: usize) -> Self {
         let free = limits.heap_bytes.saturating_sub(list_bytes + 1024);
         let key_bytes = limits.key_bytes().max(free / 64).min(u16::MAX.into());
@@ -100,7 +102,8 @@ impl<D: Device> Tree<D> {
         Ok(())
     }
 
-    /// Fills the list of leaves, frees all other blocks of the store but those of its log, and gives that log's first block.
+    /// Fills the list of leaves, frees all other blocks of the store but those of its log, and gives that
+    /// log's first block.
     fn load(&mut self) -> Outcome<Option<u16>> {
         let geometry = self.flash.geometry;
         let report = self.flash.device.with(|_, pool| (pool.corrected, pool.weak));

@@ -82,7 +82,8 @@ pub(super) const fn bounds_len(low: usize, high: usize) -> usize {
     varint::len(low as u64) + low + high
 }
 
-/// Takes an op off `reader`: the shared length, the rest of the key, and the value. `None` if it is malformed.
+/// Takes an op off `reader`: the shared length, the rest of the key, and the value. `None` if it is
+/// malformed.
 pub(super) fn parse<'a>(reader: &mut Reader<'a>) -> Option<(usize, Op<'a>)> {
     let mut number = || reader.varint_u32("").ok().map(|number| number as usize);
     let shared = number()?;

@@ -30,7 +30,8 @@ pub(super) struct Shape {
     pub bytes: usize,
     /// A leaf ends rather than take another block if its blocks are so many eighths full.
     pub eighths: usize,
-    /// Each leaf replaces at least one old leaf wholly, so that a join takes no blocks even if it is interrupted.
+    /// Each leaf replaces at least one old leaf wholly, so that a join takes no blocks even if it is
+    /// interrupted.
     pub is_join: bool,
 }
 
@@ -213,7 +214,8 @@ impl<D: Device> Tree<D> {
         })
     }
 
-    /// Writes a segment with `base_bytes` of frames, and `room` for appends. The caller counts `seq` up, also after an error.
+    /// Writes a segment with `base_bytes` of frames, and `room` for appends. The caller counts `seq` up, also
+    /// after an error.
     pub(super) fn write_segment(
         &self,
         kind: Kind,

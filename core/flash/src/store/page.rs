@@ -1,5 +1,5 @@
-//! Sorts a leaf in bounded memory. A page replays the leaf's operations, and keeps the lowest keys that fit. The others need
-//! another pass. `entry := key_len u16, value_len u32, key, value`
+//! Sorts a leaf in bounded memory. A page replays the leaf's operations, and keeps the lowest keys that fit.
+//! The others need another pass. `entry := key_len u16, value_len u32, key, value`
 
 use alloc::vec::Vec;
 

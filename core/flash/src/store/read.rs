@@ -10,7 +10,8 @@ use super::page::{Page, entry};
 use super::segment::{Device, Tail};
 use super::{Fault, Leaf, Outcome, Range, Tree, copy, reserve};
 
-/// Gets each operation or piece of damage, and whether it is in the base. Returns false to skip the rest of the base.
+/// Gets each operation or piece of damage, and whether it is in the base. Returns false to skip the rest of
+/// the base.
 type Replay<'a> = dyn FnMut(Outcome<Op<'_>>, bool) -> Outcome<bool> + 'a;
 
 impl<D: Device> Tree<D> {
@@ -138,7 +139,8 @@ impl<D: Device> Tree<D> {
         found
     }
 
-    /// Entries from `start` on, in one leaf and below `end`, as they are after `ops`. The page's limit is `None` at the end.
+    /// Entries from `start` on, in one leaf and below `end`, as they are after `ops`. The page's limit is
+    /// `None` at the end.
     fn page(&self, start: &[u8], end: Option<&[u8]>, ops: Ops<'_>) -> Outcome<Page> {
         let (index, high) = self.find(start)?;
         let limit = match end {

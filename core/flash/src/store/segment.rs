@@ -1,4 +1,5 @@
-//! Segments: byte streams in one block or a few, which are written once up to their base and then appended to.
+//! Segments: byte streams in one block or a few, which are written once up to their base and then appended
+//! to.
 //!
 //! | the mark after a frame or a base | meaning | what an open does |
 //! |---|---|---|
@@ -6,8 +7,8 @@
 //! | partial | the frames before it are stable, and count | rewrites the segment, since the mark may read as blank later |
 //! | blank | never acknowledged | rewrites the segment without the frame, or erases the base |
 //!
-//! A sealed segment gets one more program, the mark that retires it. That follows the durable mark of its successor, so no later
-//! open uses the segment or repeats the program.
+//! A sealed segment gets one more program, the mark that retires it. That follows the durable mark of its
+//! successor, so no later open uses the segment or repeats the program.
 
 use alloc::vec::Vec;
 
@@ -315,7 +316,8 @@ impl<D: Device> Flash<D> {
         Ok(blocks[0])
     }
 
-    /// Frees a segment whose successor is durable. The marks keep it from standing in for that one after damage.
+    /// Frees a segment whose successor is durable. The marks keep it from standing in for that one after
+    /// damage.
     pub fn retire(&self, segment: Segment) -> Outcome<()> {
         let at = self.layout.retired_at();
         let unit = self.layout.unit;
@@ -397,7 +399,8 @@ impl<D: Device> Writer<'_, D> {
         self.len = 0;
     }
 
-    /// Makes the frames durable. They must fill the range: their source may have read differently than when it was measured.
+    /// Makes the frames durable. They must fill the range: their source may have read differently than when
+    /// it was measured.
     pub fn commit(&mut self) -> Outcome<()> {
         self.flush();
         if self.at + self.flash.layout.unit != self.end {

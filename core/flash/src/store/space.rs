@@ -66,8 +66,8 @@ impl<D: Device> Tree<D> {
         self.free_beside(self.reserve()).min(in_quota)
     }
 
-    /// Can any leaf be rewritten once a batch of `bytes` is logged? An intact reserve ensures it. It may be short after the RAM
-    /// number has grown, or if an earlier release let files take it.
+    /// Can any leaf be rewritten once a batch of `bytes` is logged? An intact reserve ensures it. It may be
+    /// short after the RAM number has grown, or if an earlier release let files take it.
     pub(super) fn can_log(&self, bytes: usize) -> bool {
         let blocks = self.flash.layout.log_blocks(bytes + FRAME_BYTES);
         self.flash.device.available()

@@ -1,5 +1,5 @@
-//! Work that changes no key: making room, joining leaves, levelling wear, and replacing a block with a flipped bit. Each step
-//! writes at most three leaves.
+//! Work that changes no key: making room, joining leaves, levelling wear, and replacing a block with a
+//! flipped bit. Each step writes at most three leaves.
 
 use super::block::FRAME_BYTES;
 use super::ops::Ops;
@@ -8,7 +8,8 @@ use super::segment::{Device, Segment};
 use super::{Fault, Outcome, Range, Tree, UNMEASURED};
 use crate::pool::Prefer;
 
-/// The most leaves that are joined to free a block. If no four fit into three, they are 3/4 as full as they may be.
+/// The most leaves that are joined to free a block. If no four fit into three, they are 3/4 as full as they
+/// may be.
 const JOIN_LEAVES_MAX: usize = 4;
 /// The leaves that one search for sparse ones starts from, and the most that it joins.
 const PROBES: usize = 4;
@@ -38,7 +39,8 @@ impl<D: Device> Tree<D> {
         Ok(())
     }
 
-    /// Runs optional work on a leaf. If it cannot be done, the leaf is left alone; reads and writes of it report why.
+    /// Runs optional work on a leaf. If it cannot be done, the leaf is left alone; reads and writes of it
+    /// report why.
     pub(super) fn attempt(
         &mut self,
         index: usize,
@@ -130,7 +132,8 @@ impl<D: Device> Tree<D> {
         })
     }
 
-    /// [`Leaf::live`](super::Leaf::live). It is 0 only for an empty leaf, and huge for one that cannot be read.
+    /// [`Leaf::live`](super::Leaf::live). It is 0 only for an empty leaf, and huge for one that cannot be
+    /// read.
     fn live(&mut self, index: usize) -> Outcome<usize> {
         if self.leaves[index].live == UNMEASURED {
             self.attempt(index, &mut |tree| {
@@ -180,7 +183,8 @@ impl<D: Device> Tree<D> {
         Ok(false)
     }
 
-    /// Frees a block by joining the fewest leaves that allow it. False if the store is full. May read all leaves.
+    /// Frees a block by joining the fewest leaves that allow it. False if the store is full. May read all
+    /// leaves.
     pub(super) fn reclaim(&mut self) -> Outcome<bool> {
         for count in 1..=JOIN_LEAVES_MAX.min(self.leaves.len()) {
             let starts = self.leaves.len() - count + 1;

@@ -49,7 +49,8 @@ impl Plan {
 }
 
 impl<D: Device> Tree<D> {
-    /// Runs a step that writes. After a driver error, or an error that leaves it half done, there are no more steps.
+    /// Runs a step that writes. After a driver error, or an error that leaves it half done, there are no more
+    /// steps.
     pub(super) fn change<T>(&mut self, step: impl FnOnce(&mut Self) -> Outcome<T>) -> Result<T, Error> {
         if let Some(cause) = self.failure {
             return Err(Error::ReadOnly(Error::from(cause).to_string()));

@@ -1,4 +1,5 @@
-//! A store below `Vfs` wrappers, and its conversion to files. `tests/engine/tests/store.rs` opens it with `Db`.
+//! A store below `Vfs` wrappers, and its conversion to files. `tests/engine/tests/store.rs` opens it with
+//! `Db`.
 
 use nokv_core::vfs::IoErrorKind;
 use nokv_core::{Error, Result, Store, Vfs};

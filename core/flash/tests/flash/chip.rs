@@ -1,8 +1,9 @@
-//! A strict NOR flash chip in memory, with counters and power cuts. The benchmark in `tests/bench/flash` uses it too.
+//! A strict NOR flash chip in memory, with counters and power cuts. The benchmark in `tests/bench/flash` uses
+//! it too.
 //!
-//! It panics on a misaligned access, and on a program of a unit that was programmed, even in part, since its last complete
-//! erase. A power cut leaves the interrupted operation in one of [`TEARS`] states, some with bits that read differently
-//! each time, and one with words that cannot be read, as on flash with ECC.
+//! It panics on a misaligned access, and on a program of a unit that was programmed, even in part, since its
+//! last complete erase. A power cut leaves the interrupted operation in one of [`TEARS`] states, some with
+//! bits that read differently each time, and one with words that cannot be read, as on flash with ECC.
 //!
 //! [`Rewrite`] selects other reactions to a second program.
 
@@ -78,7 +79,8 @@ pub struct State {
     unstable: Vec<(usize, u8)>,
     /// Bytes whose read is an error.
     pub unreadable: Vec<usize>,
-    /// Address and mask of a bit that a torn program has charged too little to be read, until the next program.
+    /// Address and mask of a bit that a torn program has charged too little to be read, until the next
+    /// program.
     weak: Option<(usize, u8)>,
     /// For each erase block.
     pub erases: Vec<u32>,

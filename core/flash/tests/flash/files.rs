@@ -1,4 +1,5 @@
-//! Random file operations against a model, on a small chip that is often full, with one power cut after another.
+//! Random file operations against a model, on a small chip that is often full, with one power cut after
+//! another.
 
 use std::collections::BTreeMap;
 

@@ -94,8 +94,8 @@ fn batches_all_over_a_store_erase_little() {
     assert!(most <= 8);
 }
 
-/// Fills the chip three times, and deletes every second key in between. Returns the lowest share in percent that keys and
-/// values had when a set was refused, and the most blocks that one call erased.
+/// Fills the chip three times, and deletes every second key in between. Returns the lowest share in percent
+/// that keys and values had when a set was refused, and the most blocks that one call erased.
 fn fill<const W: usize, const E: usize>(
     capacity: usize,
     value_bytes: usize,

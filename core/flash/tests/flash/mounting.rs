@@ -212,8 +212,8 @@ fn a_driver_error_stops_changes_but_not_reads() {
     assert_eq!(contents(&vfs, "a"), table());
 }
 
-/// A power cut in the last record of a checkpoint, and one in the erase of that journal, can leave a journal that is
-/// unreadable at one mount and complete at the next.
+/// A power cut in the last record of a checkpoint, and one in the erase of that journal, can leave a journal
+/// that is unreadable at one mount and complete at the next.
 #[test]
 fn a_journal_that_becomes_readable_again_does_not_replace_a_later_one() {
     let mut revived = 0;

@@ -52,7 +52,8 @@ fn the_largest_checkpoint_fits_the_journal() {
     fill_with_names::<256>();
 }
 
-/// This geometry has the fewest names for its capacity. A store that ran out of them could not merge, and so not delete.
+/// This geometry has the fewest names for its capacity. A store that ran out of them could not merge, and so
+/// not delete.
 #[test]
 fn the_journal_has_names_for_all_tables_of_a_full_store() {
     let chip = Chip::<256>::blank(4096 * KIB);

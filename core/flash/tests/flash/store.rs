@@ -7,7 +7,8 @@ use crate::chip::{BLANK, Chip, Rewrite, Rng, TEARS};
 use crate::model::{Change, Model, blank, changed, contents, key, mount, open, write};
 use crate::{KIB, is_full_run, put, sampled};
 
-/// Restarts after a power cut between the states `before` and `after`, and cuts the power again during the recovery.
+/// Restarts after a power cut between the states `before` and `after`, and cuts the power again during the
+/// recovery.
 fn check_recovery<const W: usize, const R: usize, const E: usize>(
     cut: &Chip<W, R, E>,
     [before, after]: [&Model; 2],
@@ -28,8 +29,8 @@ fn check_recovery<const W: usize, const R: usize, const E: usize>(
     assert!(contents(&open(&chip).unwrap()) == found, "the recovered state changed");
 }
 
-/// Runs a workload, with a restart after every 100 batches. Each program and erase is also torn in every way, on a copy of
-/// the chip. Returns the chip, and the number of batches for which it had no space.
+/// Runs a workload, with a restart after every 100 batches. Each program and erase is also torn in every way,
+/// on a copy of the chip. Returns the chip, and the number of batches for which it had no space.
 fn cut_everywhere<const W: usize, const R: usize, const E: usize>(
     capacity: usize,
     batches: usize,
@@ -343,7 +344,8 @@ fn a_partition_grows_through_power_cuts() {
     }
 }
 
-/// Sets `keys` keys, and then updates the `hot` ones, whose keys are adjacent, until the mean block was erased 40 times.
+/// Sets `keys` keys, and then updates the `hot` ones, whose keys are adjacent, until the mean block was
+/// erased 40 times.
 fn check_wear(capacity: usize, keys: usize, hot: usize) {
     let chip: Chip = Chip::blank(capacity);
     let (mut store, mut rng) = (open(&chip).unwrap(), Rng(4));

@@ -1,8 +1,8 @@
 //! Picks the compactions that run while a database closes. Pure, like [`super::pick`].
 //!
-//! The usual triggers assume tables of a memtable's size. A short run leaves a tiny one, and merging that into a large
-//! level would cost far more than the run did. So data moves down only when that frees much space or a level is full.
-//! Otherwise small tables are merged with each other.
+//! The usual triggers assume tables of a memtable's size. A short run leaves a tiny one, and merging that
+//! into a large level would cost far more than the run did. So data moves down only when that frees much
+//! space or a level is full. Otherwise small tables are merged with each other.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -17,16 +17,18 @@ use crate::level::{Source, TableInfo, Version};
 
 /// The number of small tables that a sorted level may keep.
 const SMALL_TABLES_MAX: usize = 4;
-/// More small tables than this of at least [`APPENDED_SHARE`] come from appends in many places, not from short runs.
-/// [`Picker::join_small`] limits those.
+/// More small tables than this of at least [`APPENDED_SHARE`] come from appends in many places, not from
+/// short runs. [`Picker::join_small`] limits those.
 const APPENDED_TABLES_MIN: usize = 16;
 /// A fraction of the usual size of a table.
 const APPENDED_SHARE: u64 = 1024;
-/// The bytes of tables that one written key pays to have rewritten, on the chance that it replaced a large value.
+/// The bytes of tables that one written key pays to have rewritten, on the chance that it replaced a large
+/// value.
 const REWRITE_BYTES_PER_KEY: u64 = 64 << 10;
 
-/// Whether this much garbage in a database of `total` bytes is worth reclaiming. The limit applies to the tree and to the
-/// value log separately, so a database stays below 5/3 of its live data, or within 4 MiB of it.
+/// Whether this much garbage in a database of `total` bytes is worth reclaiming. The limit applies to the
+/// tree and to the value log separately, so a database stays below 5/3 of its live data, or within 4 MiB of
+/// it.
 pub(crate) fn is_wasteful(garbage: u64, total: u64) -> bool {
     garbage > (total / 5).max(2 << 20)
 }
@@ -84,7 +86,8 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
         wasteful.collect()
     }
 
-    /// Estimates the bytes that compacting a table to the bottom would free. Assumes that each key replaces an older one.
+    /// Estimates the bytes that compacting a table to the bottom would free. Assumes that each key replaces
+    /// an older one.
     fn garbage(&self, source: &Source<'a, T>, found: u64) -> u64 {
         let table = source.table;
         let meta = source.table.meta();
@@ -123,8 +126,8 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
         older
     }
 
-    /// Merges neighbours within a level: by age in level 0, by key in the others. No table lies between them, so the
-    /// output takes their place in the read order.
+    /// Merges neighbours within a level: by age in level 0, by key in the others. No table lies between them,
+    /// so the output takes their place in the read order.
     fn merge_small(&self, level: u8) -> Option<Choice> {
         let tables = &self.version.levels().get(usize::from(level))?.tables;
         let mut sizes: Vec<u64> = tables.iter().map(|table| table.meta().file_bytes).collect();

@@ -3,25 +3,25 @@
 //! A pure function of a version, a busy set, a time and options.
 //!
 //! # Why the source invariant survives
-//! For one key, seqs fall from each source to the next: level 0 (by seq), ingest 1, level 1, ingest 2, ... A choice takes
-//! data of key range R from level set `from` to a deeper level set `to`. It keeps the invariant if no source between the two, and
-//! none at `to`, is left with data of R older than what moves:
-//! - *Within the source set* (level 0 or an ingest set): an input pulls in every overlapping table that may hold a
-//!   lower seq, i.e. whose `seq_min` is below the input's `seq_max` ([`add_older_overlaps`]).
+//! For one key, seqs fall from each source to the next: level 0 (by seq), ingest 1, level 1, ingest 2, ... A
+//! choice takes data of key range R from level set `from` to a deeper level set `to`. It keeps the invariant
+//! if no source between the two, and none at `to`, is left with data of R older than what moves:
+//! - *Within the source set* (level 0 or an ingest set): an input pulls in every overlapping table that may
+//!   hold a lower seq, i.e. whose `seq_min` is below the input's `seq_max` ([`add_older_overlaps`]).
 //! - *Between*: a target below another level is taken only if the levels between hold nothing of R
 //!   ([`Picker::level0_target`]); from level n it is level n + 1, and between them stands ingest n + 1, whose
 //!   overlapping tables come along, closed as above.
 //! - *At the target*: every table of the level that overlaps the hull of all inputs is an input.
-//! - *In flight*: an input of a running compaction is never an input, and [`BusySet::allows_move`] refuses a choice when
-//!   a running one will put data of R between `from` and `to`, or into the same sorted level.
+//! - *In flight*: an input of a running compaction is never an input, and [`BusySet::allows_move`] refuses a
+//!   choice when a running one will put data of R between `from` and `to`, or into the same sorted level.
 //!
-//! Newer data that is not compacted (newer tables of the set, or ingest n above level n) remains above `to`. The
-//! key range grows only through tables at `to`, and anything above them in the added part is newer.
+//! Newer data that is not compacted (newer tables of the set, or ingest n above level n) remains above `to`.
+//! The key range grows only through tables at `to`, and anything above them in the added part is newer.
 //!
 //! # Termination
 //! Each choice moves data deeper, merges several tables of one set into one, splits a table into pieces
-//! that need no split, or rewrites a table to drop entries that no lower level or snapshot needs. A rewrite resets the
-//! table's scan skip count.
+//! that need no split, or rewrites a table to drop entries that no lower level or snapshot needs. A rewrite
+//! resets the table's scan skip count.
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -49,7 +49,8 @@ const LEVEL0_OVERLAP_MAX: u64 = 8;
 /// Runtime inputs to the picker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pressure {
-    /// The time at which expiry is judged, in Unix milliseconds: the engine's, or that of the oldest snapshot.
+    /// The time at which expiry is judged, in Unix milliseconds: the engine's, or that of the oldest
+    /// snapshot.
     pub now_ms: u64,
     /// Seq of the oldest snapshot; [`Seq::MAX`] if there is none. Newer deletes cannot go yet.
     pub oldest_snapshot: Seq,
@@ -75,9 +76,9 @@ pub fn pick<T: TableInfo>(
         .unwrap_or(Choice::Idle)
 }
 
-/// Picks the next step of a manual compaction of `range` down to the deepest level in use. Returns [`Choice::Idle`]
-/// when done or when blocked by running compactions. Tables entirely newer than `up_to` are included only where
-/// overlap requires it, so it terminates under continuous writes.
+/// Picks the next step of a manual compaction of `range` down to the deepest level in use. Returns
+/// [`Choice::Idle`] when done or when blocked by running compactions. Tables entirely newer than `up_to` are
+/// included only where overlap requires it, so it terminates under continuous writes.
 pub fn pick_range<T: TableInfo>(
     version: &Version<T>,
     busy: &BusySet,
@@ -93,7 +94,8 @@ pub(crate) struct Picker<'a, T> {
     busy: &'a BusySet,
     opts: &'a PickOptions,
     scores: Scores,
-    /// Whether the caller cuts its outputs at [`super::cuts::overlap_cuts`], so that a rewrite splits a wide table.
+    /// Whether the caller cuts its outputs at [`super::cuts::overlap_cuts`], so that a rewrite splits a wide
+    /// table.
     splits: bool,
     /// Garbage is left alone if the outputs are expected to be larger.
     output_bytes_max: u64,
@@ -114,7 +116,8 @@ fn key_span<'a>(tables: &[&'a TableMeta]) -> Option<(KeyRef<'a>, KeyRef<'a>)> {
     Some((smallest, largest))
 }
 
-/// Adds to `taken` every table of `set` that overlaps one of them and may hold a lower seq, until there is none.
+/// Adds to `taken` every table of `set` that overlaps one of them and may hold a lower seq, until there is
+/// none.
 fn add_older_overlaps<'a>(set: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
     let mut at = 0;
     while let Some(table) = taken.get(at).copied() {
@@ -238,8 +241,9 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         }
     }
 
-    /// Merges small tables of level 0 with each other. Early flushes leave such tables, and each few of them would
-    /// otherwise rewrite the whole base level. The inputs are neighbours by age, so the output takes their place.
+    /// Merges small tables of level 0 with each other. Early flushes leave such tables, and each few of them
+    /// would otherwise rewrite the whole base level. The inputs are neighbours by age, so the output takes
+    /// their place.
     fn merge_level0(&self) -> Option<Choice> {
         let level0 = LevelSet { level: 0, ingest: false };
         let set = self.set(level0);
@@ -275,8 +279,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         bytes.saturating_mul(1000) / meta.file_bytes.max(1)
     }
 
-    /// The level that data of this range goes to from level 0: the base level, or one above it that holds some of
-    /// the range.
+    /// The level that data of this range goes to from level 0: the base level, or one above it that holds
+    /// some of the range.
     fn level0_target(&self, smallest: KeyRef<'_>, largest: KeyRef<'_>) -> u8 {
         let holds = |n: &u8| {
             let level = &self.version.levels()[usize::from(*n)];
@@ -304,8 +308,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         })
     }
 
-    /// Expands `seed` with the older tables it requires, then with newer overlapping ones up to `input_bytes`.
-    /// `set` is ordered newest first. `None` if a required table is busy.
+    /// Expands `seed` with the older tables it requires, then with newer overlapping ones up to
+    /// `input_bytes`. `set` is ordered newest first. `None` if a required table is busy.
     fn expand_seed(&self, set: &[&'a TableMeta], seed: usize) -> Option<Vec<&'a TableMeta>> {
         let mut taken = Vec::from([*set.get(seed)?]);
         add_older_overlaps(set, &mut taken);
@@ -332,7 +336,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         Some(taken)
     }
 
-    /// Picks a compaction of a table from level `n` >= 1 into level `n + 1`, or the split that must come first.
+    /// Picks a compaction of a table from level `n` >= 1 into level `n + 1`, or the split that must come
+    /// first.
     fn push_down(&self, n: u8, meta: &'a TableMeta, reason: Reason) -> Option<Choice> {
         if n >= LAST || self.busy.holds(meta.id) {
             return None;
@@ -427,9 +432,9 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         free.then_some(to)
     }
 
-    /// Merges adjacent tables of an ingest set, oldest first. The run stops at a busy table, because the output's
-    /// seqs must not straddle those of an overlapping table. Nor may they straddle a table of level 0, which can still
-    /// join the set, and would be read after the output.
+    /// Merges adjacent tables of an ingest set, oldest first. The run stops at a busy table, because the
+    /// output's seqs must not straddle those of an overlapping table. Nor may they straddle a table of level
+    /// 0, which can still join the set, and would be read after the output.
     fn merge_ingest(&self, level_set: LevelSet) -> Option<Choice> {
         if self.busy.running_in(self.version, level_set) >= self.opts.ingest_parallel.max(1) {
             return None;

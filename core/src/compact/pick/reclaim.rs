@@ -1,9 +1,9 @@
 //! Picks the compactions that no level's size asks for: those that free space, and those that speed up scans.
 //!
-//! One rule covers all garbage: a compaction runs if the dead bytes that it frees, or takes one level closer to being
-//! freed, are a given share of the bytes that it reads. A few tombstones thus sink through the levels that are cheap to
-//! pass, and collect above the first that is not. With a share of a fifth, reclaiming a byte costs at most five for each
-//! level, and about a fifth of a level stays dead.
+//! One rule covers all garbage: a compaction runs if the dead bytes that it frees, or takes one level closer
+//! to being freed, are a given share of the bytes that it reads. A few tombstones thus sink through the
+//! levels that are cheap to pass, and collect above the first that is not. With a share of a fifth,
+//! reclaiming a byte costs at most five for each level, and about a fifth of a level stays dead.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,8 +19,8 @@ use crate::level::{Source, TableInfo};
 
 /// One more output file costs as much as reading this fraction of `base_bytes`.
 const FILE_SHARE: u64 = 128;
-/// Minimum number of dead keys that scans must skip in a table to trigger its compaction: about a millisecond of
-/// work.
+/// Minimum number of dead keys that scans must skip in a table to trigger its compaction: about a millisecond
+/// of work.
 const SKIPPED_MIN: u64 = 16 << 10;
 /// A scan's seek in one more cached table costs about as much as compacting this many bytes.
 const SEEK_BYTES: u64 = 256;
@@ -94,8 +94,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         })
     }
 
-    /// Even a few clustered tombstones slow scans. Compacts once scans have skipped as many entries as the compaction
-    /// would read.
+    /// Even a few clustered tombstones slow scans. Compacts once scans have skipped as many entries as the
+    /// compaction would read.
     fn skip_reason(&self, source: &Source<'a, T>, pressure: &Pressure) -> Option<Reason> {
         let meta = source.table.meta();
         let steps = source.table.skipped();
@@ -109,8 +109,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         (u128::from(steps) >= self.scaled_by_overlap(entries, source.level + 1, meta)).then_some(reason)
     }
 
-    /// Takes a table down once scans have spent as much on seeks in it as its compaction would cost. A range that is
-    /// scanned often thus becomes one sorted run, for at most twice the cost of the best choice.
+    /// Takes a table down once scans have spent as much on seeks in it as its compaction would cost. A range
+    /// that is scanned often thus becomes one sorted run, for at most twice the cost of the best choice.
     fn seek_reason(&self, source: &Source<'a, T>) -> Option<Reason> {
         let meta = source.table.meta();
         let seeks = source.table.extra_seeks();

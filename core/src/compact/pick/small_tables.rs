@@ -1,4 +1,5 @@
-//! Limits the number of small tables, which flushes leave in the last level when keys are appended in many places.
+//! Limits the number of small tables, which flushes leave in the last level when keys are appended in many
+//! places.
 
 use alloc::vec::Vec;
 

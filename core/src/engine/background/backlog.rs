@@ -6,7 +6,8 @@
 //! | compaction | level 0 is halfway from its trigger to the slowdown | it is past the slowdown |
 //! | sweep | the value log has grown by 1.5 times the interval of its checks | by twice that interval |
 //!
-//! Compactions that wait count as debt, so a job that is in the way of level 0 runs at the speed that both need.
+//! Compactions that wait count as debt, so a job that is in the way of level 0 runs at the speed that both
+//! need.
 
 use core::cell::Cell;
 
@@ -20,8 +21,8 @@ use crate::vfs::Vfs;
 
 /// A job reports its writes in steps of at least this size.
 pub(in crate::engine) const STEP_BYTES: u64 = 64 << 10;
-/// A job with time to spare syncs its output after this many bytes. A write-back only reaches the disk's own cache, and
-/// reads and WAL syncs wait while the next sync empties that.
+/// A job with time to spare syncs its output after this many bytes. A write-back only reaches the disk's own
+/// cache, and reads and WAL syncs wait while the next sync empties that.
 const SYNC_BYTES: u64 = 1 << 20;
 /// About what a memtable needs for an entry besides its key and value.
 const ENTRY_OVERHEAD_BYTES: u64 = 48;
@@ -158,7 +159,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Called after a change of the tree or of the claims. Scores visit every table, so jobs do not compute them.
+    /// Called after a change of the tree or of the claims. Scores visit every table, so jobs do not compute
+    /// them.
     pub(in crate::engine) fn update_compaction_debt(&self, busy: &BusySet) {
         let scores = scores(&self.view.load().tables, busy, &self.pick_options());
         let base = usize::from(scores.base_level);

@@ -1,11 +1,12 @@
 //! Hands out background work in the order of its urgency.
 //!
-//! One loop over [`Engine::next_work`] gets every kind. A host with many threads gives each a [`Lane`], so that short
-//! steps never queue behind long ones.
+//! One loop over [`Engine::next_work`] gets every kind. A host with many threads gives each a [`Lane`], so
+//! that short steps never queue behind long ones.
 //!
-//! 1. Only [`Lane::Periodic`] reads the clock. Everything that writers wait for is due by bytes, so a clock may stand still.
-//! 2. An idle host needs to wake only for that lane. Its idle check signals the work of the others that no event
-//!    announces, such as files that a reader has let go.
+//! 1. Only [`Lane::Periodic`] reads the clock. Everything that writers wait for is due by bytes, so a clock
+//!    may stand still.
+//! 2. An idle host needs to wake only for that lane. Its idle check signals the work of the others that no
+//!    event announces, such as files that a reader has let go.
 
 use core::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::engine::Engine;
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
 
-/// A collection may wait for writers that are in flight. Their end signals no event, so it is polled this often.
+/// A collection may wait for writers that are in flight. Their end signals no event, so it is polled this
+/// often.
 const COLLECTION_POLL: Duration = Duration::from_millis(10);
 
 /// A share of the background work.
@@ -41,17 +43,17 @@ pub enum Lane {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The next step of background work, claimed for the caller; `None` when there is nothing to do now. Ask again
-    /// after writes, and at the latest after [`Engine::time_until_work`].
+    /// The next step of background work, claimed for the caller; `None` when there is nothing to do now. Ask
+    /// again after writes, and at the latest after [`Engine::time_until_work`].
     ///
     /// `small_only` asks for short steps (flush, log). Another thread must then ask for the rest.
     pub fn next_work(&self, small_only: bool) -> Option<Work<I>> {
         self.next_work_in(if small_only { Lane::Flush } else { Lane::All })
     }
 
-    /// How long a host may sleep after [`Engine::next_work`] has returned `None`, by its monotonic clock. A write or
-    /// [`Signals::work_ready`](crate::heat::Signals::work_ready) ends that time early. Sleeping longer only delays the
-    /// return of space.
+    /// How long a host may sleep after [`Engine::next_work`] has returned `None`, by its monotonic clock. A
+    /// write or [`Signals::work_ready`](crate::heat::Signals::work_ready) ends that time early. Sleeping
+    /// longer only delays the return of space.
     pub fn time_until_work(&self) -> Duration {
         self.time_until_work_in(Lane::All).unwrap_or(IDLE_CHECK_INTERVAL)
     }
@@ -68,7 +70,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Lane::Collection => self.next_collection().or_else(|| self.claim_victim_pick()),
             Lane::WriteBack => self.claim_write_back(),
             Lane::Periodic => self.claim_periodic_check(),
-            // A flush that lacks space is offered again and again, and would keep a single thread from freeing any.
+            // A flush that lacks space is offered again and again, and would keep a single thread from
+            // freeing any.
             Lane::Backlog if self.health.is_out_of_space() => {
                 self.next_work_among(&[Lane::Collection, Lane::Compaction])
             }

@@ -68,8 +68,8 @@ impl<I> core::fmt::Debug for Work<I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Like [`Engine::next_work`], but only for WAL preallocation. A dedicated thread for it keeps that work off
-    /// the write path even when flushes and compactions occupy all other threads.
+    /// Like [`Engine::next_work`], but only for WAL preallocation. A dedicated thread for it keeps that work
+    /// off the write path even when flushes and compactions occupy all other threads.
     pub fn next_log_work(&self) -> Option<Work<I>> {
         self.health.check_writable().ok()?;
         let wants_segment = self.wants_log_segment();
@@ -94,8 +94,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Runs a step. After a transient error, such as a full disk, the step is scheduled again. Any other error
-    /// makes the database read-only.
+    /// Runs a step. After a transient error, such as a full disk, the step is scheduled again. Any other
+    /// error makes the database read-only.
     ///
     /// # Errors
     /// Returns the step's error.
@@ -140,8 +140,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.finish_step(stamp, result)
     }
 
-    /// As [`Engine::finish_work`], for a step that began at `stamp` and is handed out again if it fails. If it has run out
-    /// of space and another attempt may fit, no writer hears of that.
+    /// As [`Engine::finish_work`], for a step that began at `stamp` and is handed out again if it fails. If
+    /// it has run out of space and another attempt may fit, no writer hears of that.
     pub(super) fn finish_step(&self, stamp: ReserveStamp, result: Result<()>) -> Result<()> {
         if result.as_ref().is_err_and(Error::is_no_space) && self.learn_from_no_space(stamp) {
             return Ok(());
@@ -162,7 +162,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 } else {
                     self.health.poison(error);
                 }
-                // ORDER: after recording the transient error, which keeps other threads from making the segment again.
+                // ORDER: after recording the transient error, which keeps other threads from making the
+                // segment again.
                 if error.is_no_space() {
                     self.release_preallocated();
                 }
@@ -176,8 +177,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.view.load().sealed.iter().any(|m| m.first_seq() <= seq)
     }
 
-    /// Whether the flushes of all sealed memtables with a seq up to `seq` have ended. After its memtable has left the
-    /// view, a flush still deletes WAL segments, unpins tables, and records its statistics and result.
+    /// Whether the flushes of all sealed memtables with a seq up to `seq` have ended. After its memtable has
+    /// left the view, a flush still deletes WAL segments, unpins tables, and records its statistics and
+    /// result.
     #[doc(hidden)]
     pub fn is_flushed_up_to(&self, seq: Seq) -> bool {
         let install = self.install.lock();
@@ -189,7 +191,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !self.view.load().sealed.is_empty()
     }
 
-    /// Runs all background work that is due, on the calling thread. Call it again after [`Engine::time_until_work`].
+    /// Runs all background work that is due, on the calling thread. Call it again after
+    /// [`Engine::time_until_work`].
     ///
     /// # Errors
     /// The first error of a step.

@@ -1,5 +1,5 @@
-//! Takes page faults off the write path, where other writers would wait for them. Appends notice that pages are due,
-//! and [`Work::PrepareLog`](crate::engine::Work::PrepareLog) faults them in.
+//! Takes page faults off the write path, where other writers would wait for them. Appends notice that pages
+//! are due, and [`Work::PrepareLog`](crate::engine::Work::PrepareLog) faults them in.
 
 use crate::arena::CHUNK_BYTES_MAX;
 use crate::engine::Engine;
@@ -30,7 +30,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.schedule.pages_due.clear();
     }
 
-    /// Prepared chunks are not counted until they are used, so they must fit in the rest of the memtable's budget.
+    /// Prepared chunks are not counted until they are used, so they must fit in the rest of the memtable's
+    /// budget.
     fn wants_memory(&self, memtable: &Memtable<I>) -> bool {
         memtable.index().wants_memory()
             && memtable.memory_bytes() + 2 * CHUNK_BYTES_MAX <= self.options.memtable_bytes

@@ -21,15 +21,16 @@ pub enum Stall {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns the current write stall. The delay grows from zero with the backlog.
     ///
-    /// The backlog is the largest of three fractions: level-0 tables between the slowdown and stop thresholds, sealed
-    /// memtables, and value-log garbage that is not collected yet. The delay is 64 us per KiB times the square of that
-    /// fraction. With the defaults, 18 level-0 tables (halfway from 12 to 24) limit each writing thread to 61 MiB/s.
+    /// The backlog is the largest of three fractions: level-0 tables between the slowdown and stop
+    /// thresholds, sealed memtables, and value-log garbage that is not collected yet. The delay is 64 us per
+    /// KiB times the square of that fraction. With the defaults, 18 level-0 tables (halfway from 12 to 24)
+    /// limit each writing thread to 61 MiB/s.
     pub fn stall(&self) -> Stall {
         self.stall_with(false)
     }
 
-    /// As [`Engine::stall`], but writes also count as stopped if the pending flushes will stop them, or if they
-    /// wait for disk space.
+    /// As [`Engine::stall`], but writes also count as stopped if the pending flushes will stop them, or if
+    /// they wait for disk space.
     #[doc(hidden)]
     pub fn stall_after_flushes(&self) -> Stall {
         if self.writers_wait_for_space() { Stall::Stop } else { self.stall_with(true) }

@@ -1,7 +1,7 @@
 //! When the periodic checks are due.
 //!
-//! Every timer fires at the multiples of its interval since the open. Checks with different intervals thus share their
-//! wake-ups, and an idle database wakes once for each idle check.
+//! Every timer fires at the multiples of its interval since the open. Checks with different intervals thus
+//! share their wake-ups, and an idle database wakes once for each idle check.
 
 use core::time::Duration;
 
@@ -14,8 +14,8 @@ pub(super) const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DELETION_PAUSE: Duration = Duration::from_millis(20);
 /// A flush or compaction moves hot keys to uncached blocks. They are warmed again, but at most this often.
 const WARMING_PAUSE: Duration = Duration::from_millis(100);
-/// Shorter intervals, and checks that outlast theirs, would keep a loop over all due work from ending. So a check is followed
-/// by a rest of [`REST_FACTOR`] times its duration, up to [`REST_MAX`].
+/// Shorter intervals, and checks that outlast theirs, would keep a loop over all due work from ending. So a
+/// check is followed by a rest of [`REST_FACTOR`] times its duration, up to [`REST_MAX`].
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 const REST_FACTOR: u64 = 4;
 const REST_MAX: Duration = Duration::from_millis(500);
@@ -200,7 +200,8 @@ impl Timers {
         self.state.lock().is_watchdog_behind = true;
     }
 
-    /// Skips the next idle check, so that a host that makes its own never gets two in a row. Those would pass for a pause.
+    /// Skips the next idle check, so that a host that makes its own never gets two in a row. Those would pass
+    /// for a pause.
     pub(super) fn postpone_idle_check(&self) {
         let now_ns = self.clock.monotonic_ns();
         self.state.lock().idle.due_ns = now_ns.saturating_add(2 * nanos(IDLE_CHECK_INTERVAL));

@@ -125,13 +125,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Makes the idle check now. [`Engine::next_work`] hands one out every second, so a host need not call this.
+    /// Makes the idle check now. [`Engine::next_work`] hands one out every second, so a host need not call
+    /// this.
     pub fn look_when_idle(&self) {
         self.timers.postpone_idle_check();
         self.run_idle_check();
     }
 
-    /// Notices what no event announces. An error that matters makes the database read-only, which writers report.
+    /// Notices what no event announces. An error that matters makes the database read-only, which writers
+    /// report.
     #[inline(never)]
     fn run_idle_check(&self) {
         if self.health.check_writable().is_err() {

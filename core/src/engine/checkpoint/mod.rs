@@ -1,8 +1,8 @@
 //! Checkpoints: an independent copy of the database that shares its immutable files.
 //!
-//! The caller flushes first, so that tables hold everything: the copy then needs no log and makes its own. Tables
-//! and sealed value-log segments are linked where the file system can, else copied; segments that may still be
-//! written to are copied up to their length.
+//! The caller flushes first, so that tables hold everything: the copy then needs no log and makes its own.
+//! Tables and sealed value-log segments are linked where the file system can, else copied; segments that may
+//! still be written to are copied up to their length.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -28,11 +28,12 @@ pub(super) mod pinned;
 const COPY_BYTES: usize = 256 << 10;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Creates a checkpoint of all flushed data in `target` and returns its last seq. Blocks only other checkpoints.
+    /// Creates a checkpoint of all flushed data in `target` and returns its last seq. Blocks only other
+    /// checkpoints.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if `target` holds a database or other files. After any other error, the files that it
-    /// has created are removed.
+    /// [`Error::InvalidArgument`] if `target` holds a database or other files. After any other error, the
+    /// files that it has created are removed.
     pub fn checkpoint(&self, target: &str) -> Result<Seq> {
         self.health.check_open()?;
         let _alone = self.checkpointing.lock();
@@ -97,8 +98,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         sync_parents(fs, target)
     }
 
-    /// Fails with [`Error::Busy`] while garbage makes room for the files that a checkpoint in `target` cannot link. That
-    /// must happen first, because a checkpoint keeps the garbage.
+    /// Fails with [`Error::Busy`] while garbage makes room for the files that a checkpoint in `target` cannot
+    /// link. That must happen first, because a checkpoint keeps the garbage.
     #[doc(hidden)]
     pub fn poll_space_for_checkpoint(&self, target: &str) -> Result<()> {
         let plan = self.measure_space();
@@ -126,7 +127,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// Whether `dir` has at most the empty directories that a failed checkpoint leaves. Empty `names` allow any name.
+/// Whether `dir` has at most the empty directories that a failed checkpoint leaves. Empty `names` allow any
+/// name.
 fn is_unused<V: Vfs>(fs: &V, dir: &str, names: &[&str]) -> Result<bool> {
     for entry in list_or_empty(fs, dir)? {
         let is_known = entry.is_dir && (names.is_empty() || names.contains(&&*entry.name));

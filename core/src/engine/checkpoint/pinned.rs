@@ -37,7 +37,8 @@ pub struct PinnedFile {
 }
 
 impl PinnedFile {
-    /// Tells a table from another one that has had its number. The numbers of sealed segments are never used again.
+    /// Tells a table from another one that has had its number. The numbers of sealed segments are never used
+    /// again.
     #[doc(hidden)]
     pub fn fingerprint(&self) -> u32 {
         nokv_formats::crc::crc32c(alloc::format!("{:?}", self.content).as_bytes())
@@ -76,8 +77,8 @@ pub fn write_manifest<V: Vfs>(fs: &V, dir: &str, manifest: &[u8]) -> Result<()> 
     Manifest::create_in(fs.clone(), dir, &group.edits, format).map(drop)
 }
 
-/// Without a WAL floor, the first open creates a new WAL. A copy has no Raft records, so it must not belong to any group:
-/// it would have lost its vote.
+/// Without a WAL floor, the first open creates a new WAL. A copy has no Raft records, so it must not belong
+/// to any group: it would have lost its vote.
 const fn is_source_only(edit: &Edit) -> bool {
     matches!(edit, Edit::WalFloor { .. } | Edit::RaftPointer(_) | Edit::RaftRemove { .. } | Edit::Region(_))
 }

@@ -1,6 +1,7 @@
 //! A compaction of the whole database, which frees all dead space that no reader needs.
 //!
-//! It is a sequence of ordinary compactions and collections, so a crash or a cancellation keeps what is finished.
+//! It is a sequence of ordinary compactions and collections, so a crash or a cancellation keeps what is
+//! finished.
 
 use alloc::vec::Vec;
 
@@ -124,7 +125,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         loop {
             let waited = match self.gc_step_unless(&mut gc, is_cancelled)? {
                 GcStep::Done(_) => return Ok(()),
-                // A step that moves values notices the cancellation itself. The others are cheap, and free the space.
+                // A step that moves values notices the cancellation itself. The others are cheap, and free
+                // the space.
                 GcStep::Wait if is_cancelled() => Err(Error::Busy("the collection was cancelled")),
                 GcStep::Again => self.remove_retired(),
                 GcStep::Wait => wait(),

@@ -1,8 +1,9 @@
-//! Compaction and value-log GC on the calling thread, for programs that exit before background work gets to run.
+//! Compaction and value-log GC on the calling thread, for programs that exit before background work gets to
+//! run.
 //!
-//! Each run of such a program adds a table, a value-log segment for each bucket, and manifest edits. This module bounds
-//! their number and their garbage, within a budget of bytes. Every step is an ordinary compaction, collection or
-//! manifest rewrite, with the crash behaviour of those.
+//! Each run of such a program adds a table, a value-log segment for each bucket, and manifest edits. This
+//! module bounds their number and their garbage, within a budget of bytes. Every step is an ordinary
+//! compaction, collection or manifest rewrite, with the crash behaviour of those.
 
 use alloc::vec::Vec;
 
@@ -15,8 +16,8 @@ use crate::index::MemIndex;
 use crate::vfs::Vfs;
 use crate::vlog::{SegmentUse, pick_automatic};
 
-/// A compaction cannot be divided, and one into the last level reads about eleven tables. So the first step may exceed
-/// the budget up to this many times, or a large database would never get one.
+/// A compaction cannot be divided, and one into the last level reads about eleven tables. So the first step
+/// may exceed the budget up to this many times, or a large database would never get one.
 const FIRST_STEP_FACTOR: u64 = 4;
 const FIRST_STEP_BYTES_MAX: u64 = 1 << 30;
 /// A step's syncs cost about as much as rewriting this many bytes.
@@ -32,8 +33,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         counters.written_bytes.saturating_add(counters.value_log_bytes)
     }
 
-    /// Whether several runs in a row have written large values and ended without a flush. Each run starts new segments,
-    /// so the recovered memtables then reference several small ones of a bucket.
+    /// Whether several runs in a row have written large values and ended without a flush. Each run starts new
+    /// segments, so the recovered memtables then reference several small ones of a bucket.
     #[doc(hidden)]
     pub fn follows_unclosed_runs(&self) -> bool {
         let view = self.view();
@@ -46,12 +47,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && segments.chunk_by(|a, b| a.bucket == b.bucket).any(|small| small.len() > 1)
     }
 
-    /// Flushes, and then rewrites up to about `budget` bytes to reclaim space and merge small files. The value log is
-    /// left alone if automatic GC is off. No write and no background work may be running.
+    /// Flushes, and then rewrites up to about `budget` bytes to reclaim space and merge small files. The
+    /// value log is left alone if automatic GC is off. No write and no background work may be running.
     ///
     /// # Errors
-    /// The error of a step, after which the database is read-only. A transient error, such as a full disk, only leaves
-    /// the remaining work to a later call.
+    /// The error of a step, after which the database is read-only. A transient error, such as a full disk,
+    /// only leaves the remaining work to a later call.
     #[doc(hidden)]
     pub fn maintain(&self, budget: u64) -> Result<()> {
         let _full_speed = self.full_speed();
@@ -140,7 +141,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         victims
     }
 
-    /// The segments to merge for their number. They and the tables that reference them have at most `budget` bytes.
+    /// The segments to merge for their number. They and the tables that reference them have at most `budget`
+    /// bytes.
     fn small_segments(&self, mut segments: Vec<SegmentUse>, budget: u64) -> Vec<SegmentUse> {
         let view = self.view();
         let options = &self.options;

@@ -91,7 +91,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         is_claimed.then_some(Claim { choice, token: None, task })
     }
 
-    /// Whether [`Engine::claim_compaction`] may find something. It is taken for granted while the manifest is written.
+    /// Whether [`Engine::claim_compaction`] may find something. It is taken for granted while the manifest is
+    /// written.
     pub(super) fn is_compaction_due(&self) -> bool {
         let Some(install) = self.install.try_lock() else { return true };
         self.pick_compaction(&self.view.load(), &install.busy).is_some()
@@ -114,7 +115,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let picker = Picker::new(&view.tables, busy, &options).heated(&pressure.heat);
         let picker = if has_run_out { picker.within(self.output_bytes_max()) } else { picker };
         let fits = |choice: &Choice| self.surely_fits(&view.tables, choice);
-        // The outputs may be far smaller than the inputs, so a larger compaction is tried until it has failed.
+        // The outputs may be far smaller than the inputs, so a larger compaction is tried until it has
+        // failed.
         let mut urgent = picker.urgent(&pressure).find(fits);
         if urgent.is_none() && !has_run_out {
             urgent = picker.most_urgent(&pressure);
@@ -167,8 +169,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.compact_range_step_to(cf, lower, upper, Seq::MAX)
     }
 
-    /// Like [`Engine::compact_range_step`], but limited to flushed writes up to `up_to`, so it terminates despite
-    /// new writes.
+    /// Like [`Engine::compact_range_step`], but limited to flushed writes up to `up_to`, so it terminates
+    /// despite new writes.
     ///
     /// # Errors
     /// As [`Engine::compact_range_step`].
@@ -367,12 +369,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Live tables outside `inputs` that may hold older entries: those at or below the topmost input level. For any
-    /// key, the levels above hold only newer entries.
+    /// Live tables outside `inputs` that may hold older entries: those at or below the topmost input level.
+    /// For any key, the levels above hold only newer entries.
     ///
     /// Excludes `to` if it is a sorted level: there each key is in one table, and all overlapping tables are
-    /// inputs. A neighbour whose largest key is the exclusive end of a range tombstone may touch an input without
-    /// holding that key. Counting it would keep a droppable tombstone forever.
+    /// inputs. A neighbour whose largest key is the exclusive end of a range tombstone may touch an input
+    /// without holding that key. Counting it would keep a droppable tombstone forever.
     fn possibly_older(tables: &Tables<V>, inputs: &[Input], to: LevelSet) -> Vec<Arc<Table<V>>> {
         let level_set = |level, ingest| LevelSet { level, ingest };
         let Some(top) = inputs.iter().map(|input| level_set(input.level, input.ingest)).min() else {

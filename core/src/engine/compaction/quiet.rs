@@ -1,8 +1,9 @@
-//! Merges a large level 0 while nothing is written. Writes would need that merge sooner or later, and until then each scan
-//! seeks in each of its tables.
+//! Merges a large level 0 while nothing is written. Writes would need that merge sooner or later, and until
+//! then each scan seeks in each of its tables.
 //!
-//! Level 0 holds only what was written since its last merge. So these merges read at most [`TREE_SHARE`] times the flushed
-//! bytes, however often the writes pause. Afterwards level 0 is small, and the database is silent.
+//! Level 0 holds only what was written since its last merge. So these merges read at most [`TREE_SHARE`]
+//! times the flushed bytes, however often the writes pause. Afterwards level 0 is small, and the database is
+//! silent.
 
 use crate::compact::garbage::sum;
 use crate::engine::Engine;
@@ -28,7 +29,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && self.is_merge_likely_to_succeed()
     }
 
-    /// Nothing needs this merge yet, so it must not be retried again and again, or stop the writes by meeting known damage.
+    /// Nothing needs this merge yet, so it must not be retried again and again, or stop the writes by meeting
+    /// known damage.
     fn is_merge_likely_to_succeed(&self) -> bool {
         self.is_disk_roomy() && !self.space.has_merge_run_out() && self.directory.read_faults.is_empty()
     }

@@ -51,7 +51,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Sets how a column family's data is written from now until the close.
     ///
     /// # Errors
-    /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for a size out of range or a codec that is not compiled in.
+    /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for a size out of range or a codec that is not
+    /// compiled in.
     pub fn set_family_options(&self, cf: CfId, options: CfOptions) -> Result<()> {
         let families = self.families();
         if !families.is_live(cf) {
@@ -73,8 +74,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// From now until the close, flushes move the values of `cf` that have at least `bytes` and no metadata byte to the
-    /// value log.
+    /// From now until the close, flushes move the values of `cf` that have at least `bytes` and no metadata
+    /// byte to the value log.
     #[doc(hidden)]
     pub fn separate_at_flush(&self, cf: CfId, bytes: usize) {
         self.family_options.flush_thresholds.lock().insert(cf, bytes.max(1));

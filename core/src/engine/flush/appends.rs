@@ -1,8 +1,8 @@
 //! Finds the appended parts of a memtable: long runs of keys between which no table has a key.
 //!
-//! In one table with the other keys, such as a progress marker or the runs of other column families, they would make all
-//! flushed tables overlap, and compactions would rewrite them. A run shares no key with anything older, so its table may
-//! go to any level where its range is free.
+//! In one table with the other keys, such as a progress marker or the runs of other column families, they
+//! would make all flushed tables overlap, and compactions would rewrite them. A run shares no key with
+//! anything older, so its table may go to any level where its range is free.
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -27,7 +27,8 @@ const RUN_SHARE: usize = 128;
 const RUN_BYTES_MIN: usize = 8 << 10;
 /// A memtable's memory for one entry, besides its key and value.
 const ENTRY_BYTES: usize = 64;
-/// The search leaves a column family after this many runs in a row that are too short, and ends after [`PROBES_MAX`] runs.
+/// The search leaves a column family after this many runs in a row that are too short, and ends after
+/// [`PROBES_MAX`] runs.
 const SHORT_RUNS_MAX: usize = 8;
 const PROBES_MAX: usize = 512;
 /// The most overwritten keys that are left out at each end of a run.
@@ -139,7 +140,8 @@ fn next_stored_key<V: Vfs>(tables: &Tables<V>, from: KeyRef<'_>, limit: KeyRef<'
     Ok(next)
 }
 
-/// Steps from `edge` past a few overwritten keys. They will be written again, and later runs go between them and this one.
+/// Steps from `edge` past a few overwritten keys. They will be written again, and later runs go between them
+/// and this one.
 fn skip_markers<C: Cursor>(own: &mut C, edge: &KeyBuf, step: fn(&mut C) -> Result<()>) -> Result<KeyBuf> {
     own.seek(edge.as_ref())?;
     for _ in 0..=MARKERS_MAX {

@@ -23,8 +23,8 @@ use crate::index::MemIndex;
 use crate::memtable::Memtable;
 use crate::vfs::Vfs;
 
-/// Minimum number of keys written and deleted in one memtable for an early flush. Scanning that many takes under a
-/// millisecond.
+/// Minimum number of keys written and deleted in one memtable for an early flush. Scanning that many takes
+/// under a millisecond.
 const CHURN_MIN: u64 = 4 << 10;
 /// Minimum number of dead keys skipped by scans for an early flush.
 const SKIPPED_MIN: u64 = 16 << 10;
@@ -40,7 +40,8 @@ const IDLE_ENTRIES_PER_DELETE: u64 = 256;
 /// Writers are busy if they fill a memtable within this many idle checks.
 const BUSY_CHECKS: u64 = 60;
 
-/// A memtable may reference this many times its size limit in the value log, and at least [`VALUE_BYTES_MIN`].
+/// A memtable may reference this many times its size limit in the value log, and at least
+/// [`VALUE_BYTES_MIN`].
 const VALUES_PER_MEMTABLE: u64 = 4;
 const VALUE_BYTES_MIN: u64 = 16 << 20;
 
@@ -85,8 +86,8 @@ fn triggers_of<I: MemIndex>(memtable: &Memtable<I>, next_seq: u64) -> FlushTrigg
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Whether to seal the active memtable before the next write. False while a flush is pending, so that an early
-    /// flush never stalls a writer.
+    /// Whether to seal the active memtable before the next write. False while a flush is pending, so that an
+    /// early flush never stalls a writer.
     pub(in crate::engine) fn seals_early(&self, commit: &Commit<I>) -> bool {
         let active = &commit.active;
         let is_mostly_deleted =
@@ -122,7 +123,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         (self.options.memtable_bytes as u64).saturating_mul(VALUES_PER_MEMTABLE).max(VALUE_BYTES_MIN)
     }
 
-    /// Called at each idle check. Seals the memtable if it slows scans, or keeps much space from being reclaimed.
+    /// Called at each idle check. Seals the memtable if it slows scans, or keeps much space from being
+    /// reclaimed.
     pub(in crate::engine) fn seal_if_idle(&self) {
         self.seal_if_slowing_scans();
         self.schedule

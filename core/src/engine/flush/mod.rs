@@ -1,5 +1,5 @@
-//! Flush: the oldest sealed memtable becomes a table of level 0. Its [appended parts](self::appends) become tables
-//! of the last level.
+//! Flush: the oldest sealed memtable becomes a table of level 0. Its [appended parts](self::appends) become
+//! tables of the last level.
 //!
 //! Each step is durable before the next:
 //!

@@ -1,7 +1,8 @@
 //! Moves values of medium size to the value log during their flush, so that compactions do not rewrite them.
 //!
-//! Until then such a value is in the WAL and the memtable like a small one. Its writer thus makes no system call for it,
-//! compresses nothing and syncs one file, and a value that is overwritten before the flush never becomes garbage.
+//! Until then such a value is in the WAL and the memtable like a small one. Its writer thus makes no system
+//! call for it, compresses nothing and syncs one file, and a value that is overwritten before the flush never
+//! becomes garbage.
 
 use alloc::collections::BTreeMap;
 
@@ -20,8 +21,8 @@ use crate::vfs::Vfs;
 /// A sweep should rewrite at most this many bytes of tables for each byte that it frees.
 const SWEEP_PRICE_MAX: u64 = 4;
 
-/// A failed flush cannot take its values back. And if most data is in tables, values are cheaper there too, unless the disk
-/// can hold the garbage that pays for a sweep.
+/// A failed flush cannot take its values back. And if most data is in tables, values are cheaper there too,
+/// unless the disk can hold the garbage that pays for a sweep.
 fn has_space_to_separate<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> bool {
     let table_bytes = engine.view().tables.file_bytes();
     !engine.health.is_out_of_space()

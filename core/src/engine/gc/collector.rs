@@ -1,6 +1,7 @@
 //! The state that all GC jobs share: reserved buckets, the job queue and excluded segments. It does no I/O.
 //!
-//! A job holds its buckets from their reservation until [`Collector::end`]. The host is never called under the lock.
+//! A job holds its buckets from their reservation until [`Collector::end`]. The host is never called under
+//! the lock.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -198,7 +199,8 @@ impl Collector {
         }
     }
 
-    /// Takes the automatic jobs that are between two steps and hold a bucket of `segments`. The caller must end them.
+    /// Takes the automatic jobs that are between two steps and hold a bucket of `segments`. The caller must
+    /// end them.
     pub(super) fn take_queued(&self, segments: &[SegmentUse]) -> Vec<Job> {
         let is_wanted = |job: &mut Job| segments.iter().any(|s| job.buckets.contains(&s.bucket));
         self.state.lock().queue.extract_if(.., is_wanted).collect()
@@ -212,8 +214,8 @@ impl Collector {
         }
     }
 
-    /// Drops the victims of the automatic `job`, except the one of the sweep that has the fewest `live` bytes. The next pass
-    /// can pick the others again.
+    /// Drops the victims of the automatic `job`, except the one of the sweep that has the fewest `live`
+    /// bytes. The next pass can pick the others again.
     pub(super) fn narrow_sweep(&self, job: &mut Job, live: &BTreeMap<SegmentId, u64>) {
         let live_bytes = |id: &SegmentId| live.get(id).copied().unwrap_or(0);
         let mut gc = self.state.lock();

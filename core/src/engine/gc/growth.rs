@@ -1,13 +1,15 @@
 //! Triggers value-log GC ahead of its interval when the value log grows quickly.
 //!
-//! Repeated overwrites produce garbage at the full write rate. So GC checks the log whenever it has grown by an
-//! eighth, and writes are throttled once overwrites in the memtables alone reach several times that amount.
+//! Repeated overwrites produce garbage at the full write rate. So GC checks the log whenever it has grown by
+//! an eighth, and writes are throttled once overwrites in the memtables alone reach several times that
+//! amount.
 
 use crate::sync::{AtomicU64, Ordering};
 
 /// A GC check is due when the log has grown by `1 / LOG_SHARE` of its size.
 const LOG_SHARE: u64 = 8;
-/// The minimum growth is `1 / SEGMENT_SHARE` of a segment, the size at which a head segment becomes collectable.
+/// The minimum growth is `1 / SEGMENT_SHARE` of a segment, the size at which a head segment becomes
+/// collectable.
 const SEGMENT_SHARE: u64 = 16;
 /// Write throttling starts at this multiple of the growth threshold.
 const THROTTLE_START: u64 = 2;
@@ -18,7 +20,8 @@ const THROTTLE_PEAK: u64 = 6;
 pub(crate) struct Growth {
     /// Bytes appended since the last GC check.
     appended: AtomicU64,
-    /// Bytes of values that merges have dropped since then. After a burst, these show the garbage when nothing grows.
+    /// Bytes of values that merges have dropped since then. After a burst, these show the garbage when
+    /// nothing grows.
     dropped: AtomicU64,
     /// Growth threshold for the next check; [`u64::MAX`] if automatic GC is off.
     threshold: AtomicU64,
@@ -56,7 +59,8 @@ impl Growth {
         self.appended.load(Ordering::Relaxed)
     }
 
-    /// The growth after which a running sweep should have ended: three quarters of what starts to throttle writers.
+    /// The growth after which a running sweep should have ended: three quarters of what starts to throttle
+    /// writers.
     pub(crate) fn runway_bytes(&self) -> u64 {
         let throttled_from = self.threshold.load(Ordering::Relaxed).saturating_mul(THROTTLE_START);
         (throttled_from / 4 * 3).saturating_sub(self.appended())

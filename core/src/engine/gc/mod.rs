@@ -1,5 +1,5 @@
-//! Value-log garbage collection. Rewrites the tables that reference victim segments and moves their live values to
-//! the head segment. GC bypasses the write path, so it cannot race with writes to the same keys.
+//! Value-log garbage collection. Rewrites the tables that reference victim segments and moves their live
+//! values to the head segment. GC bypasses the write path, so it cannot race with writes to the same keys.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -10,15 +10,17 @@
 //! | e. file unlinked | nothing to do |
 //!
 //! 1. An automatic *job* covers one bucket; a manual job may cover all. A bucket has at most one job.
-//! 2. A writer that appended a value before its segment was sealed may publish the pointer after step a, and so may a
-//!    flush or merge that moves values. Both count as *in flight*; step b waits until all that were at step a have left.
-//! 3. The jobs of a pass form one *sweep*. Each table rewrite and each compaction moves values out of the victims of all
-//!    jobs, so a table is rewritten about once. Moving is always safe; only the removal relies on the sample.
-//! 4. Buckets are reserved after the victims are picked; segments that another job freed in between are skipped.
-//!    From then on, only this job removes segments from these buckets.
-//! 5. A pass is due at an interval, when the value log has grown, on a full disk, and after a pass that found victims.
-//!    Its steps run on any number of threads. A step rewrites one table. Load is checked between steps, and GC pauses
-//!    while it is high.
+//! 2. A writer that appended a value before its segment was sealed may publish the pointer after step a, and
+//!    so may a flush or merge that moves values. Both count as *in flight*; step b waits until all that were
+//!    at step a have left.
+//! 3. The jobs of a pass form one *sweep*. Each table rewrite and each compaction moves values out of the
+//!    victims of all jobs, so a table is rewritten about once. Moving is always safe; only the removal relies
+//!    on the sample.
+//! 4. Buckets are reserved after the victims are picked; segments that another job freed in between are
+//!    skipped. From then on, only this job removes segments from these buckets.
+//! 5. A pass is due at an interval, when the value log has grown, on a full disk, and after a pass that found
+//!    victims. Its steps run on any number of threads. A step rewrites one table. Load is checked between
+//!    steps, and GC pauses while it is high.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -115,8 +117,9 @@ pub struct Collection {
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Starts collecting all segments whose garbage ratio is at least `discard_ratio`, except in buckets that
-    /// another caller or thread is collecting. It replaces automatic jobs that wait for their next step. If the copies
-    /// would take more than half of the free space, it works in several sweeps, as long as one fits.
+    /// another caller or thread is collecting. It replaces automatic jobs that wait for their next step. If
+    /// the copies would take more than half of the free space, it works in several sweeps, as long as one
+    /// fits.
     ///
     /// # Errors
     /// [`Error::GcRejected`] if that leaves no bucket; [`Error::NothingToCollect`];
@@ -133,8 +136,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Starts a manual collection of those segments whose buckets can be reserved.
     pub(super) fn gc_start_with(&self, mut picked: Vec<SegmentUse>) -> Result<Collection> {
-        // An automatic job between two steps gives way: without threads, nobody else would finish it. The next pass finds
-        // what is left of its victims.
+        // An automatic job between two steps gives way: without threads, nobody else would finish it. The
+        // next pass finds what is left of its victims.
         for job in self.gc.take_queued(&picked) {
             if job.verified {
                 self.gc_ended(&job);
@@ -166,12 +169,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn gc_job(&self, picked: &[SegmentUse], is_automatic: bool) -> Job {
         self.seal_heads(picked);
         self.gc.note_picked(picked.iter().map(|s| (s.bucket, s.segment)));
-        // ORDER: victims are sealed and known, so writers and merges that enter from now on add no reference to them.
+        // ORDER: victims are sealed and known, so writers and merges that enter from now on add no reference
+        // to them.
         let barrier = self.in_flight.barrier();
         let buckets = buckets_of(picked);
         debug_assert!(!is_automatic || buckets.len() <= 1, "an automatic job has one bucket (invariant 1)");
-        // ORDER: list after reserving the buckets, when only this job can remove their segments. Another job may
-        // have freed some of `picked` earlier, which must not be mistaken for corruption.
+        // ORDER: list after reserving the buckets, when only this job can remove their segments. Another job
+        // may have freed some of `picked` earlier, which must not be mistaken for corruption.
         let existing = self.value_segments().list();
         let victims: Vec<Victim> =
             picked.iter().map(Victim::from).filter(|v| existing.iter().any(|s| s.id() == v.id)).collect();
@@ -231,7 +235,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(GcStep::Done(job.report))
     }
 
-    /// The victims of a manual collection's next sweep. `None` also if none fits, as when readers keep the last ones.
+    /// The victims of a manual collection's next sweep. `None` also if none fits, as when readers keep the
+    /// last ones.
     fn take_next_victims(&self, later: &mut BTreeSet<SegmentId>) -> Option<Vec<SegmentUse>> {
         if later.is_empty() {
             return None;

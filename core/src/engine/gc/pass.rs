@@ -1,5 +1,5 @@
-//! Automatic value-log GC. A pass chooses the victims of all buckets together, and creates one job for each bucket. It starts
-//! only after the previous one has ended.
+//! Automatic value-log GC. A pass chooses the victims of all buckets together, and creates one job for each
+//! bucket. It starts only after the previous one has ended.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -51,8 +51,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         )
     }
 
-    /// Picks victim segments and queues jobs for them. Seals the memtable if it may shadow many values, so that the
-    /// next pass counts that garbage. [`Engine::next_work`] does this when it is due, so a host need not.
+    /// Picks victim segments and queues jobs for them. Seals the memtable if it may shadow many values, so
+    /// that the next pass counts that garbage. [`Engine::next_work`] does this when it is due, so a host need
+    /// not.
     ///
     /// # Errors
     /// [`crate::Error::ReadOnly`], [`crate::Error::Closed`], or an error from rotating the memtable.
@@ -104,8 +105,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(GcTick::Started(count))
     }
 
-    /// The next step of an automatic collection, claimed for the caller; `None` when there is none now, because
-    /// none is due, writers or flushes must come first, or the load is too high.
+    /// The next step of an automatic collection, claimed for the caller; `None` when there is none now,
+    /// because none is due, writers or flushes must come first, or the load is too high.
     #[inline(never)]
     pub fn next_collection(&self) -> Option<Work<I>> {
         let waiting = self.gc.queue_len();
@@ -143,13 +144,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.gc.is_automatic && (self.is_collection_due() || is_requested())
     }
 
-    /// Enables growth tracking for [`Engine::is_collection_due`]. The open does so, unless automatic GC is off.
+    /// Enables growth tracking for [`Engine::is_collection_due`]. The open does so, unless automatic GC is
+    /// off.
     pub fn watch_value_log(&self) {
         self.gc.growth.enable(self.gc_segment_bytes());
     }
 
-    /// Whether the value log has grown enough to call [`Engine::gc_tick`] early. False while a pass runs, while a
-    /// flush is pending (it will reveal more garbage), and if the database is read-only or closing.
+    /// Whether the value log has grown enough to call [`Engine::gc_tick`] early. False while a pass runs,
+    /// while a flush is pending (it will reveal more garbage), and if the database is read-only or closing.
     pub fn is_collection_due(&self) -> bool {
         self.gc.growth.exceeds_threshold()
             && self.health.check_writable().is_ok()
@@ -176,8 +178,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         uses
     }
 
-    /// Like [`Engine::collectable_segments`], but keeps segments whose live bytes exceed their size. Has no side
-    /// effects.
+    /// Like [`Engine::collectable_segments`], but keeps segments whose live bytes exceed their size. Has no
+    /// side effects.
     pub(super) fn segment_uses(&self) -> Vec<SegmentUse> {
         // Read the view first, so that the segment list covers everything it references.
         let view = self.view();

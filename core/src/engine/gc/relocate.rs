@@ -1,7 +1,8 @@
 //! Moves values out of victim segments during a merge, which is a step of GC or an ordinary compaction.
 //!
 //! A merge moves a bounded amount, from as few segments as possible. Each installed merge makes its victims
-//! deader, so a sweep that a restart has interrupted is the first to be chosen again, without any stored state.
+//! deader, so a sweep that a restart has interrupted is the first to be chosen again, without any stored
+//! state.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -1,9 +1,11 @@
-//! Changes the expiry of a separated value by writing its pointer again, so several entries can share one record.
+//! Changes the expiry of a separated value by writing its pointer again, so several entries can share one
+//! record.
 //!
-//! 1. GC must not remove a segment between the lookup of a pointer and its publication. A job that starts later waits
-//!    for the writer, which is in flight. A value in a victim of an earlier job is copied instead.
-//! 2. A table or memtable counts a shared record once. The sum over all of them can exceed a segment's size until
-//!    compaction drops the older entries, which only delays the segment's collection.
+//! 1. GC must not remove a segment between the lookup of a pointer and its publication. A job that starts
+//!    later waits for the writer, which is in flight. A value in a victim of an earlier job is copied
+//!    instead.
+//! 2. A table or memtable counts a shared record once. The sum over all of them can exceed a segment's size
+//!    until compaction drops the older entries, which only delays the segment's collection.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::ControlFlow;
@@ -26,7 +28,8 @@ const COPIED_BYTES_MAX: u64 = 256 << 20;
 /// Beyond this many, a backup copies the values.
 const REUSED_MAX: usize = 64 << 10;
 
-/// The records that were reused in the writes that a backup has yet to read. The log does not tell them from new ones.
+/// The records that were reused in the writes that a backup has yet to read. The log does not tell them from
+/// new ones.
 #[derive(Default)]
 pub(crate) struct Reused(Mutex<BTreeMap<(SegmentId, u64), Uses>>);
 
@@ -63,7 +66,8 @@ pub struct ValueReuse<'e, V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Whether the logged write of `pointer` at `seq` is known to leave its key's value as it was. For a backup.
+    /// Whether the logged write of `pointer` at `seq` is known to leave its key's value as it was. For a
+    /// backup.
     #[doc(hidden)]
     pub fn keeps_value(&self, seq: Seq, pointer: &[u8]) -> bool {
         // The write that added the record was published before its first lookup.
@@ -81,8 +85,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> ValueReuse<'_, V, I> {
-    /// Adds a write of the key's latest value with another expiry. The batch needs a precondition that the key is
-    /// unchanged. `mode` only says whether the call may wait.
+    /// Adds a write of the key's latest value with another expiry. The batch needs a precondition that the
+    /// key is unchanged. `mode` only says whether the call may wait.
     ///
     /// # Errors
     /// [`Error::Conflict`] if the key does not exist; [`Error::BatchTooLarge`]; read errors.

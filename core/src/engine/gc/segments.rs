@@ -32,8 +32,8 @@ pub(super) fn live_bytes<V: Vfs, I: MemIndex>(view: &View<V, I>) -> BTreeMap<Seg
     live
 }
 
-/// Held by a flush or merge from its first append until its tables are in the view. Until then its values would pass for
-/// garbage, so automatic GC considers only the segments that were sealed before.
+/// Held by a flush or merge from its first append until its tables are in the view. Until then its values
+/// would pass for garbage, so automatic GC considers only the segments that were sealed before.
 pub(crate) struct Uninstalled<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     sealed: Arc<Vec<SegmentId>>,
@@ -68,9 +68,11 @@ impl<'e, V: Vfs, I: MemIndex> Segments<'e, V, I> {
         Self { vlog, retired }
     }
 
-    /// Segments that are not retired. May include one that GC retires during the call, but none retired earlier.
+    /// Segments that are not retired. May include one that GC retires during the call, but none retired
+    /// earlier.
     pub(crate) fn list(&self) -> Vec<SegmentInfo> {
-        // Read the retired list first: a segment is removed from the value log before it is removed from that list.
+        // Read the retired list first: a segment is removed from the value log before it is removed from that
+        // list.
         let gone = self.retired.segments();
         let mut segments = self.vlog.segments();
         segments.retain(|s| !gone.contains(&s.id()));
@@ -112,7 +114,8 @@ impl<'e, V: Vfs, I: MemIndex> Segments<'e, V, I> {
             let bucket = s.bucket;
             let segment = s.segment;
             let known = state.vlog_segments.get(&(bucket, segment));
-            // Collected before a crash. An open that truncates a torn tail skips cleanup; the next open deletes it.
+            // Collected before a crash. An open that truncates a torn tail skips cleanup; the next open
+            // deletes it.
             if known.is_none() && state.vlog_heads.get(&bucket).is_some_and(|head| segment <= *head) {
                 continue;
             }

@@ -86,8 +86,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(None);
         }
 
-        // A sweep frees its victims only at its end. If another program has taken the space for that, it would fill the rest
-        // with copies, and leave no room for a smaller one.
+        // A sweep frees its victims only at its end. If another program has taken the space for that, it
+        // would fill the rest with copies, and leave no room for a smaller one.
         if job.is_automatic && !self.measure_space().fits_sweep(self.gc.unmoved_bytes()) {
             let count = job.victims.len();
             self.gc.narrow_sweep(job, &live_bytes(&view));
@@ -137,7 +137,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// The segments that any merge moves values out of. There are none while only a part of the sweep fits the disk.
+    /// The segments that any merge moves values out of. There are none while only a part of the sweep fits
+    /// the disk.
     pub(in crate::engine) fn segments_to_drain(&self) -> Vec<SegmentId> {
         if self.space.plan().fits_sweep(self.gc.unmoved_bytes()) { self.gc.moving() } else { Vec::new() }
     }

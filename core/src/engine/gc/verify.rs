@@ -1,10 +1,11 @@
 //! Verifies each victim's live-byte accounting against a sample before collecting it.
 //!
-//! The live-byte counts in table properties decide which tables are rewritten and when a segment is deleted, so an
-//! undercount would lose data. GC reads a contiguous run of records and looks each one up: it is live if an entry
-//! in the same view points to it. With L accounted live bytes, l live bytes in the sample
-//! and r bytes outside it, `l <= L` must hold. Several tables or memtables can count one record, so `L <= l + r` must
-//! hold for each of them alone. Otherwise the segment is excluded from GC and shows in the health report.
+//! The live-byte counts in table properties decide which tables are rewritten and when a segment is deleted,
+//! so an undercount would lose data. GC reads a contiguous run of records and looks each one up: it is live
+//! if an entry in the same view points to it. With L accounted live bytes, l live bytes in the sample and r
+//! bytes outside it, `l <= L` must hold. Several tables or memtables can count one record, so `L <= l + r`
+//! must hold for each of them alone. Otherwise the segment is excluded from GC and shows in the health
+//! report.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -165,7 +166,8 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
                 Ok(check_sample(bytes, distinct, span, measured).map(|what| refuse(span, what)))
             }
             (Err(error), None) if self.vlog.is_damage(victim.id, &error, fails_again) => {
-                // Damage that no entry points to is harmless. A power failure can leave a new segment without its header.
+                // Damage that no entry points to is harmless. A power failure can leave a new segment without
+                // its header.
                 Ok((live > 0).then(|| refuse(0, Contradiction::Damaged(error.to_string()))))
             }
             (Err(error), _) => Err(error),

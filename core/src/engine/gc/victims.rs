@@ -9,8 +9,8 @@ use crate::index::MemIndex;
 use crate::vfs::Vfs;
 use crate::vlog::{SegmentUse, SweepLimits, flush_first, linked_segments};
 
-/// A segment that a checkpoint keeps is still collected if only this fraction is live. Otherwise a series of overlapping
-/// checkpoints would keep its garbage for ever.
+/// A segment that a checkpoint keeps is still collected if only this fraction is live. Otherwise a series of
+/// overlapping checkpoints would keep its garbage for ever.
 const LINKED_LIVE_SHARE: u64 = 4;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -86,7 +86,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok((segments, kept_bytes))
     }
 
-    /// A segment that is too large for an ordinary sweep: one of the `wanted` victims, or else one that is to be split.
+    /// A segment that is too large for an ordinary sweep: one of the `wanted` victims, or else one that is to
+    /// be split.
     fn pick_large_victim(
         &self,
         plan: &Plan,
@@ -121,14 +122,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         segments.drain(..count).collect()
     }
 
-    /// The segment size that GC plans with. On a small disk it is half of the free space, so that GC starts in time.
+    /// The segment size that GC plans with. On a small disk it is half of the free space, so that GC starts
+    /// in time.
     pub(super) fn gc_segment_bytes(&self) -> u64 {
         self.options.value_log_segment_bytes.min(self.space_share().saturating_mul(4))
     }
 
-    /// Estimates how many of `log_bytes` the active memtable shadows: the size of its own separated values plus an
-    /// average value per delete, or everything if it has a range delete. Inline values are ignored, since they
-    /// rarely overwrite large ones.
+    /// Estimates how many of `log_bytes` the active memtable shadows: the size of its own separated values
+    /// plus an average value per delete, or everything if it has a range delete. Inline values are ignored,
+    /// since they rarely overwrite large ones.
     fn values_hidden_by_memtable(&self, log_bytes: u64) -> u64 {
         let view = self.view.load();
         if view.active.has_range_deletes() {

@@ -1,7 +1,8 @@
 //! Keeps writers out of a tree of symbolic links to another database.
 //!
-//! The file system refuses to write through a link to a file, but a writer would still create and delete files in
-//! linked directories. A database with its own `CURRENT` and manifest may link a top-level directory to another disk.
+//! The file system refuses to write through a link to a file, but a writer would still create and delete
+//! files in linked directories. A database with its own `CURRENT` and manifest may link a top-level directory
+//! to another disk.
 
 use alloc::format;
 
@@ -30,7 +31,8 @@ fn refuse_link<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Result<()> {
     }
     let path = join(dir, &entry.name);
     match fs.open(&path, OpenMode::ReadWrite).map_err(|error| (error.kind, error)) {
-        // A hard link, which is replaced instead of written, or a file that the lock's holder has just deleted.
+        // A hard link, which is replaced instead of written, or a file that the lock's holder has just
+        // deleted.
         Ok(_) | Err((IoErrorKind::PermissionDenied | IoErrorKind::NotFound, _)) => Ok(()),
         Err((IoErrorKind::InvalidInput, _)) => Err(Error::InvalidArgument(format!(
             "{path} is a symbolic link: open the database read-only, or copy its files"

@@ -1,5 +1,6 @@
-//! Opening a database: take the lock, read CURRENT and the manifest, list the files, replay the WAL and check the
-//! value-log tails. Unreadable data is not discarded, and nothing is written until all referenced files are found.
+//! Opening a database: take the lock, read CURRENT and the manifest, list the files, replay the WAL and check
+//! the value-log tails. Unreadable data is not discarded, and nothing is written until all referenced files
+//! are found.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -131,8 +132,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Self::open_with(fs, dir, options, environment, shared, &cadence)
     }
 
-    /// Like [`Engine::open`], with the host's cadence, and with caches that other engines may use too. The options'
-    /// cache sizes are ignored.
+    /// Like [`Engine::open`], with the host's cadence, and with caches that other engines may use too. The
+    /// options' cache sizes are ignored.
     #[doc(hidden)]
     pub fn open_with(
         fs: V,
@@ -240,7 +241,8 @@ impl Attempt {
     }
 }
 
-/// A database that is being opened. If a step fails, the fields drop in this order, so the lock outlasts the files.
+/// A database that is being opened. If a step fails, the fields drop in this order, so the lock outlasts the
+/// files.
 pub(super) struct Recovery<'o, V: Vfs, I: MemIndex> {
     pub(super) options: &'o EngineOptions<I::Config>,
     pub(super) report: OpenReport,
@@ -282,8 +284,8 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
                     crate::vfs::IoError::new(IoErrorKind::NotFound),
                 ));
             }
-            // ORDER: the directory's own entry is durable before any write is acknowledged, even if an earlier
-            // process created it and crashed.
+            // ORDER: the directory's own entry is durable before any write is acknowledged, even if an
+            // earlier process created it and crashed.
             sync_parents(&fs, dir)?;
             Manifest::create(fs.clone(), dir, options.database_id)?;
         }

@@ -174,7 +174,8 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
             if options.read_only {
                 return replay_read_only(fs, &wal_dir, config, from, visit).map(|report| (None, report));
             }
-            // ORDER: sync values that the last process left in the page cache before the records that point to them.
+            // ORDER: sync values that the last process left in the page cache before the records that point
+            // to them.
             let (batch_log, report) =
                 BatchLog::recover_with(fs, &wal_dir, config, first_segment_bytes, from, visit, &mut || {
                     vlog.sync()
@@ -227,8 +228,9 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
     }
 }
 
-/// Returns the first segment of a WAL that holds batches of this database. If the manifest lists no WAL, its tail
-/// is lost and the WAL must be kept. Ignores segments that an interrupted repair set aside but did not delete.
+/// Returns the first segment of a WAL that holds batches of this database. If the manifest lists no WAL, its
+/// tail is lost and the WAL must be kept. Ignores segments that an interrupted repair set aside but did not
+/// delete.
 pub(in crate::engine) fn unknown_log<V: Vfs>(fs: &V, wal_dir: &str, db_id: u64) -> Result<Option<u32>> {
     let entries = list_or_empty(fs, wal_dir)?;
     let mut first: Option<u32> = None;
@@ -295,8 +297,8 @@ fn make_log<V: Vfs>(
     Ok(batch_log)
 }
 
-/// Finds the first record after the durable mark with a dangling value pointer, which ends the valid prefix. A
-/// power failure can lose a value but keep its pointer.
+/// Finds the first record after the durable mark with a dangling value pointer, which ends the valid prefix.
+/// A power failure can lose a value but keep its pointer.
 fn first_unresolvable<V: Vfs>(
     fs: &V,
     wal_dir: &str,
@@ -319,8 +321,8 @@ fn first_unresolvable<V: Vfs>(
     Ok(broken.into_iter().find(|at| *at >= report.durable_mark))
 }
 
-/// Whether all unflushed value pointers in the record resolve. Changes of expiry repeat pointers, so those that
-/// are `verified` are not read again.
+/// Whether all unflushed value pointers in the record resolve. Changes of expiry repeat pointers, so those
+/// that are `verified` are not read again.
 fn is_resolvable<V: Vfs>(
     record: &BatchLogRecord<'_>,
     flushed: Seq,

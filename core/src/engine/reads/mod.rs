@@ -59,8 +59,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.get_with_expired_in(ReadMode::Latest, key, version)
     }
 
-    /// The expiry time of the entry that [`Engine::get_with_expired`] returns; 0 = never. Does not read the value
-    /// log.
+    /// The expiry time of the entry that [`Engine::get_with_expired`] returns; 0 = never. Does not read the
+    /// value log.
     ///
     /// # Errors
     /// As [`Engine::get`].
@@ -191,14 +191,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         (0..2).try_for_each(|_| point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop))
     }
 
-    /// Prefetches in-memory data for the first [`KEYS_MAX`] of `keys` into the CPU cache. Affects neither results
-    /// nor statistics.
+    /// Prefetches in-memory data for the first [`KEYS_MAX`] of `keys` into the CPU cache. Affects neither
+    /// results nor statistics.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = KeyRef<'k>>) {
         ahead::prefetch(&self.view.load(), ahead::Few::of(keys).keys());
     }
 
-    /// Several point reads at one seq, in the order of `keys`. Their disk reads overlap if the file system supports
-    /// [`VfsFile::start_read`](crate::vfs::VfsFile::start_read).
+    /// Several point reads at one seq, in the order of `keys`. Their disk reads overlap if the file system
+    /// supports [`VfsFile::start_read`](crate::vfs::VfsFile::start_read).
     ///
     /// # Errors
     /// As [`Engine::get`]; the first error ends it.
@@ -280,8 +280,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.value_within(key, &entry, scan.budget()).map(Some)
     }
 
-    /// Up to `len` bytes from the start of the current value of `scan`; empty if the scan is not valid. The rest of a
-    /// value in the value log is not read, so its checksum is not verified.
+    /// Up to `len` bytes from the start of the current value of `scan`; empty if the scan is not valid. The
+    /// rest of a value in the value log is not read, so its checksum is not verified.
     ///
     /// # Errors
     /// As [`Engine::scan_value`].
@@ -312,8 +312,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Up to `len` unverified bytes from the start of the value behind `pointer`, and the length of the rest. With a
-    /// `budget`, it does not wait for the disk. `None` after any failure: a full read then reports it.
+    /// Up to `len` unverified bytes from the start of the value behind `pointer`, and the length of the rest.
+    /// With a `budget`, it does not wait for the disk. `None` after any failure: a full read then reports it.
     #[doc(hidden)]
     pub fn pointer_head(
         &self,
@@ -356,7 +356,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.scan_in(snapshot.map_or(ReadMode::Latest, ReadMode::At), cf, lower, upper, options)
     }
 
-    /// As [`Engine::scan`], in `mode`. The moves of a non-blocking scan are non-blocking too; a failed one leaves it invalid.
+    /// As [`Engine::scan`], in `mode`. The moves of a non-blocking scan are non-blocking too; a failed one
+    /// leaves it invalid.
     ///
     /// # Errors
     /// As [`Engine::scan`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].

@@ -12,7 +12,8 @@ use crate::vfs::Vfs;
 pub enum ReadMode<'a, V: Vfs, I: MemIndex> {
     /// The latest state; the read may wait.
     Latest,
-    /// The latest state; the read fails with [`crate::Error::WouldBlock`] instead of waiting or exceeding the budget.
+    /// The latest state; the read fails with [`crate::Error::WouldBlock`] instead of waiting or exceeding the
+    /// budget.
     NonBlocking(&'a Arc<ReadBudget>),
     /// The state at a snapshot; the read may wait.
     At(&'a Snapshot<V, I>),

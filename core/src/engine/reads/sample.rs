@@ -1,9 +1,9 @@
 //! Draws a random key of a range without scanning it.
 //!
-//! A draw chooses a memtable or table by its entries in the range, one *run* of it (a data block, or the keys between two
-//! fences), and one key of the run. It fails unless that entry is the key's current one, so old versions and tombstones
-//! give a key no extra weight. A block with few keys would favor them, so further blocks join the draw until one is
-//! about as full as the table's average.
+//! A draw chooses a memtable or table by its entries in the range, one *run* of it (a data block, or the keys
+//! between two fences), and one key of the run. It fails unless that entry is the key's current one, so old
+//! versions and tombstones give a key no extra weight. A block with few keys would favor them, so further
+//! blocks join the draw until one is about as full as the table's average.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -91,8 +91,8 @@ impl Rng {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Draws a key of `lower..upper` that has a value, which may have expired. Returns `None` if the draw met garbage;
-    /// the caller then tries another `seed`.
+    /// Draws a key of `lower..upper` that has a value, which may have expired. Returns `None` if the draw met
+    /// garbage; the caller then tries another `seed`.
     ///
     /// # Errors
     /// As [`Engine::get_with_expired_in`].

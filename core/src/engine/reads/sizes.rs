@@ -1,4 +1,5 @@
-//! Range size estimates from table indexes, and from samples of their value pointers. Memtables are not counted.
+//! Range size estimates from table indexes, and from samples of their value pointers. Memtables are not
+//! counted.
 
 use alloc::vec::Vec;
 
@@ -19,7 +20,8 @@ fn is_within(key: KeyRef<'_>, lower: KeyRef<'_>, upper: Option<&[u8]>) -> bool {
     key.cf == lower.cf && lower <= key && upper.is_none_or(|upper| key.user_key < upper)
 }
 
-/// The separated values of a table in `lower..upper`. One block can point to very much, so those at the bounds are read.
+/// The separated values of a table in `lower..upper`. One block can point to very much, so those at the
+/// bounds are read.
 fn value_bytes_in<V: Vfs>(table: &Arc<Table<V>>, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<u64> {
     let mut blocks = table.blocks_in(lower, upper)?;
     let mut sum = 0;

@@ -1,4 +1,5 @@
-//! Snapshots fix a seq and a time for reads. They pin entries, not files: compaction keeps what a snapshot sees.
+//! Snapshots fix a seq and a time for reads. They pin entries, not files: compaction keeps what a snapshot
+//! sees.
 
 use alloc::vec::Vec;
 
@@ -54,9 +55,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.snapshots.all()
     }
 
-    /// Makes merges keep entries that expire at or after `unix_ms`, even once expired. The default, `u64::MAX`,
-    /// keeps none. For hosts that read expired entries with [`Engine::get_with_expired`] and delete them
-    /// themselves. Running merges are unaffected.
+    /// Makes merges keep entries that expire at or after `unix_ms`, even once expired. The default,
+    /// `u64::MAX`, keeps none. For hosts that read expired entries with [`Engine::get_with_expired`] and
+    /// delete them themselves. Running merges are unaffected.
     pub fn keep_expired_from(&self, unix_ms: u64) {
         self.snapshots.keep_expired_from(unix_ms);
     }

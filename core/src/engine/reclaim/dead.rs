@@ -6,7 +6,8 @@
 //! | all of its column families are dropped | is dropped too |
 //! | it has only tombstones and expired values, and no snapshot is older | must not exist: no older table overlaps it |
 //!
-//! A crash before the edit leaves the tables in place. One after it leaves orphan files, which the next open deletes.
+//! A crash before the edit leaves the tables in place. One after it leaves orphan files, which the next open
+//! deletes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

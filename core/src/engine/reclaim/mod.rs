@@ -1,8 +1,8 @@
-//! Finds garbage, so that its space comes back without further writes. `compact::pick::reclaim` decides what is worth a
-//! compaction.
+//! Finds garbage, so that its space comes back without further writes. `compact::pick::reclaim` decides what
+//! is worth a compaction.
 //!
-//! While writers are busy, the flushes and compactions that they cause free most garbage anyway. The memtable and level 0
-//! then wait for those, and other tables need a higher gain.
+//! While writers are busy, the flushes and compactions that they cause free most garbage anyway. The memtable
+//! and level 0 then wait for those, and other tables need a higher gain.
 
 use alloc::vec::Vec;
 
@@ -95,8 +95,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Usually the level targets bound what is overwritten. The upper tables count if their separated values exceed the space
-    /// for garbage, because GC needs time and room for those. Before a write is refused, all tables do.
+    /// Usually the level targets bound what is overwritten. The upper tables count if their separated values
+    /// exceed the space for garbage, because GC needs time and room for those. Before a write is refused, all
+    /// tables do.
     fn overwriting(&self, tables: &Tables<V>) -> Vec<TableId> {
         if self.is_disk_roomy() {
             return Vec::new();
@@ -138,7 +139,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         DeadTables::find(tables, busy, &self.families(), oldest, pressure.now_ms).needs_work()
     }
 
-    /// A compaction that is worth its cost. If that rests on upper bounds, the task is to survey its inputs instead.
+    /// A compaction that is worth its cost. If that rests on upper bounds, the task is to survey its inputs
+    /// instead.
     pub(super) fn pick_reclaim(
         &self,
         tables: &Tables<V>,
@@ -181,7 +183,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(tables.tables().map(|table| estimates.surveyed(table).map_or(0, Garbage::total)).collect())
     }
 
-    /// Whether the active memtable hides enough in the tables to pay for its flush. Looks up each sampled write once.
+    /// Whether the active memtable hides enough in the tables to pay for its flush. Looks up each sampled
+    /// write once.
     pub(super) fn memtable_hides_much(&self, view: &View<V, I>) -> Result<bool> {
         let tables = &*view.tables;
         let sample = view.active.sample();

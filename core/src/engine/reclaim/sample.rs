@@ -1,4 +1,5 @@
-//! Measures garbage by sampling: reads a few blocks of a table, and looks up what their entries hide in older tables.
+//! Measures garbage by sampling: reads a few blocks of a table, and looks up what their entries hide in older
+//! tables.
 //!
 //! The work for one table is bounded, whatever its size and that of the tree. The block cache is left alone.
 
@@ -37,8 +38,8 @@ const UNCACHED: CursorOptions = CursorOptions { fill_cache: false, read_ahead: 0
 
 pub(super) type TableSource<'a, V> = Source<'a, Arc<Table<V>>>;
 
-/// Divides `all` into at most `count` strata, and returns one number of each with the stratum's size. The numbers are
-/// irregular, so that periodic data does not bias them.
+/// Divides `all` into at most `count` strata, and returns one number of each with the stratum's size. The
+/// numbers are irregular, so that periodic data does not bias them.
 fn strata(all: Range<usize>, count: usize) -> impl Iterator<Item = (usize, u64)> {
     all.clone().step_by(all.len().div_ceil(count).max(1)).map(move |start| {
         let len = all.len().div_ceil(count).min(all.end - start) as u64;
@@ -157,7 +158,8 @@ impl<V: Vfs> Sampler<'_, V> {
                 let covered = bytes_before(table, start, Some(&range.end), seq)?;
                 bytes = bytes.saturating_add(covered.saturating_mul(weight));
             }
-            // A queue is trimmed from the same start each time. What an older range delete hides counts for that one.
+            // A queue is trimmed from the same start each time. What an older range delete hides counts for
+            // that one.
             if props.range_deletes > 0 && props.seq_max < seq {
                 start = table.range_set_from(ReadTier::Disk)?.covered_until(start, |_| true);
             }
@@ -166,7 +168,8 @@ impl<V: Vfs> Sampler<'_, V> {
     }
 }
 
-/// Samples one table. Unless it `counts_overwrites`, a put is looked up only if an entry of `entry_bytes_max` would be much larger.
+/// Samples one table. Unless it `counts_overwrites`, a put is looked up only if an entry of `entry_bytes_max`
+/// would be much larger.
 pub(super) fn survey<V: Vfs>(
     tables: &Tables<V>,
     source: &TableSource<'_, V>,

@@ -69,8 +69,9 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(())
     }
 
-    /// Gives a seq to the tables that [lack one](lacks_seq). Such an ingest came after all tables with lower numbers, and
-    /// wrote the range that it replaced into the next table. In a merge, the higher number wins at the same seq.
+    /// Gives a seq to the tables that [lack one](lacks_seq). Such an ingest came after all tables with lower
+    /// numbers, and wrote the range that it replaced into the next table. In a merge, the higher number wins
+    /// at the same seq.
     fn estimate_seqs(&mut self, adopted: &mut [Arc<TableMeta>]) {
         for at in 0..adopted.len() {
             if !lacks_seq(&adopted[at]) {
@@ -168,9 +169,10 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(())
     }
 
-    /// A flush may write several tables. Adopting only some would make replay skip the keys of the others. So the newest of
-    /// `tables` are left out if the WAL has all writes of their time, and one of those is in none of them. Returns the index
-    /// of the first to leave out. `tables` are ordered by their lowest seqs, and the listed tables end at `listed`.
+    /// A flush may write several tables. Adopting only some would make replay skip the keys of the others. So
+    /// the newest of `tables` are left out if the WAL has all writes of their time, and one of those is in
+    /// none of them. Returns the index of the first to leave out. `tables` are ordered by their lowest seqs,
+    /// and the listed tables end at `listed`.
     fn start_of_partial_flush(&self, tables: &[Arc<TableMeta>], listed: Seq) -> Result<usize> {
         let state = &self.plan.work.state;
         let last = tables.iter().map(|meta| meta.props.seq_max).max();

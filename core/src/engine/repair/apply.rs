@@ -25,11 +25,12 @@ use crate::table::{Compression, TableBuilder, TableOptions, is_available, salvag
 use crate::vfs::{IoError, IoErrorKind, OpenMode, Vfs, VfsFile, join};
 use crate::vlog::list_segments;
 
-/// Does what `plan` lists, under the database's lock. Interrupted at any point, it can be planned and applied again.
+/// Does what `plan` lists, under the database's lock. Interrupted at any point, it can be planned and applied
+/// again.
 ///
 /// # Errors
-/// [`Error::Locked`]; [`Error::InvalidArgument`] if the directory is not as it was when the plan was made: nothing was
-/// changed then. I/O errors: plan again.
+/// [`Error::Locked`]; [`Error::InvalidArgument`] if the directory is not as it was when the plan was made:
+/// nothing was changed then. I/O errors: plan again.
 pub fn apply_repair<V: Vfs>(fs: &V, dir: &str, plan: &RepairPlan) -> Result<()> {
     let (fs, _anchor) = &open_dir(fs, dir, false)?;
     let _lock = take_lock(fs, dir)?;
@@ -116,7 +117,8 @@ impl<V: Vfs> Repair<'_, V> {
             work.losses.store(fs, dir)?;
             dirs.insert(dir.to_string());
         }
-        // ORDER: the damaged files have their new names, and the losses are recorded, before the new manifest counts.
+        // ORDER: the damaged files have their new names, and the losses are recorded, before the new manifest
+        // counts.
         for dir in &dirs {
             self.sync_dir(dir)?;
         }

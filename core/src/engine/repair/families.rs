@@ -1,7 +1,7 @@
 //! Gives names to the column families whose manifest edits are lost.
 //!
-//! A name comes from the first of these that has one: the shape of the Redis server's keys, the damaged bytes of the
-//! manifest, or the family's id.
+//! A name comes from the first of these that has one: the shape of the Redis server's keys, the damaged bytes
+//! of the manifest, or the family's id.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -51,7 +51,8 @@ impl SeenFamilies {
         }
     }
 
-    /// The ids and names of five consecutive families that can be the Redis server's. The last has only system rows.
+    /// The ids and names of five consecutive families that can be the Redis server's. The last has only
+    /// system rows.
     fn redis(&self, state: &ManifestState, salvaged: &BTreeMap<CfId, String>) -> Option<Vec<(CfId, &str)>> {
         let is_system = |fits: &[bool; NAMES.len()]| matches!(fits, [false, .., true]);
         self.0.iter().rev().filter(|(_, fits)| is_system(fits)).find_map(|(system, _)| {

@@ -84,7 +84,8 @@ fn read<V: Vfs>(fs: &V, dir: &str) -> Result<Option<Vec<LostRange>>> {
 
 #[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The key ranges in which repairs have lost entries; `None` unless the Redis data still needs its repair.
+    /// The key ranges in which repairs have lost entries; `None` unless the Redis data still needs its
+    /// repair.
     ///
     /// # Errors
     /// I/O errors.

@@ -1,7 +1,8 @@
 //! Turns tables whose order is unknown into one sorted level, in which the seqs decide.
 //!
-//! A table that overlaps no other is kept as it is. A merge holds one block of each table that overlaps the current key,
-//! and the range deletes. It applies those, since nothing lies below the result. All other entries are kept, once.
+//! A table that overlaps no other is kept as it is. A merge holds one block of each table that overlaps the
+//! current key, and the range deletes. It applies those, since nothing lies below the result. All other
+//! entries are kept, once.
 
 use alloc::vec::Vec;
 
@@ -67,8 +68,8 @@ fn copy_key<V: Vfs>(
 ) -> Result<()> {
     let mut last = None;
     loop {
-        // Among the copies of one write, a purge stands for a value that is lost there, and the latest table has the
-        // pointer that a collection has moved.
+        // Among the copies of one write, a purge stands for a value that is lost there, and the latest table
+        // has the pointer that a collection has moved.
         let heads = (0..inputs.width()).filter_map(|at| {
             let (_, cursor) = inputs.source(at);
             Some((at, cursor.entry()?, cursor.table()?.meta().id))

@@ -1,16 +1,17 @@
 //! Offline repair of a corrupt database, with a plan that can be reviewed first.
 //!
-//! The database must be closed. [`plan_repair`] is read-only; [`apply_repair`] executes the plan. Opening never
-//! repairs.
+//! The database must be closed. [`plan_repair`] is read-only; [`apply_repair`] executes the plan. Opening
+//! never repairs.
 //!
 //! 1. What cannot be read is left out, and each step says what that loses. Nothing is deleted: a file that is
 //!    replaced or left out gets the ending `.damaged`.
 //! 2. Entries in the intact blocks of a corrupt table go to a new table in the same level. An entry with an
-//!    unreadable value becomes a purge, so that no older value reappears. The keys of lost blocks are unknown, so
-//!    their older or deleted values may reappear; the step reports this.
+//!    unreadable value becomes a purge, so that no older value reappears. The keys of lost blocks are
+//!    unknown, so their older or deleted values may reappear; the step reports this.
 //! 3. A WAL that cannot be replayed is replaced by a table built from its valid prefix.
-//! 4. If manifest edits are lost, unlisted tables are adopted. Unless they are all newer than the rest, all tables
-//!    are merged by seq. So are tables that have the writes of a key in the wrong order. The next open deletes the inputs.
+//! 4. If manifest edits are lost, unlisted tables are adopted. Unless they are all newer than the rest, all
+//!    tables are merged by seq. So are tables that have the writes of a key in the wrong order. The next open
+//!    deletes the inputs.
 //! 5. If the database has Redis data, the key ranges that lose entries are left in a file: see `losses.rs`.
 //!
 //! | step of applying | crash after it leaves |
@@ -58,7 +59,8 @@ pub struct RepairStep {
 pub struct RepairPlan {
     /// What is done; empty for a healthy database.
     pub steps: Vec<RepairStep>,
-    /// The torn WAL tail after the last synced write, if any. It is not a step, because the next open truncates it.
+    /// The torn WAL tail after the last synced write, if any. It is not a step, because the next open
+    /// truncates it.
     pub cut: Option<Cut>,
     work: Work,
 }

@@ -34,8 +34,8 @@ use nokv_formats::names::parse_table as parse_table_name;
 /// Plans a repair that salvages as much as possible of the closed database in `dir`. Writes nothing.
 ///
 /// # Errors
-/// No database exists; [`Error::Unsupported`] for a newer format; I/O errors; [`Error::Corrupt`] if the database id
-/// cannot be recovered.
+/// No database exists; [`Error::Unsupported`] for a newer format; I/O errors; [`Error::Corrupt`] if the
+/// database id cannot be recovered.
 pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     if matches!(probe(fs, dir), Ok(false)) {
         return Err(Error::io(IoOp::Open.name(), dir, IoError::new(IoErrorKind::NotFound)));
@@ -189,8 +189,8 @@ pub(super) fn segments_of<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<u32>> {
     Ok(found)
 }
 
-/// The upper half of the uid of tables written by repair. It differs from the database id so that leftovers of an
-/// interrupted repair are recognizable.
+/// The upper half of the uid of tables written by repair. It differs from the database id so that leftovers
+/// of an interrupted repair are recognizable.
 pub(super) const fn repair_mark(db_id: u64) -> u64 {
     !db_id
 }
@@ -246,7 +246,8 @@ impl<V: Vfs> Survey<'_, V> {
         open_table(self.fs, self.dir, meta, &self.shared)
     }
 
-    /// Plans a merge if the tables are in no valid order, as a repair by version 0.4.0 or earlier could leave them.
+    /// Plans a merge if the tables are in no valid order, as a repair by version 0.4.0 or earlier could leave
+    /// them.
     fn check_order(&mut self) -> Result<()> {
         let dir = join(self.dir, TABLE_DIR);
         let state = &self.plan.work.state;

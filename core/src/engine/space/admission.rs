@@ -22,14 +22,15 @@ pub(in crate::engine) const FULLER_THAN_IT_SEEMED: Error = Error::Busy("the disk
 
 #[doc(hidden)]
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Fails with [`Error::Busy`] while new data is to wait for space. Call it before [`Engine::prepare`], because GC waits for
-    /// prepared writers.
+    /// Fails with [`Error::Busy`] while new data is to wait for space. Call it before [`Engine::prepare`],
+    /// because GC waits for prepared writers.
     #[inline]
     pub fn poll_space(&self, batch: &WriteBatch) -> Result<()> {
         if !self.space.lacks_room_for_writers() || frees_space(batch) { Ok(()) } else { self.poll_reclaim() }
     }
 
-    /// Fails with [`Error::Busy`] if `bytes` outside the WAL would be refused, and space is being reclaimed for them.
+    /// Fails with [`Error::Busy`] if `bytes` outside the WAL would be refused, and space is being reclaimed
+    /// for them.
     pub fn poll_space_for(&self, bytes: usize) -> Result<()> {
         let bytes = bytes as u64;
         if bytes < self.space.spare_bytes() / 2 || self.refresh_free_space(bytes).is_ok() {
@@ -41,14 +42,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Admits `bytes` of a file outside the database, whose disk has `free` bytes.
     ///
     /// # Errors
-    /// If that is the database's own disk: [`Error::Busy`] while space is being reclaimed, and then a refusal.
+    /// If that is the database's own disk: [`Error::Busy`] while space is being reclaimed, and then a
+    /// refusal.
     pub fn admit_copy(&self, free: u64, bytes: u64) -> Result<()> {
         let reading = self.read_disk();
         if !is_same_disk(reading.report, free) {
             return Ok(());
         }
         match self.admit_file(bytes) {
-            // Garbage has yielded in case the file is under the database's quota. Whether it is, only writing it shows.
+            // Garbage has yielded in case the file is under the database's quota. Whether it is, only writing
+            // it shows.
             Err(error) if error.is_no_space() && reading.is_limited() => Ok(()),
             admitted => admitted,
         }
@@ -97,7 +100,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// As [`Engine::admit_copy`], on the database's own disk.
     pub(in crate::engine) fn admit_file(&self, bytes: u64) -> Result<()> {
-        // Unlike a write, a file that does not fit does not count as a shortage, which would cost followers their log.
+        // Unlike a write, a file that does not fit does not count as a shortage, which would cost followers
+        // their log.
         if self.left_after(bytes).is_some() {
             return Ok(());
         }
@@ -123,7 +127,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.admit_if_left(self.left_after(bytes))
     }
 
-    /// As [`Engine::refresh_free_space`], for a request that no caller waits for, and that is thus worth no probe.
+    /// As [`Engine::refresh_free_space`], for a request that no caller waits for, and that is thus worth no
+    /// probe.
     pub(super) fn admit_in_background(&self, bytes: u64) -> Result<()> {
         self.admit_if_left(self.left_without_spares(bytes))
     }
@@ -182,7 +187,8 @@ const fn is_same_disk(own_free: u64, other_free: u64) -> bool {
     own_free.abs_diff(other_free) <= own_free / SAME_DISK_SHARE
 }
 
-/// Whether the batch deletes something and writes only small values, as a queue pop does when it updates the head.
+/// Whether the batch deletes something and writes only small values, as a queue pop does when it updates the
+/// head.
 pub(in crate::engine) fn frees_space(batch: &WriteBatch) -> bool {
     batch.value_bytes_max() <= 256
         && batch.iter().any(|op| matches!(op.kind, Kind::Delete | Kind::RangeDelete | Kind::Purge))

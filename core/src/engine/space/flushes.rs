@@ -1,4 +1,5 @@
-//! Keeps a flush that has run out of space from writing its table again and again, which would wear the storage.
+//! Keeps a flush that has run out of space from writing its table again and again, which would wear the
+//! storage.
 
 use crate::engine::Engine;
 use crate::error::Result;
@@ -7,7 +8,8 @@ use crate::memtable::Memtable;
 use crate::sync::{AtomicU64, Ordering};
 use crate::vfs::Vfs;
 
-/// One in this many attempts writes although no space has come back, in case the free space is not what stopped it.
+/// One in this many attempts writes although no space has come back, in case the free space is not what
+/// stopped it.
 const ATTEMPTS_PER_WRITE: u64 = 256;
 
 #[derive(Default)]

@@ -1,10 +1,11 @@
 //! Keeps the WAL and the memtables within the free space, and a part of the WAL for deletes.
 //!
-//! 1. WAL segments and memtables are limited to shares of the free space, so that flushes release the WAL in time.
-//! 2. If no segment can be preallocated, the last quarter of the active one is reserved for batches that delete.
-//!    Batches marked with [`crate::write::WriteBatch::use_reserve`] share its first half.
-//! 3. If a background step still runs out of space, because others use the disk too, the preallocated segment is
-//!    deleted. None is preallocated while a flush waits for space.
+//! 1. WAL segments and memtables are limited to shares of the free space, so that flushes release the WAL in
+//!    time.
+//! 2. If no segment can be preallocated, the last quarter of the active one is reserved for batches that
+//!    delete. Batches marked with [`crate::write::WriteBatch::use_reserve`] share its first half.
+//! 3. If a background step still runs out of space, because others use the disk too, the preallocated segment
+//!    is deleted. None is preallocated while a flush waits for space.
 //! 4. On a small disk, level 0 is compacted while the result still fits, and writers wait for that.
 
 use super::admission::RECLAIMING;
@@ -71,8 +72,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && self.view.load().tables.levels()[0].file_bytes() >= self.space_share()
     }
 
-    /// Whether the active memtable must be sealed before the next write. While flushes lack space, it may grow to its
-    /// full size, for the deletes that free some.
+    /// Whether the active memtable must be sealed before the next write. While flushes lack space, it may
+    /// grow to its full size, for the deletes that free some.
     #[inline]
     pub(in crate::engine) fn is_full(&self, active: &Memtable<I>) -> bool {
         active.memory_bytes() >= self.options.memtable_bytes
@@ -96,7 +97,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !is_short
     }
 
-    /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds `commit`.
+    /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds
+    /// `commit`.
     #[inline]
     pub(in crate::engine) fn wal_reserve_error(&self) -> Option<Error> {
         if self.level0_crowds_disk() {

@@ -1,7 +1,8 @@
-//! Disk space. A delete frees space only through flush, compaction and GC, which all write before they delete.
+//! Disk space. A delete frees space only through flush, compaction and GC, which all write before they
+//! delete.
 //!
-//! `policy` has the rule, and this file measures its inputs. The free space among them comes from `reserve`, which checks
-//! the file system's report. The others apply the resulting [`Plan`]:
+//! `policy` has the rule, and this file measures its inputs. The free space among them comes from `reserve`,
+//! which checks the file system's report. The others apply the resulting [`Plan`]:
 //!
 //! | file | applies it to |
 //! |---|---|
@@ -43,7 +44,8 @@ pub(crate) struct Space {
     spare_bytes: AtomicU64,
     slowdown: AtomicU64,
 
-    /// The bytes of the value log that GC could not free when it last looked. Later values are taken for overwrites.
+    /// The bytes of the value log that GC could not free when it last looked. Later values are taken for
+    /// overwrites.
     live_value_bytes: AtomicU64,
     /// The free bytes that GC needs, if it then found no victim that fits; otherwise 0.
     needed_for_gc_bytes: AtomicU64,
@@ -152,8 +154,8 @@ impl Space {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// For a host that itself refuses new data below `bytes` of free space. Garbage then leaves that much, and the writes
-    /// that the host has accepted do not wait in [`Engine::poll_space`].
+    /// For a host that itself refuses new data below `bytes` of free space. Garbage then leaves that much,
+    /// and the writes that the host has accepted do not wait in [`Engine::poll_space`].
     #[doc(hidden)]
     pub fn set_host_reserve(&self, bytes: u64) {
         self.space.host_reserve_bytes.store(bytes, Ordering::Relaxed);
@@ -164,8 +166,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.is_short.load(Ordering::Relaxed) || self.health.is_out_of_space()
     }
 
-    /// The free space as the file system reports it, unless the engine has measured otherwise; `None` if it is unknown.
-    /// Takes no lock that is held across I/O.
+    /// The free space as the file system reports it, unless the engine has measured otherwise; `None` if it
+    /// is unknown. Takes no lock that is held across I/O.
     #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<u64> {
         let occupied_bytes = self.space.reserve.capacity().occupied_bytes;
@@ -216,7 +218,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         plan
     }
 
-    /// The size of the database's files, without the reserve file. What it misses only shifts a measured limit.
+    /// The size of the database's files, without the reserve file. What it misses only shifts a measured
+    /// limit.
     fn occupied_bytes(&self) -> u64 {
         self.view.load().tables.file_bytes()
             + self.retired.table_bytes()

@@ -7,14 +7,14 @@
 //! ```
 //!
 //! 1. The *reserve* is enough for one step of reclaiming. Files and steps are sized to fit it.
-//! 2. The working space is half of what is left over beside the reserve, and leaves a margin of an eighth of the disk.
-//!    But it is at least a 14th of the *volume*, the part of the disk that other programs leave, because less costs too
-//!    many rewrites. Garbage may take two thirds of it.
+//! 2. The working space is half of what is left over beside the reserve, and leaves a margin of an eighth of
+//!    the disk. But it is at least a 14th of the *volume*, the part of the disk that other programs leave,
+//!    because less costs too many rewrites. Garbage may take two thirds of it.
 //!    A margin below a tenth is not worth small sweeps, and fades away.
 //! 3. Writers slow down if they outrun GC into the margin, or into the space that a running sweep needs.
 //! 4. Close to the reserve they wait while anything can be reclaimed. They are refused only at the reserve.
-//! 5. The free space may be false, or taken by others. So the engine probes for the space of its next steps, and holds
-//!    a *reserve file*, which is outside these sizes until it is given up.
+//! 5. The free space may be false, or taken by others. So the engine probes for the space of its next steps,
+//!    and holds a *reserve file*, which is outside these sizes until it is given up.
 
 /// Garbage below this fraction of the stored bytes is never worth its price.
 const GARBAGE_SHARE_MIN: u64 = 64;
@@ -30,7 +30,8 @@ pub(super) const SLOWDOWN_MAX: u64 = 4000;
 /// A table or value-log segment takes at most this fraction of the volume.
 const FILE_SHARE: u64 = 64;
 const FILE_BYTES_MIN: u64 = 128 << 10;
-/// Segments grow with the data from this size on, so that a sweep can take just the oldest part of the value log.
+/// Segments grow with the data from this size on, so that a sweep can take just the oldest part of the value
+/// log.
 const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 const SEGMENT_SHARE: u64 = 32;
 /// A step needs this fraction of the stored bytes, up to [`STEP_TABLES`] full tables or [`STEP_SEGMENTS`].
@@ -42,7 +43,8 @@ const STEP_BASES: u64 = 4;
 /// For the manifest and the first WAL segment of the next open.
 const OPEN_BYTES: u64 = 1 << 20;
 
-/// The reserve file has this fraction of the stored bytes, which is the size of a value-log segment, up to a full step.
+/// The reserve file has this fraction of the stored bytes, which is the size of a value-log segment, up to a
+/// full step.
 const RESERVE_FILE_SHARE: u64 = SEGMENT_SHARE;
 /// That of a small database has this fraction, up to [`OPEN_BYTES`].
 const SMALL_RESERVE_FILE_SHARE: u64 = 4;
@@ -52,7 +54,8 @@ const RESERVE_FILE_BYTES_MIN: u64 = 48 << 10;
 const WARNING_MEMTABLES: u64 = 64;
 /// It takes at most this fraction of the working space.
 const RESERVE_FILE_WORKING_SHARE: u64 = 8;
-/// To cover the collection of one segment beside two flushes, it may take this fraction of the working space above its minimum.
+/// To cover the collection of one segment beside two flushes, it may take this fraction of the working space
+/// above its minimum.
 const WAY_OUT_WORKING_SHARE: u64 = 3;
 /// With less data than this, nothing is probed.
 pub(super) const PROBED_BYTES_MIN: u64 = 128 << 10;
@@ -154,7 +157,8 @@ pub(in crate::engine) struct Plan {
     /// The size of a new value-log segment.
     pub segment_bytes: u64,
 
-    /// The free space with which a database that has planned for a larger disk can still adapt to the real one.
+    /// The free space with which a database that has planned for a larger disk can still adapt to the real
+    /// one.
     pub look_ahead_bytes: u64,
     /// The size of the reserve file on a disk that has room for it.
     pub reserve_file_bytes: u64,
@@ -251,7 +255,8 @@ impl Plan {
         unmoved_bytes.saturating_add(self.beside_sweep_bytes) <= self.free_bytes
     }
 
-    /// What a copy of `bytes` needs beside the reserve. Writers go on meanwhile, and get as much again, up to a second reserve.
+    /// What a copy of `bytes` needs beside the reserve. Writers go on meanwhile, and get as much again, up to
+    /// a second reserve.
     pub fn bytes_for_copy(&self, bytes: u64) -> u64 {
         bytes.saturating_add(bytes.min(self.reserve_bytes))
     }
@@ -281,14 +286,16 @@ const fn fade(bytes: u64, from: u64) -> u64 {
 fn spare_bytes(usage: &Usage, reserve: u64) -> u64 {
     // Two WAL segments are for the writers that cannot wait.
     let needed = (reserve + usage.unmoved).saturating_add(usage.wal_segment.saturating_mul(2));
-    // The reserve has a fixed limit. Sweeps within it would rewrite all tables of a large database for one segment.
+    // The reserve has a fixed limit. Sweeps within it would rewrite all tables of a large database for one
+    // segment.
     let for_sweeps = usage.tables.min(usage.value_log / 16);
     let spare = usage.free.saturating_sub(needed.max(for_sweeps));
     // Writes must not take what is being freed for a large request, or what an operator has freed for GC.
     if usage.wanted > spare || (1..=usage.free).contains(&usage.needed_for_gc) { 0 } else { spare }
 }
 
-/// Files that were sized for a large disk may be as large as the data, and so may the step that first rewrites them.
+/// Files that were sized for a large disk may be as large as the data, and so may the step that first
+/// rewrites them.
 fn look_ahead_bytes(usage: &Usage, table_step: u64, value_step: u64) -> u64 {
     if usage.tables + usage.value_log + usage.memtables < PROBED_BYTES_MIN {
         return 0;
@@ -297,7 +304,8 @@ fn look_ahead_bytes(usage: &Usage, table_step: u64, value_step: u64) -> u64 {
     usage.memtables + merge + value_step.min(usage.value_log) + usage.next_wal_segment
 }
 
-/// The free space that neither flushes nor the host need. Sweeps enter the host's reserve only if they would be too small.
+/// The free space that neither flushes nor the host need. Sweeps enter the host's reserve only if they would
+/// be too small.
 fn unclaimed_bytes(usage: &Usage) -> u64 {
     let free = usage.free.saturating_sub(usage.memtables);
     free.saturating_sub(usage.host_reserve).max(usage.host_reserve.min(free))

@@ -1,8 +1,8 @@
 //! Decides whether waiting for space can help.
 //!
-//! It can while a step runs that deletes files. If none does, a *review* starts the next thing that frees space: a flush,
-//! taking back the files that backups hold, a sweep, and at last the log that followers retain. If it finds nothing, nobody
-//! waits until the tree has changed or space has come back.
+//! It can while a step runs that deletes files. If none does, a *review* starts the next thing that frees
+//! space: a flush, taking back the files that backups hold, a sweep, and at last the log that followers
+//! retain. If it finds nothing, nobody waits until the tree has changed or space has come back.
 
 use crate::engine::{Engine, GcTick};
 use crate::error::{Error, Result};
@@ -40,8 +40,8 @@ impl Review {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Called once the host has shown that it runs all background work. Until then a writer could wait for ever for a
-    /// review, so it is refused instead.
+    /// Called once the host has shown that it runs all background work. Until then a writer could wait for
+    /// ever for a review, so it is refused instead.
     #[doc(hidden)]
     #[inline]
     pub fn enable_space_reviews(&self) {
@@ -58,12 +58,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.review.is_due.swap(false, Ordering::AcqRel)
     }
 
-    /// Names the state that a review is about: the tree, the oldest snapshot in it, the memtable's deletes, and whether the
-    /// headroom is used up.
+    /// Names the state that a review is about: the tree, the oldest snapshot in it, the memtable's deletes,
+    /// and whether the headroom is used up.
     pub(in crate::engine) fn review_stamp(&self) -> u64 {
         let view = self.view.load();
         let oldest = self.snapshots.oldest().0.min(self.flushed_seq());
-        // Only the leading bits count, or a steady stream of deletes would keep other writers waiting for ever.
+        // Only the leading bits count, or a steady stream of deletes would keep other writers waiting for
+        // ever.
         let deletes = view.active.deletes() + view.active.range_fragments() as u64;
         let ignored_bits = deletes.checked_ilog2().unwrap_or(0).saturating_sub(3);
         let parts =
@@ -100,7 +101,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.plan().is_much_held && may_poll()
     }
 
-    /// Whether a background step is about to delete files. It cannot take long: its output must fit the little space left.
+    /// Whether a background step is about to delete files. It cannot take long: its output must fit the
+    /// little space left.
     fn is_freeing_space(&self) -> bool {
         let schedule = &self.schedule;
         self.has_flush_work()

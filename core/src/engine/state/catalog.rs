@@ -1,4 +1,5 @@
-//! Copies of the manifest's column families, Raft pointers and regions, readable while the manifest is being synced.
+//! Copies of the manifest's column families, Raft pointers and regions, readable while the manifest is being
+//! synced.
 //!
 //! After an edit to one of them, refresh its copy before releasing the install lock.
 

@@ -1,6 +1,7 @@
 //! Writers that have appended to the value log and not yet published their pointers.
 //!
-//! GC seals its victims, takes a barrier and waits until it has passed. From then on, the view shows every reference to them.
+//! GC seals its victims, takes a barrier and waits until it has passed. From then on, the view shows every
+//! reference to them.
 
 use alloc::collections::BTreeSet;
 

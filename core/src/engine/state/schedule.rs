@@ -1,4 +1,5 @@
-//! Lock-free scheduling state of background work. Flushes and compactions are claimed under the install lock instead.
+//! Lock-free scheduling state of background work. Flushes and compactions are claimed under the install lock
+//! instead.
 //!
 //! 1. At most one step runs of each kind that has a [`RunFlag`].
 //! 2. A flush that waits for a batch to be published is woken by that batch's writer.
@@ -44,7 +45,8 @@ pub(crate) struct Schedule {
     pub(crate) dropping_tables: RunFlag,
     pub(crate) preallocating: RunFlag,
     pub(crate) picking_victims: RunFlag,
-    /// Whether the claimed WAL step is to make a segment. Otherwise it only populates pages, or tends the reserve file.
+    /// Whether the claimed WAL step is to make a segment. Otherwise it only populates pages, or tends the
+    /// reserve file.
     pub(crate) segment_due: AtomicBool,
     /// Writers are about to reach pages that are not faulted in.
     pub(crate) pages_due: RunFlag,
@@ -60,7 +62,8 @@ pub(crate) struct Schedule {
     idle_checks: AtomicU64,
     /// How many of them make the database quiet.
     quiet_checks: AtomicU64,
-    /// The count of written bytes at the last idle check, and the number of checks in a row that found much written.
+    /// The count of written bytes at the last idle check, and the number of checks in a row that found much
+    /// written.
     written_at_check: AtomicU64,
     busy_checks: AtomicU64,
     /// The count of point reads at the last flush.
@@ -156,7 +159,8 @@ impl Schedule {
         self.idle_checks.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether nothing was written for twice as long as in the previous pause, so that regular bursts never count.
+    /// Whether nothing was written for twice as long as in the previous pause, so that regular bursts never
+    /// count.
     pub(crate) fn is_quiet(&self, published: u64) -> bool {
         self.idle_checks.load(Ordering::Relaxed) >= self.quiet_checks.load(Ordering::Relaxed)
             && self.idle_at.load(Ordering::Relaxed) == published

@@ -166,8 +166,8 @@ pub(crate) struct Horizon<'e> {
     /// Snapshot seqs in ascending order, ending with the published seq.
     pub(crate) seqs: Vec<Seq>,
     /// Entries that expired by this time are invisible to every read that starts while the horizon is held.
-    /// Afterwards the clock may go back; a snapshot taken then sees what the merge left, and later merges preserve
-    /// that.
+    /// Afterwards the clock may go back; a snapshot taken then sees what the merge left, and later merges
+    /// preserve that.
     pub(crate) cut_ms: u64,
 }
 

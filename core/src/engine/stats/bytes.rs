@@ -2,9 +2,9 @@
 //!
 //! Uses metadata only and does no I/O.
 //!
-//! Sizes and referenced, dead and pinned value-log bytes are exact. Tombstone bytes are estimated from their share
-//! of a table's entries. Expired bytes assume that, in a table with TTLs, all entries expire evenly between the
-//! earliest and latest time; for such a spread this never underestimates.
+//! Sizes and referenced, dead and pinned value-log bytes are exact. Tombstone bytes are estimated from their
+//! share of a table's entries. Expired bytes assume that, in a table with TTLs, all entries expire evenly
+//! between the earliest and latest time; for such a spread this never underestimates.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -183,8 +183,8 @@ pub struct CompactionStats {
     pub debt_bytes: u64,
     /// Weight of value-log bytes in scores.
     pub value_weight: f64,
-    /// A suggested weight that would compact the most value-dense non-bottom level sooner; 0 if no density exceeds
-    /// the alert threshold.
+    /// A suggested weight that would compact the most value-dense non-bottom level sooner; 0 if no density
+    /// exceeds the alert threshold.
     pub value_weight_suggested: f64,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Updated from any thread and read by [`super`].
 //!
-//! 1. Per-operation counters are sharded by thread, on separate cache lines. The others change at most once per WAL
-//!    record or background step, and are shared.
+//! 1. Per-operation counters are sharded by thread, on separate cache lines. The others change at most once
+//!    per WAL record or background step, and are shared.
 //! 2. Each counter is named once, in the list below.
 
 use alloc::collections::BTreeMap;
@@ -93,7 +93,8 @@ counters! {
         background_errors;
         /// Iterators that took over the buffers of one that ended.
         iterators_reused;
-        /// Keys that iterators stepped over because they saw nothing of them: deleted, expired or written later.
+        /// Keys that iterators stepped over because they saw nothing of them: deleted, expired or written
+        /// later.
         skipped_keys;
         /// Value-log collections.
         gc_runs;

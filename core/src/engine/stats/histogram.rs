@@ -2,8 +2,8 @@
 //!
 //! Thread-safe.
 //!
-//! Times below 16 ns have a bucket each; each power of two above is cut into eight, up to 2^44 ns (4.9 hours), which
-//! longer times count as. So a percentile is at most an eighth too high, and never too low.
+//! Times below 16 ns have a bucket each; each power of two above is cut into eight, up to 2^44 ns (4.9
+//! hours), which longer times count as. So a percentile is at most an eighth too high, and never too low.
 
 use alloc::boxed::Box;
 

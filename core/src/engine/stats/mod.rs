@@ -1,7 +1,7 @@
 //! Engine statistics: counters and sizes.
 //!
-//! Callable from any thread. Never waits for background work: if the `install` lock is held, scores ignore running
-//! compactions.
+//! Callable from any thread. Never waits for background work: if the `install` lock is held, scores ignore
+//! running compactions.
 
 use alloc::vec::Vec;
 
@@ -212,8 +212,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.directory.caches().filters().stats()
     }
 
-    /// Compactions at this moment. `alert_density` (0 to 1; 0 = never) is the share of value-log bytes among a
-    /// level's bytes above which a weight is suggested.
+    /// Compactions at this moment. `alert_density` (0 to 1; 0 = never) is the share of value-log bytes among
+    /// a level's bytes above which a weight is suggested.
     pub fn compaction_stats(&self, alert_density: f64) -> CompactionStats {
         // Without waiting for a manifest edit that is being made durable.
         let scores = self.scores_now();
@@ -221,13 +221,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.compaction_counters.stats(&scores, running, self.options.pick.value_weight, alert_density)
     }
 
-    /// Roughly how many file bytes the keys of `cf` in `lower..upper` take, value log included, memtables not.
+    /// Roughly how many file bytes the keys of `cf` in `lower..upper` take, value log included, memtables
+    /// not.
     pub fn approximate_size(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> u64 {
         sizes::approximate_size(&self.view().tables, cf, lower, upper)
     }
 
-    /// A key strictly between `lower` and `upper` that halves [`Engine::approximate_size`]. It need not be a stored
-    /// key. `None` if the range spans at most one block.
+    /// A key strictly between `lower` and `upper` that halves [`Engine::approximate_size`]. It need not be a
+    /// stored key. `None` if the range spans at most one block.
     ///
     /// # Errors
     /// Fails if a table index cannot be read.

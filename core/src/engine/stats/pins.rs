@@ -34,8 +34,8 @@ pub struct PinStats {
     pub seq: Seq,
     /// How long it has been open, in milliseconds.
     pub age_ms: u64,
-    /// For an iterator, the bytes of obsolete files and memtables it holds, possibly shared. For a snapshot, an
-    /// upper estimate of the shadowed bytes retained for it.
+    /// For an iterator, the bytes of obsolete files and memtables it holds, possibly shared. For a snapshot,
+    /// an upper estimate of the shadowed bytes retained for it.
     pub bytes: u64,
     /// Memory of its own: about a block for each source that it reads.
     pub memory_bytes: u64,

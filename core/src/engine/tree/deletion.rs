@@ -1,4 +1,5 @@
-//! Frees the space of large obsolete files in steps. A disk that discards many blocks at once serves nothing meanwhile.
+//! Frees the space of large obsolete files in steps. A disk that discards many blocks at once serves nothing
+//! meanwhile.
 //!
 //! | step | crash after it leaves |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! The single path for changing the table set: validate, write the manifest, replace the view.
 //!
-//! Used by flush, compaction, GC and ingest; open only validates. The manifest edits and the new tree are built
-//! from the same lists, so they cannot diverge.
+//! Used by flush, compaction, GC and ingest; open only validates. The manifest edits and the new tree are
+//! built from the same lists, so they cannot diverge.
 //!
 //! | step | crash after it leaves |
 //! |---|---|

@@ -157,7 +157,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some((low, high)) = span else { return Cuts::default() };
         let needed = overlap_cuts(tables, to.level, low.as_ref()..=high.as_ref(), &self.pick_options());
         let mut keys: Vec<Cut> = needed.map(|key| Cut { key: key.clone(), bytes_min: 0 }).collect();
-        // A table of one family can be removed unread when that is cleared, and is not in the way of appended keys.
+        // A table of one family can be removed unread when that is cleared, and is not in the way of appended
+        // keys.
         let bytes_min = self.table_bytes() / OPTIONAL_CUT_SHARE;
         let start = |(_, cf)| Cut { key: KeyBuf { cf, user_key: Vec::new() }, bytes_min };
         keys.extend(
@@ -172,8 +173,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// Cuts after the newest input if it fills a gap between two keys of the oldest. Keys then arrive in order there, and a
-/// table across the rest of the gap would be rewritten again and again.
+/// Cuts after the newest input if it fills a gap between two keys of the oldest. Keys then arrive in order
+/// there, and a table across the rest of the gap would be rewritten again and again.
 fn cut_in_gap<V: Vfs>(inputs: &[Arc<Table<V>>], bytes_min: u64) -> Option<Cut> {
     let [newest, .., oldest] = inputs else { return None };
     let (first, last) = range_of(newest.meta()).into_inner();

@@ -40,15 +40,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         op.kind == Kind::Pointer && seq <= self.flushed_seq() && !self.vlog.segments().iter().any(is_there)
     }
 
-    /// Keeps the newest `bytes` of the log after they are flushed, and makes [`Engine::changes_since`] fail instead of
-    /// omitting a write.
+    /// Keeps the newest `bytes` of the log after they are flushed, and makes [`Engine::changes_since`] fail
+    /// instead of omitting a write.
     #[doc(hidden)]
     pub fn retain_log(&self, bytes: u64) {
         self.wal.retention.state(bytes);
     }
 
-    /// For a backup, which must be the only follower: keeps the writes after `seq` readable, in at most `bytes` of log and values.
-    /// [`Seq::MAX`] and 0 end that.
+    /// For a backup, which must be the only follower: keeps the writes after `seq` readable, in at most
+    /// `bytes` of log and values. [`Seq::MAX`] and 0 end that.
     #[doc(hidden)]
     pub fn retain_changes(&self, seq: Seq, bytes: u64) {
         self.keep_for_backup(seq, bytes);
@@ -57,14 +57,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .release_before(self.wal.log().map_or(0, |log| log.segment_of(Seq(seq.0.saturating_add(1)))));
     }
 
-    /// Returns the consecutive operations after `since`, up to the published seq `until`. Stops after `bytes`, even within a
-    /// commit, and before the first operation that the log lacks.
+    /// Returns the consecutive operations after `since`, up to the published seq `until`. Stops after
+    /// `bytes`, even within a commit, and before the first operation that the log lacks.
     #[doc(hidden)]
     pub fn read_changes(&self, since: Seq, until: Seq, bytes: usize) -> Result<WriteBatch> {
         self.read_changes_omitting(since, until, bytes, &|_, _| false)
     }
 
-    /// As [`Engine::read_changes`]. If `omits` is true for a seq and its pointer, that pointer is not resolved.
+    /// As [`Engine::read_changes`]. If `omits` is true for a seq and its pointer, that pointer is not
+    /// resolved.
     #[doc(hidden)]
     pub fn read_changes_omitting(
         &self,
@@ -108,14 +109,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(batch)
     }
 
-    /// Returns the published writes after `since` in commit order, each record with the seq of its first operation.
-    /// Value pointers are resolved. Batches that bypassed the WAL are omitted.
+    /// Returns the published writes after `since` in commit order, each record with the seq of its first
+    /// operation. Value pointers are resolved. Batches that bypassed the WAL are omitted.
     ///
     /// The call returns all changes at once, so use it only for short gaps.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the log does not go back to `since` any more, or if a later ingest or transaction was
-    /// committed as tables: start from a checkpoint.
+    /// [`Error::InvalidArgument`] if the log does not go back to `since` any more, or if a later ingest or
+    /// transaction was committed as tables: start from a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
         self.health.check_open()?;
         let Some(batch_log) = self.wal.log() else {

@@ -1,8 +1,8 @@
 //! Raft log pointers and WAL retention for Raft groups.
 //!
 //! Called by the host. Invariants:
-//! 1. The WAL retains a group's records from its pointer on. Without a pointer, it retains all unreleased records.
-//!    For a removed group, it retains none from before the removal.
+//! 1. The WAL retains a group's records from its pointer on. Without a pointer, it retains all unreleased
+//!    records. For a removed group, it retains none from before the removal.
 //! 2. A pointer becomes durable only after the WAL position it references and the writes it marks as applied.
 //!    Writes that bypassed the WAL are flushed first, also before a group is removed.
 //! 3. A group's latest hard state, which holds its vote, is retained wherever the pointer moves.
@@ -73,12 +73,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.catalog.raft_pointers()
     }
 
-    /// Durably sets a Raft group's pointer. First syncs the WAL and, unless only the commit index changed, flushes
-    /// writes that bypassed it. The group's latest hard state is always retained.
+    /// Durably sets a Raft group's pointer. First syncs the WAL and, unless only the commit index changed,
+    /// flushes writes that bypassed it. The group's latest hard state is always retained.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the pointer moves back or its position is not in the WAL; [`Error::Busy`] if
-    /// another thread is flushing; sync, flush and manifest errors.
+    /// [`Error::InvalidArgument`] if the pointer moves back or its position is not in the WAL;
+    /// [`Error::Busy`] if another thread is flushing; sync, flush and manifest errors.
     pub fn set_raft_pointer(&self, pointer: RaftPointer) -> Result<()> {
         self.health.check_writable()?;
         // ORDER: the referenced records and the applied writes are durable before the pointer.
@@ -110,8 +110,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Durably appends the group's latest hard state again if it precedes `at`, up to which `edits` release the
-    /// WAL.
+    /// Durably appends the group's latest hard state again if it precedes `at`, up to which `edits` release
+    /// the WAL.
     fn reappend_hard_state(
         &self,
         install: &Install<V>,
@@ -142,8 +142,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.sync_log()
     }
 
-    /// Removes a Raft group's pointer and releases its WAL records. The id may be reused. Earlier writes, including
-    /// any tombstone for the group, are made durable first.
+    /// Removes a Raft group's pointer and releases its WAL records. The id may be reused. Earlier writes,
+    /// including any tombstone for the group, are made durable first.
     ///
     /// # Errors
     /// As [`Engine::set_raft_pointer`].
@@ -155,15 +155,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut install = self.install.lock();
         let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         let before = batch_log.durable();
-        // ORDER: the log forgets the group once the edit is durable: until then its records count for the floor.
+        // ORDER: the log forgets the group once the edit is durable: until then its records count for the
+        // floor.
         self.record_group(&mut install, Vec::from([Edit::RaftRemove { group, before }]))?;
         batch_log.forget_group(group, before);
         Ok(())
     }
 
     /// Releases typed records before `at` for all groups without a pointer; pointers still pin the WAL. The
-    /// position is not persisted: after a reopen, replay returns whatever the WAL still has, so call this once
-    /// after each open. It is cheap unless a segment becomes free.
+    /// position is not persisted: after a reopen, replay returns whatever the WAL still has, so call this
+    /// once after each open. It is cheap unless a segment becomes free.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if `at` is past the end of the WAL; manifest and I/O errors.
@@ -192,8 +193,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.release_log(&install).inspect_err(|error| self.health.poison_if_fatal(error))
     }
 
-    /// Copies the live records of a group to the end of the log and moves its pointer there, so that the segments
-    /// which held them can be released. Returns how many were copied. See the module for the order of writes.
+    /// Copies the live records of a group to the end of the log and moves its pointer there, so that the
+    /// segments which held them can be released. Returns how many were copied. See the module for the order
+    /// of writes.
     ///
     /// # Errors
     /// [`Error::Busy`] if the group is written to or its pointer moves all the while: try again.

@@ -74,7 +74,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.restart_log(if is_small { CLOSED_SEGMENT_BYTES } else { u64::MAX }).map(drop)
     }
 
-    /// Steps a and b. Returns false if a follower or Raft needs the segments, or the disk has no space for a new one.
+    /// Steps a and b. Returns false if a follower or Raft needs the segments, or the disk has no space for a
+    /// new one.
     fn restart_log(&self, bytes_max: u64) -> Result<bool> {
         let has_follower = self.wal.retention.bytes() > 0;
         let Some(log) = self.wal.log().filter(|log| !has_follower && !log.has_groups()) else {

@@ -2,8 +2,8 @@
 //!
 //! Callable from any thread. A typed record is a section of a WAL record, with a kind, a group and an opaque
 //! payload. Invariants:
-//! 1. It is ordered with logged commits but consumes no seq. A record without operations carries a seq that is above those
-//!    of earlier records, and not above those of later ones.
+//! 1. It is ordered with logged commits but consumes no seq. A record without operations carries a seq that
+//!    is above those of earlier records, and not above those of later ones.
 //! 2. A batch reaches a table only after the typed records that were logged with it or before it are durable.
 //! 3. Retention follows the rules in `raft.rs`.
 
@@ -101,12 +101,12 @@ pub type TypedVisit<'v> = &'v mut dyn FnMut(RecordKind, Position, &[u8]) -> Resu
 pub type GroupsVisit<'v> = &'v mut dyn FnMut(u64, RecordKind, Position, &[u8]) -> Result<()>;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Appends `sections` as one atomic WAL record. It survives a process crash on return, and a power failure
-    /// after [`Engine::sync_log_to`] its end.
+    /// Appends `sections` as one atomic WAL record. It survives a process crash on return, and a power
+    /// failure after [`Engine::sync_log_to`] its end.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for an invalid kind or group; [`Error::BatchTooLarge`]; a disk-full error, which
-    /// has no effect; otherwise [`Error::OutcomeUnknown`], and the database becomes read-only.
+    /// [`Error::InvalidArgument`] for an invalid kind or group; [`Error::BatchTooLarge`]; a disk-full error,
+    /// which has no effect; otherwise [`Error::OutcomeUnknown`], and the database becomes read-only.
     pub fn append_typed(&self, sections: &[TypedSection<'_>]) -> Result<Appended> {
         self.check_sections(sections, 0)?;
         if sections.is_empty() {
@@ -157,8 +157,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// [`Engine::log`] for one batch, with `sections` in the same log record: all of it is there after a crash, or
-    /// nothing. Returns where the record starts.
+    /// [`Engine::log`] for one batch, with `sections` in the same log record: all of it is there after a
+    /// crash, or nothing. Returns where the record starts.
     ///
     /// # Errors
     /// As [`Engine::log`] and [`Engine::append_typed`]; nothing was logged then.
@@ -235,8 +235,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Syncs typed records before a table is installed. Otherwise a power failure could keep a batch but lose the
-    /// typed records logged with or before it.
+    /// Syncs typed records before a table is installed. Otherwise a power failure could keep a batch but lose
+    /// the typed records logged with or before it.
     pub(crate) fn sync_typed(&self) -> Result<()> {
         match self.wal.log() {
             Some(batch_log) if batch_log.has_groups() => self.sync_log(),
@@ -260,8 +260,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.replay_typed(None, visit)
     }
 
-    /// Visits the typed records in a part of one segment: from the WAL record at `from` to the one at offset `last`.
-    /// It takes no lock, and ignores Raft pointers.
+    /// Visits the typed records in a part of one segment: from the WAL record at `from` to the one at offset
+    /// `last`. It takes no lock, and ignores Raft pointers.
     ///
     /// # Errors
     /// [`Error::Corrupt`] or an I/O error if the segment is damaged or released; errors from `visit`.
@@ -302,8 +302,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .map(|_| ())
     }
 
-    /// The segments of the log, oldest first, with what they hold. When read-only, those that were replayed; of all but
-    /// the last, `bytes` is what the file has.
+    /// The segments of the log, oldest first, with what they hold. When read-only, those that were replayed;
+    /// of all but the last, `bytes` is what the file has.
     pub fn wal_segments(&self) -> Vec<WalSegment> {
         self.wal.segments(&self.directory)
     }
@@ -352,8 +352,8 @@ impl RetainedRecords {
 
     /// Visits the retained typed records of one WAL record.
     ///
-    /// Copies are skipped unless the group's pointer references them, since their rewrite never committed. Hard
-    /// states are the exception: a copy was the latest state when it was made.
+    /// Copies are skipped unless the group's pointer references them, since their rewrite never committed.
+    /// Hard states are the exception: a copy was the latest state when it was made.
     pub(in crate::engine) fn visit(&self, record: &BatchLogRecord<'_>, visit: GroupsVisit<'_>) -> Result<()> {
         let mut uncounted = None;
         for section in record.sections() {

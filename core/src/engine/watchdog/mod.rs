@@ -2,9 +2,9 @@
 //!
 //! [`Engine::next_work`] hands out a pass periodically. [`decide`] and [`raft_status`] are pure.
 //!
-//! Without Raft groups, or with the watchdog off, a flush deletes obsolete segments itself. Otherwise flushes and
-//! pointer updates only advance the manifest's WAL floor, and the watchdog deletes a few segments per pass. Open
-//! and clean close delete all segments below the floor.
+//! Without Raft groups, or with the watchdog off, a flush deletes obsolete segments itself. Otherwise flushes
+//! and pointer updates only advance the manifest's WAL floor, and the watchdog deletes a few segments per
+//! pass. Open and clean close delete all segments below the floor.
 //!
 //! | step of a pass | crash after it leaves |
 //! |---|---|
@@ -40,8 +40,8 @@ pub struct WatchdogOptions {
     pub warn_ratio: f64,
     /// Segments with Raft records above which it warns; 0 = never.
     pub warn_segments: u64,
-    /// Segments that a group may lag behind the active one without a warning; 0 = never warns. Counts also when the
-    /// watchdog is off.
+    /// Segments that a group may lag behind the active one without a warning; 0 = never warns. Counts also
+    /// when the watchdog is off.
     pub lag_warn_segments: u64,
 }
 

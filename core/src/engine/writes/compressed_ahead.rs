@@ -1,7 +1,7 @@
 //! Values that another thread has compressed ahead of their write.
 //!
-//! The writing thread offers them in a thread-local list, so that no layer above the engine has to pass them on. An offer
-//! is used only for equal bytes, so a wrong or missing one changes nothing but the cost.
+//! The writing thread offers them in a thread-local list, so that no layer above the engine has to pass them
+//! on. An offer is used only for equal bytes, so a wrong or missing one changes nothing but the cost.
 
 use core::cell::RefCell;
 

@@ -65,7 +65,8 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
 
 impl<V: Vfs, I: MemIndex> Drop for WritePause<'_, V, I> {
     fn drop(&mut self) {
-        // ORDER: before writers go on. After a panic the tables may be in the manifest, and their seqs must not be reused.
+        // ORDER: before writers go on. After a panic the tables may be in the manifest, and their seqs must
+        // not be reused.
         drop(self.watch.take());
         self.engine.commit.lock().paused = false;
         if !crate::sync::is_unwinding() {
@@ -88,19 +89,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(WritePause { engine: self, watch: Some(self.health.panics.watch()) })
     }
 
-    /// Ingests tables written by a [`crate::table::TableBuilder`] on the same file system. The files are copied,
-    /// not moved. With `replace`, atomically deletes that range's old contents. Returns the seq assigned to the
-    /// entries.
+    /// Ingests tables written by a [`crate::table::TableBuilder`] on the same file system. The files are
+    /// copied, not moved. With `replace`, atomically deletes that range's old contents. Returns the seq
+    /// assigned to the entries.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for a table that does not verify; [`Error::InvalidArgument`] for one that points into
-    /// a value log, or tables that overlap one another, or leave the replaced range; [`Error::Busy`] while
-    /// another thread flushes.
+    /// [`Error::Corrupt`] for a table that does not verify; [`Error::InvalidArgument`] for one that points
+    /// into a value log, or tables that overlap one another, or leave the replaced range; [`Error::Busy`]
+    /// while another thread flushes.
     pub fn ingest(&self, paths: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
         self.ingest_waiting(paths, replace, &|step| step())
     }
 
-    /// Like [`Engine::ingest`], but copies the tables only once while `retry` repeats a step that is [`Error::Busy`].
+    /// Like [`Engine::ingest`], but copies the tables only once while `retry` repeats a step that is
+    /// [`Error::Busy`].
     #[doc(hidden)]
     pub fn ingest_waiting(
         &self,
@@ -129,7 +131,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         })
     }
 
-    /// Adds tables whose seqs follow all others and end at `last` to level 0, and publishes them. Writes are paused.
+    /// Adds tables whose seqs follow all others and end at `last` to level 0, and publishes them. Writes are
+    /// paused.
     pub(in crate::engine) fn install_newest(
         &self,
         install: &mut Install<V>,

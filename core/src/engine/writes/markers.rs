@@ -34,7 +34,8 @@ pub(crate) enum Marker {
 }
 
 impl Marker {
-    /// As [`Marker::of`], but fails for the receipt of a commit that `manifest`, whose tables end at `flushed`, lacks.
+    /// As [`Marker::of`], but fails for the receipt of a commit that `manifest`, whose tables end at
+    /// `flushed`, lacks.
     pub(crate) fn check(record: &BatchLogRecord<'_>, flushed: Seq, manifest: &str) -> Result<Option<Self>> {
         let what = "the log confirms a commit of tables that are not listed: the end of the manifest is lost";
         match Self::of(record) {
@@ -55,7 +56,8 @@ impl Marker {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Commits `tables`, whose seqs follow all others and end at `last`. Writes are paused, and the files are durable.
+    /// Commits `tables`, whose seqs follow all others and end at `last`. Writes are paused, and the files are
+    /// durable.
     pub(in crate::engine) fn commit_tables(
         &self,
         install: &mut Install<V>,

@@ -159,10 +159,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Assigns seqs to the batches of `group` and logs them as one record, fragmented if it exceeds a segment. Each
-    /// member gets a ticket or an error; a rejected member has no effect. On [`Error::Busy`], run background work
-    /// and retry. [`Error::UnknownFamily`] means that the family never existed; writes to a dropped family are
-    /// ignored.
+    /// Assigns seqs to the batches of `group` and logs them as one record, fragmented if it exceeds a
+    /// segment. Each member gets a ticket or an error; a rejected member has no effect. On [`Error::Busy`],
+    /// run background work and retry. [`Error::UnknownFamily`] means that the family never existed; writes to
+    /// a dropped family are ignored.
     pub fn log(&self, group: &mut [Member<'_, I>]) {
         let _appending = group.iter().any(|member| !member.disable_wal).then(|| self.appending.lock());
         let mut commit = self.commit.lock();
@@ -175,8 +175,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// [`Engine::log`], with `extra` sections in the log record of the first batch; returns the last record. The caller
-    /// holds `appending` too, unless all batches bypass the WAL.
+    /// [`Engine::log`], with `extra` sections in the log record of the first batch; returns the last record.
+    /// The caller holds `appending` too, unless all batches bypass the WAL.
     pub(crate) fn log_locked(
         &self,
         commit: &mut Commit<I>,
@@ -341,7 +341,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.check_preconditions(commit.next_ticket, batch, first, before)
     }
 
-    /// Checks the preconditions of a batch that would start at seq `first`, after the group members in `before`.
+    /// Checks the preconditions of a batch that would start at seq `first`, after the group members in
+    /// `before`.
     #[inline]
     pub(super) fn check_preconditions(
         &self,
@@ -385,7 +386,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Whether `key` may have been written after `since`. Also true if compaction may have removed the evidence.
+    /// Whether `key` may have been written after `since`. Also true if compaction may have removed the
+    /// evidence.
     ///
     /// # Errors
     /// Corruption or an I/O error; [`Error::Closed`].
@@ -393,8 +395,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.changed_since_in(ReadMode::Latest, key, since)
     }
 
-    /// As [`Engine::changed_since`]. The answer is about the latest state in every mode. It is exact while a snapshot at or
-    /// before `since` has been open since that seq was published.
+    /// As [`Engine::changed_since`]. The answer is about the latest state in every mode. It is exact while a
+    /// snapshot at or before `since` has been open since that seq was published.
     ///
     /// # Errors
     /// As [`Engine::changed_since`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
@@ -416,9 +418,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             || self.may_be_compacted_away(view, key, since, budget)?)
     }
 
-    /// Whether compaction may have removed every trace of a write to `key` after `since`. A tombstone is dropped
-    /// along with what it covers, unless a snapshot is older. A surviving unversioned value proves that there was
-    /// no such tombstone.
+    /// Whether compaction may have removed every trace of a write to `key` after `since`. A tombstone is
+    /// dropped along with what it covers, unless a snapshot is older. A surviving unversioned value proves
+    /// that there was no such tombstone.
     fn may_be_compacted_away(
         &self,
         view: &View<V, I>,

@@ -13,20 +13,22 @@ use crate::sync::spin_loop;
 use crate::vfs::Vfs;
 use crate::write::WriteBatch;
 
-/// A writer gives up after this many attempts in a row without any work to run. It exceeds the polls with which a review
-/// of the disk space waits for readers, so a single thread always gets a final answer.
+/// A writer gives up after this many attempts in a row without any work to run. It exceeds the polls with
+/// which a review of the disk space waits for readers, so a single thread always gets a final answer.
 const IDLE_ATTEMPTS_MAX: u32 = 64;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Commits `batch` atomically, and returns its last seq. On return it is visible and survives a power failure.
+    /// Commits `batch` atomically, and returns its last seq. On return it is visible and survives a power
+    /// failure.
     ///
-    /// If background work is behind, or must free space first, the call runs as much of it as the write needs. Any
-    /// number of threads may write.
+    /// If background work is behind, or must free space first, the call runs as much of it as the write
+    /// needs. Any number of threads may write.
     ///
     /// # Errors
-    /// After [`Error::OutcomeUnknown`], the batch may or may not be there at the next open. After any other error,
-    /// nothing was written:
-    /// - [`Error::is_no_space`]: the storage is full of live data. Deletes are accepted as long as the WAL has room.
+    /// After [`Error::OutcomeUnknown`], the batch may or may not be there at the next open. After any other
+    /// error, nothing was written:
+    /// - [`Error::is_no_space`]: the storage is full of live data. Deletes are accepted as long as the WAL
+    ///   has room.
     /// - [`Error::Busy`]: the write needs a step that another thread is running. Try again later.
     /// - [`Error::BatchTooLarge`], [`Error::Conflict`] and [`Error::ReadOnly`].
     pub fn write(&self, batch: &WriteBatch) -> Result<Seq> {
@@ -59,7 +61,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             group[0].outcome.take().unwrap_or(Err(Error::Busy("the write was not accepted")))
         };
         let ticket = match self.retry_after_work(log) {
-            // A delete never waits for space, but the flushes of earlier ones may release the WAL that it needs.
+            // A delete never waits for space, but the flushes of earlier ones may release the WAL that it
+            // needs.
             Err(error) if error.is_no_space() && frees_space(&batch) => {
                 while self.run_backlog_step()? {}
                 self.retry_after_work(log)
@@ -79,7 +82,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Takes the place of a writer's delay.
     fn work_off_stall(&self) -> Result<()> {
         if self.is_reserve_due() || matches!(self.stall(), Stall::Slow { .. }) {
-            // The write does not depend on this step, and may be the delete that ends its failure. The error stays recorded.
+            // The write does not depend on this step, and may be the delete that ends its failure. The error
+            // stays recorded.
             let _ = self.run_backlog_step();
         }
         self.retry_after_work(|| match self.stall() {
@@ -88,7 +92,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         })
     }
 
-    /// As [`Engine::prepare`], but fails with [`Error::Busy`] instead of a full disk while space can be reclaimed.
+    /// As [`Engine::prepare`], but fails with [`Error::Busy`] instead of a full disk while space can be
+    /// reclaimed.
     fn prepare_within_space<'b>(&self, batch: &'b WriteBatch) -> Result<Prepared<'b, '_, V, I>> {
         self.poll_space(batch)?;
         if batch.value_bytes_max() < self.value_threshold_min() {

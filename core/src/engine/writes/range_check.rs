@@ -2,11 +2,13 @@
 //!
 //! The answer comes from the tree itself, so writers record nothing for open transactions.
 //!
-//! 1. A snapshot at `since` keeps a trace of every later write: the entry itself, or a newer one that hides it (rule 5
-//!    of `compact::filter`). Without such a snapshot, `Watermarks::dropped` tells whether a trace may be gone.
+//! 1. A snapshot at `since` keeps a trace of every later write: the entry itself, or a newer one that hides
+//!    it (rule 5 of `compact::filter`). Without such a snapshot, `Watermarks::dropped` tells whether a trace
+//!    may be gone.
 //! 2. Only memtables and tables that hold a seq above `since` are read, and only within the range.
-//! 3. [`Engine::precheck_ranges`] reads the immutable sources without a lock, and raises `since` past them. The check
-//!    under the commit lock is left with the active memtable, and with what was sealed or written in between.
+//! 3. [`Engine::precheck_ranges`] reads the immutable sources without a lock, and raises `since` past them.
+//!    The check under the commit lock is left with the active memtable, and with what was sealed or written
+//!    in between.
 
 use nokv_formats::batch::Op;
 use nokv_formats::{CfId, KeyRef, Kind, Seq};
@@ -23,8 +25,8 @@ use crate::vfs::Vfs;
 use crate::write::batch::{RangeCondition, ScanConditions, WriteBatch};
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Does the part of the validation of `batch`'s ranges that may read from disk, so that [`Engine::log`] holds up
-    /// other writers only briefly. Optional: `log` checks whatever is left.
+    /// Does the part of the validation of `batch`'s ranges that may read from disk, so that [`Engine::log`]
+    /// holds up other writers only briefly. Optional: `log` checks whatever is left.
     ///
     /// # Errors
     /// [`Error::Conflict`], or a read error.
@@ -133,8 +135,8 @@ impl RangeCondition {
             || self.has_newer_entry(memtable.index().cursor(), memtable.is_plain())?)
     }
 
-    /// Does the source of `cursor` hold an entry in the range with a seq above `since`? In a source without versions
-    /// (`is_plain`), a key's first entry is its newest.
+    /// Does the source of `cursor` hold an entry in the range with a seq above `since`? In a source without
+    /// versions (`is_plain`), a key's first entry is its newest.
     fn has_newer_entry(&self, mut cursor: impl Cursor, is_plain: bool) -> Result<bool> {
         let (lower, upper) = self.bounds();
         cursor.seek(lower)?;

@@ -18,8 +18,9 @@ use crate::vlog::{BulkAppender, SegmentInfo, StoredValue};
 use crate::write::WriteBatch;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Adds `ops`, which are encoded in `bytes`, to `batch`. Their large values go straight to the value log. Keep the
-    /// guard until the batch is published or given up. After [`Error::Busy`], wait for space and start with a fresh batch.
+    /// Adds `ops`, which are encoded in `bytes`, to `batch`. Their large values go straight to the value log.
+    /// Keep the guard until the batch is published or given up. After [`Error::Busy`], wait for space and
+    /// start with a fresh batch.
     #[doc(hidden)]
     pub fn push_separated<'a>(
         &self,
@@ -56,13 +57,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.vlog.write_back().inspect_err(|error| self.note_value_log_error(error))
     }
 
-    /// A failed value log stays failed, even if the cause was transient or another thread has yet to report it.
+    /// A failed value log stays failed, even if the cause was transient or another thread has yet to report
+    /// it.
     pub(in crate::engine) fn note_value_log_error(&self, error: &Error) {
         if self.vlog.has_failed() { self.health.poison(error) } else { self.health.poison_if_fatal(error) }
     }
 }
 
-/// Separates the values of one write. The caller holds [`Engine::register_in_flight`] until the pointers are published.
+/// Separates the values of one write. The caller holds [`Engine::register_in_flight`] until the pointers are
+/// published.
 pub(in crate::engine) struct Separator<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     families: Arc<ByFamily>,

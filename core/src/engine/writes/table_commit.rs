@@ -1,4 +1,5 @@
-//! Commits a write that is too large for a memtable as tables. Other writers pause meanwhile, as for an ingest.
+//! Commits a write that is too large for a memtable as tables. Other writers pause meanwhile, as for an
+//! ingest.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -6,8 +7,8 @@
 //! | b. large values and tables written and synced | garbage, and orphan tables that the open deletes |
 //! | c. the [commit](super::markers) of the tables and value-log segments | all of them, or none |
 //!
-//! Each table has two seqs of its own, one for deletes and one for puts, so level 0 keeps its order and a repair needs no
-//! manifest. All are published at once.
+//! Each table has two seqs of its own, one for deletes and one for puts, so level 0 keeps its order and a
+//! repair needs no manifest. All are published at once.
 
 use alloc::vec::Vec;
 
@@ -35,8 +36,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
-    /// Commits `ops` durably if the preconditions of `conditions` hold, and returns the last seq. The operations are puts
-    /// and deletes in key order, encoded in `bytes`. A put may be followed by the delete of its key that preceded it.
+    /// Commits `ops` durably if the preconditions of `conditions` hold, and returns the last seq. The
+    /// operations are puts and deletes in key order, encoded in `bytes`. A put may be followed by the delete
+    /// of its key that preceded it.
     ///
     /// # Errors
     /// [`Error::Busy`] while another thread flushes; [`Error::Conflict`]; an I/O error. A full

@@ -1,7 +1,7 @@
 //! The merge itself: one sorted array with a slot for each source that has a key.
 //!
-//! A step moves the first source, and shifts its slot to its new place. A tree has few sources, and the largest one supplies
-//! most keys, so that usually takes one comparison.
+//! A step moves the first source, and shifts its slot to its new place. A tree has few sources, and the
+//! largest one supplies most keys, so that usually takes one comparison.
 //!
 //! 1. `slots` is sorted by key in the direction of travel, then by source number.
 //! 2. Its first `width` slots are those on the current key.
@@ -74,8 +74,8 @@ pub(crate) trait Sources {
     fn seek_all(&mut self, direction: Direction, key: KeyRef<'_>) -> Result<()>;
 }
 
-/// A source with the start of its key, which decides most comparisons. Backwards, the bits of the key are inverted, so that
-/// the lower slot always comes first.
+/// A source with the start of its key, which decides most comparisons. Backwards, the bits of the key are
+/// inverted, so that the lower slot always comes first.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Slot {
     cf: u32,
@@ -212,8 +212,8 @@ impl<S: Sources> FlatMerge<S> {
         Ok(())
     }
 
-    /// Skips tombstones to the next key in `direction` that may be visible at `seq`. The current key must be deleted and
-    /// held by one source only. The search may stop at `limit`.
+    /// Skips tombstones to the next key in `direction` that may be visible at `seq`. The current key must be
+    /// deleted and held by one source only. The search may stop at `limit`.
     pub(crate) fn step_living(
         &mut self,
         direction: Direction,
@@ -235,7 +235,8 @@ impl<S: Sources> FlatMerge<S> {
         Ok(())
     }
 
-    /// Leaves the current key, and seeks all sources but the newest ahead to `target`. The merge must be valid.
+    /// Leaves the current key, and seeks all sources but the newest ahead to `target`. The merge must be
+    /// valid.
     pub(crate) fn skip_older_to(&mut self, target: KeyRef<'_>) -> Result<()> {
         let direction = self.direction;
         let newest_holds_key = self.holder(0) == 0;

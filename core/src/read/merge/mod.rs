@@ -1,7 +1,8 @@
 //! A merge of the keys of several sources, newest source first.
 //!
-//! For each key, it exposes the sources that hold it, newest first. It merges keys only; `resolve` decides which
-//! entry is visible. `flat` has the algorithm. [`MergeCursor`] runs it on cursors, and a scan on the runs of its view.
+//! For each key, it exposes the sources that hold it, newest first. It merges keys only; `resolve` decides
+//! which entry is visible. `flat` has the algorithm. [`MergeCursor`] runs it on cursors, and a scan on the
+//! runs of its view.
 
 use alloc::vec::Vec;
 use core::panic::AssertUnwindSafe;
@@ -170,8 +171,8 @@ impl<C: Cursor> MergeCursor<C> {
         self.0.step(Direction::Backward)
     }
 
-    /// Skips tombstones to the next key that may be visible at `seq`. The current key must be deleted and held by
-    /// one source only. The search may stop at `limit`.
+    /// Skips tombstones to the next key that may be visible at `seq`. The current key must be deleted and
+    /// held by one source only. The search may stop at `limit`.
     pub fn next_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         self.0.step_living(Direction::Forward, seq, limit)
     }

@@ -1,5 +1,5 @@
-//! Charges a scan's sources with what it paid for merging them, so that a range that is scanned often is flushed and
-//! compacted into one sorted run.
+//! Charges a scan's sources with what it paid for merging them, so that a range that is scanned often is
+//! flushed and compacted into one sorted run.
 
 use super::Scan;
 use crate::index::MemIndex;
@@ -30,8 +30,8 @@ impl Switches {
 impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// Call it when the scan ends. The oldest run would be read in any case, and is not charged.
     ///
-    /// While nothing is written, one merge removes all upper tables for good, so each is charged with the whole loss.
-    /// Under writes, merging that early costs more than it saves.
+    /// While nothing is written, one merge removes all upper tables for good, so each is charged with the
+    /// whole loss. Under writes, merging that early costs more than it saves.
     pub(crate) fn charge_merged_sources(&mut self, is_quiet: bool) {
         let switches = core::mem::take(&mut self.switches);
         let sources = &self.merge.sources;

@@ -62,7 +62,8 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
     }
 
-    /// Adds the merge's key to `run`. Now and then looks for a span around it, and gives its far end if that lies ahead.
+    /// Adds the merge's key to `run`. Now and then looks for a span around it, and gives its far end if that
+    /// lies ahead.
     fn end_of_dead_span(&self, direction: Direction, run: &mut DeadRun) -> Option<KeyBuf> {
         let oldest = self.merge.holder(self.merge.width() - 1);
         if oldest == 0 {

@@ -2,8 +2,8 @@
 //!
 //! A scan holds a view, which pins its data without blocking writes or compactions.
 //!
-//! Each move has a fast path, for a key whose newest entry is plainly the visible one. Any other key takes the general path:
-//! the [`Resolver`] reads its entries, and `dead_keys` steps over it if none is visible.
+//! Each move has a fast path, for a key whose newest entry is plainly the visible one. Any other key takes
+//! the general path: the [`Resolver`] reads its entries, and `dead_keys` steps over it if none is visible.
 
 use alloc::vec::Vec;
 
@@ -173,7 +173,8 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.merge.sources.row(self.visible_source?).map(|row| row.entry)
     }
 
-    /// The current row, if its value is stored inline with the metadata byte 0, and need not be charged to a budget.
+    /// The current row, if its value is stored inline with the metadata byte 0, and need not be charged to a
+    /// budget.
     #[doc(hidden)]
     #[inline(always)]
     pub fn plain_row(&self, lender: &mut Lender) -> Option<(Vec<u8>, Value)> {
@@ -276,10 +277,12 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
     }
 
-    /// Whether `entry`, the first one of the newest source of the merge's key, is the visible one whatever else is stored.
+    /// Whether `entry`, the first one of the newest source of the merge's key, is the visible one whatever
+    /// else is stored.
     #[inline(always)]
     fn is_plainly_visible(&self, entry: &EntryRef<'_>) -> bool {
-        // An older source can hold a higher version of the key, unless this is the highest that the scan asks for.
+        // An older source can hold a higher version of the key, unless this is the highest that the scan asks
+        // for.
         let is_highest = entry.version == self.bounds.version
             || (entry.version < self.bounds.version && self.merge.width() == 1);
         is_highest
@@ -326,7 +329,8 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         u32::try_from(n).is_ok_and(|n| self.plain.checked_shr(n).is_some_and(|bits| bits & 1 != 0))
     }
 
-    /// Reads the entries of the merge's key, and returns the source of the visible one, which stays on that entry.
+    /// Reads the entries of the merge's key, and returns the source of the visible one, which stays on that
+    /// entry.
     #[inline(never)]
     fn resolve(&mut self) -> Result<Option<usize>> {
         self.resolver.reset();

@@ -1,7 +1,7 @@
 //! The sources that a scan merges: the memtables of its view, then the sorted runs that overlap its range.
 //!
-//! A run names its tables by their place in the view, so a scan takes no reference to any table. It holds no generic type
-//! either, so the next scan can reuse its memory.
+//! A run names its tables by their place in the view, so a scan takes no reference to any table. It holds no
+//! generic type either, so the next scan can reuse its memory.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -183,7 +183,8 @@ impl<V: Vfs, I: MemIndex> Sources for ViewSources<V, I> {
         run.position.go(run.tables.of(&self.view), direction, to)
     }
 
-    /// Takes each step in all runs before the next one, and searches the memtables while the first blocks arrive.
+    /// Takes each step in all runs before the next one, and searches the memtables while the first blocks
+    /// arrive.
     fn seek_all(&mut self, direction: Direction, key: KeyRef<'_>) -> Result<()> {
         self.seek_runs(direction, key, SeekStep::EnterIndex)?;
         self.seek_runs(direction, key, SeekStep::FindBlock)?;

@@ -1,11 +1,14 @@
 //! Reaches a raw store through any [`Vfs`](crate::Vfs) wrapper, by calls that every wrapper forwards.
 //!
-//! The file system serves the store as a device file at [`PATH`]. It is named like a WAL segment, so a wrapper treats it like the
-//! log of a store on files: it counts, delays or fails a write and a sync for each batch, and reads for each lookup.
+//! The file system serves the store as a device file at [`PATH`]. It is named like a WAL segment, so a
+//! wrapper treats it like the log of a store on files: it counts, delays or fails a write and a sync for each
+//! batch, and reads for each lookup.
 //!
 //! 1. `list(PATH)` gives [`EXISTING`] or [`NEW`]. Any other file system has no such directory.
-//! 2. For a new store, the client creates the file and writes `HELLO`. The server answers only if that arrives unchanged.
-//! 3. The client pings twice. A wrapper that transforms or caches bytes fails step 2 or 3, and its store uses files.
+//! 2. For a new store, the client creates the file and writes `HELLO`. The server answers only if that
+//!    arrives unchanged.
+//! 3. The client pings twice. A wrapper that transforms or caches bytes fails step 2 or 3, and its store uses
+//!    files.
 //!
 //! ```text
 //! write at 0      := len u32, crc u32 of the rest, number u32, batch (empty to maintain)

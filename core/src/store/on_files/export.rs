@@ -54,7 +54,8 @@ pub fn write_database<V: Vfs>(fs: &V, dir: &str, limits: store::Limits, pairs: &
     manifest.commit(&files, &edits)
 }
 
-/// The names and contents of CURRENT and the manifest of a database that has only the log [`log_name`]. Does no I/O.
+/// The names and contents of CURRENT and the manifest of a database that has only the log [`log_name`]. Does
+/// no I/O.
 pub fn metadata(fs: &impl Vfs) -> Result<[(String, Vec<u8>); 2]> {
     let current = current::Current { generation: 1, db_id: DB_ID, manifest: 1, clean: None };
     let mut manifest = Manifest::new(None);

@@ -1,5 +1,5 @@
-//! A store on files that becomes a raw store. It is read as it is, and imported before the first write, one key range at a time.
-//! The raw store has the keys below its import position, and the files have the others.
+//! A store on files that becomes a raw store. It is read as it is, and imported before the first write, one
+//! key range at a time. The raw store has the keys below its import position, and the files have the others.
 //!
 //! | step of an import | a power cut after it leaves |
 //! |---|---|

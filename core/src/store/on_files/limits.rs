@@ -8,7 +8,8 @@
 
 /// So many runs are merged. It bounds the cursors of a scan or merge, and the tables that a read searches.
 pub(super) const RUNS_MAX: usize = 6;
-/// The usual unit of allocation, for which tables and manifests are sized: a page of a file system, or an erase block.
+/// The usual unit of allocation, for which tables and manifests are sized: a page of a file system, or an
+/// erase block.
 pub(super) const UNIT_BYTES: u64 = 4096;
 
 /// Smaller blocks would spend more than a tenth on their header, trailer and index entry.
@@ -26,7 +27,8 @@ impl Limits {
     pub fn new(limits: crate::store::Limits) -> Self {
         let crate::store::Limits { ram_bytes, storage_bytes, .. } = limits;
         // The reserve holds one table and a unit for each table. Their sum is smallest for tables of about
-        // sqrt(storage * unit) bytes, so the number of tables, and their RAM, grows with the root of the storage.
+        // sqrt(storage * unit) bytes, so the number of tables, and their RAM, grows with the root of the
+        // storage.
         Self { ram_bytes, storage_bytes, table_bytes: storage_bytes.isqrt() * UNIT_BYTES.isqrt() * 5 / 4 }
     }
 
@@ -48,7 +50,8 @@ impl Limits {
         (self.ram_bytes as u64 * 2).min(self.storage_bytes / 8)
     }
 
-    /// The runs are merged into the base at this size. Larger ones would need larger blocks than the RAM holds.
+    /// The runs are merged into the base at this size. Larger ones would need larger blocks than the RAM
+    /// holds.
     pub fn runs_bytes(&self) -> u64 {
         (self.ram_bytes as u64 * 8).min(self.storage_bytes / 8)
     }

@@ -1,8 +1,9 @@
 //! The write-ahead log of a store: one segment for each memtable.
 //!
-//! A segment is only appended to, which suits flash: it is not preallocated, and its header never changes. Each record says
-//! that all records before it were durable, so recovery can tell corruption from a torn last record. A segment with a torn
-//! end, or one that the engine has written to, takes no more records; the next write flushes and starts a new one.
+//! A segment is only appended to, which suits flash: it is not preallocated, and its header never changes.
+//! Each record says that all records before it were durable, so recovery can tell corruption from a torn last
+//! record. A segment with a torn end, or one that the engine has written to, takes no more records; the next
+//! write flushes and starts a new one.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -162,7 +163,8 @@ pub(super) fn record(db_id: u64, at: Position, record_no: u64, last_seq: Seq, ba
 pub(super) fn append_synced(file: &dyn VfsFile, path: &str, end: u64, frame: &[u8]) -> Result<()> {
     file.write_at(frame, end).at(IoOp::Write.name(), path)?;
     file.sync().at(IoOp::Sync.name(), path).map_err(|error| {
-        // A cache may go on showing bytes that it failed to write, and the next open would append behind them.
+        // A cache may go on showing bytes that it failed to write, and the next open would append behind
+        // them.
         let is_removed = file.set_len(end).is_ok();
         // A full storage promises that nothing was written, so the removal must be durable.
         let is_unknown = error.is_no_space() && !(is_removed && file.sync().is_ok());

@@ -1,7 +1,8 @@
 //! The manifest of a store, and the list of tables that it describes.
 //!
-//! The files and write orders are those of [`crate::manifest`]. Only a few fields of each table stay in memory; a rewrite
-//! reads the others from the table's file. A manifest with a torn end is rewritten before its next edit.
+//! The files and write orders are those of [`crate::manifest`]. Only a few fields of each table stay in
+//! memory; a rewrite reads the others from the table's file. A manifest with a torn end is rewritten before
+//! its next edit.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -151,7 +152,8 @@ impl<V: Vfs> Manifest<V> {
     /// Reads the manifest and checks that its tables from `start` on exist, or creates an empty database.
     pub fn open(files: &Files<V>, start: &[u8]) -> Result<Self> {
         let entries = list_or_empty(&files.fs, &files.dir)?;
-        // The directories of the log and the tables are created after CURRENT. Without them nothing was ever stored.
+        // The directories of the log and the tables are created after CURRENT. Without them nothing was ever
+        // stored.
         let is_used =
             entries.iter().any(|entry| [WAL_DIR, TABLE_DIR, current::NAME].contains(&&entry.name[..]));
         let found = match current_file::read_from(&files.fs, &files.dir, &entries)
@@ -166,7 +168,8 @@ impl<V: Vfs> Manifest<V> {
         };
         let is_new = found.is_none();
         let mut manifest = Self::new(found);
-        // A file system with a raw store gets no new database, and its firmware does not link the code for one.
+        // A file system with a raw store gets no new database, and its firmware does not link the code for
+        // one.
         if is_new && !V::HAS_RAW_STORE {
             sync_parents(&files.fs, &files.dir)?;
             manifest.rewrite(files)?;
@@ -245,7 +248,8 @@ impl<V: Vfs> Manifest<V> {
         files.path(&manifest_name(self.current.manifest))
     }
 
-    /// Makes what was read durable, since the last process may have died before its sync, and removes the mark of a clean close.
+    /// Makes what was read durable, since the last process may have died before its sync, and removes the
+    /// mark of a clean close.
     pub fn begin_writes(&mut self, files: &Files<V>) -> Result<()> {
         let path = self.path(files);
         match &self.file {
@@ -327,8 +331,8 @@ impl<V: Vfs> Manifest<V> {
         // A database with a value log is never written here, so it has no compressed values.
         current_file::write(&files.fs, &files.dir, &mut next, nokv_formats::versions::CURRENT).map_err(
             |error| {
-                // CURRENT is certainly unchanged only if the temporary file ran out of space. Otherwise it may name the new
-                // manifest, which the next sweep would remove.
+                // CURRENT is certainly unchanged only if the temporary file ran out of space. Otherwise it
+                // may name the new manifest, which the next sweep would remove.
                 let is_before_rename = files.fs.capabilities().atomic_rename
                     && matches!(
                         IoOp::of(&error),

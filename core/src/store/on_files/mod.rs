@@ -1,7 +1,7 @@
 //! A store on a file system.
 //!
-//! It writes the files of the [`Engine`](crate::engine::Engine), with the same codecs, table builder and recovery rules, so
-//! the engine opens and checks what it wrote.
+//! It writes the files of the [`Engine`](crate::engine::Engine), with the same codecs, table builder and
+//! recovery rules, so the engine opens and checks what it wrote.
 //!
 //! ```text
 //! memtable -> runs (level 0: fewer than RUNS_MAX tables, newest first) -> base (last level: disjoint tables)
@@ -9,7 +9,8 @@
 //! 1. Every write is one synced log record.
 //! 2. Opening an existing store changes no data file. The first write removes what a crash left.
 //! 3. Merges run only while the memtable is empty, and use its memory.
-//! 4. A full storage leaves nothing half done. After any other failure of a write the store is read-only until it is reopened.
+//! 4. A full storage leaves nothing half done. After any other failure of a write the store is read-only
+//!    until it is reopened.
 
 pub mod export;
 mod files;
@@ -136,7 +137,8 @@ impl<V: Vfs> FileStore<V> {
         })
     }
 
-    /// Frees the tables that have only keys below `key`. The manifest still lists them, so the store must not be written.
+    /// Frees the tables that have only keys below `key`. The manifest still lists them, so the store must not
+    /// be written.
     pub fn forget_before(&mut self, key: &[u8]) -> Result<()> {
         self.manifest.tree.forget_before(key);
         self.sweep()?;

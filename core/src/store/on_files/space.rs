@@ -1,7 +1,8 @@
 //! The space that a store keeps free, so that deletes can always be written and merged.
 //!
-//! A delete frees nothing until it is merged into the base, and each step of that writes before it unlinks. So a write that
-//! would touch the reserve first merges everything into the base. If that does not help, only deletes are accepted.
+//! A delete frees nothing until it is merged into the base, and each step of that writes before it unlinks.
+//! So a write that would touch the reserve first merges everything into the base. If that does not help, only
+//! deletes are accepted.
 
 use super::FileStore;
 use super::manifest::bytes_of;
@@ -16,8 +17,8 @@ impl<V: Vfs> FileStore<V> {
         let memtable = (self.memtable.bytes() + bytes) as u64;
         // The log record; then the table, its last unit and a new log segment.
         let flush = bytes as u64 + memtable + 2 * unit;
-        // The runs stay until the base holds a copy of all of them. One table of the base exists twice at a time, and each
-        // may grow into another unit.
+        // The runs stay until the base holds a copy of all of them. One table of the base exists twice at a
+        // time, and each may grow into another unit.
         let largest = tree.base.iter().map(|table| table.bytes).fold(self.limits.table_bytes, u64::max);
         let merge = bytes_of(&tree.runs) + memtable + largest + tree.base.len() as u64 * unit;
         // A new manifest and a new CURRENT.

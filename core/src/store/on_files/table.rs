@@ -104,8 +104,8 @@ fn value_of<'b>(block: &'b Block, entry: &Entry) -> Option<&'b [u8]> {
     (entry.kind == Kind::Put).then_some(entry.value)
 }
 
-/// Indexes and filters for point reads. It evicts nothing, because every flush clears it. Reads search the runs first, so
-/// their filters are admitted first.
+/// Indexes and filters for point reads. It evicts nothing, because every flush clears it. Reads search the
+/// runs first, so their filters are admitted first.
 pub(super) struct Cache {
     tables: Vec<Cached>,
     bytes: u64,

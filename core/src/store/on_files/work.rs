@@ -6,9 +6,10 @@
 //! | b. one manifest edit | the new tree, and unnamed old files |
 //! | c. unnamed files unlinked | nothing to do |
 //!
-//! The runs are merged into the base with one commit for each table of the base, so that the storage need not hold the base
-//! twice. A last commit removes the runs. A crash in between leaves keys in both. Reads are the same, because the runs hide
-//! their copies, and the merge can be repeated. Entries of the base have seq 0, so a copy is still older than every run.
+//! The runs are merged into the base with one commit for each table of the base, so that the storage need not
+//! hold the base twice. A last commit removes the runs. A crash in between leaves keys in both. Reads are the
+//! same, because the runs hide their copies, and the merge can be repeated. Entries of the base have seq 0,
+//! so a copy is still older than every run.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

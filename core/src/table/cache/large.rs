@@ -1,7 +1,8 @@
-//! Cached values that are too large for a shard of the block cache. Together they take at most a share of its capacity.
+//! Cached values that are too large for a shard of the block cache. Together they take at most a share of its
+//! capacity.
 //!
-//! A value is admitted when it misses again soon, and replaces only values that have used up their hits. They also spend hits while
-//! blocks miss, so values that are no longer read give their memory back.
+//! A value is admitted when it misses again soon, and replaces only values that have used up their hits. They
+//! also spend hits while blocks miss, so values that are no longer read give their memory back.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -57,7 +58,8 @@ impl LargeValues {
         Some(value.clone())
     }
 
-    /// Offers a value that was missed, and returns it as the error if it is refused. Evicted values go to `freed`.
+    /// Offers a value that was missed, and returns it as the error if it is refused. Evicted values go to
+    /// `freed`.
     pub(super) fn offer(
         &mut self,
         id: ValueId,

@@ -1,17 +1,19 @@
 //! Block cache: bounded in bytes, in shards, resistant to scans.
 //!
-//! Lookups go through the [`BlockSlots`] of an index partition. The cache itself handles only admission and eviction.
+//! Lookups go through the [`BlockSlots`] of an index partition. The cache itself handles only admission and
+//! eviction.
 //!
-//! A shard with free space admits every block. A full shard rejects a block on its first miss, since most are never
-//! read again and an eviction costs about as much as a read. A scan therefore evicts nothing. A block that misses
-//! again soon is admitted; one that misses again late replaces only unused blocks. Eviction is FIFO with
-//! reinsertion: each hit, up to a cap, earns another pass through the queue.
+//! A shard with free space admits every block. A full shard rejects a block on its first miss, since most are
+//! never read again and an eviction costs about as much as a read. A scan therefore evicts nothing. A block
+//! that misses again soon is admitted; one that misses again late replaces only unused blocks. Eviction is
+//! FIFO with reinsertion: each hit, up to a cap, earns another pass through the queue.
 //!
 //! 1. A shard's `bytes` are those of its blocks, and at most its share of the capacity after each insert.
-//! 2. Every occupied slot is in its shard's queue. Dropping a partition frees its slots and their charge; the queue
-//!    holds only weak references.
+//! 2. Every occupied slot is in its shard's queue. Dropping a partition frees its slots and their charge; the
+//!    queue holds only weak references.
 //! 3. The hash is fixed, so the cache is deterministic.
-//! 4. The shards share what the [large values](large) leave of the capacity. Their lock is taken before a shard's.
+//! 4. The shards share what the [large values](large) leave of the capacity. Their lock is taken before a
+//!    shard's.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -30,8 +32,9 @@ mod large;
 const SHARDS_MAX: usize = 64;
 const SHARD_BYTES_MIN: usize = 512 << 10;
 const COUNTERS: usize = 16;
-/// Time is measured in a shard's rejections. A second miss is *soon* within `blocks / ADMISSION_WINDOW_DIVISOR`
-/// rejections (at least [`ADMISSION_WINDOW_MIN`]), and *late* within `blocks`.
+/// Time is measured in a shard's rejections. A second miss is *soon* within
+/// `blocks / ADMISSION_WINDOW_DIVISOR` rejections (at least [`ADMISSION_WINDOW_MIN`]), and *late* within
+/// `blocks`.
 const ADMISSION_WINDOW_DIVISOR: usize = 8;
 const ADMISSION_WINDOW_MIN: usize = 16;
 /// Blocks that are read together, see [`BlockCache::readahead_range`].
@@ -225,8 +228,8 @@ impl BlockCache {
         self.change_large(|large, freed| large.remove_owner(owner, freed));
     }
 
-    /// The blocks to read because `number` is missing. While there is free space, the second miss among neighbours brings them all: one
-    /// read of many blocks costs a fraction of many reads.
+    /// The blocks to read because `number` is missing. While there is free space, the second miss among
+    /// neighbours brings them all: one read of many blocks costs a fraction of many reads.
     pub(super) fn readahead_range(&self, slots: &BlockSlots, number: usize) -> Range<usize> {
         let first = number - number % NEIGHBOURS;
         let neighbours = slots.within(first..first + NEIGHBOURS);
@@ -258,8 +261,8 @@ impl BlockCache {
         block
     }
 
-    /// Decides about a missed block of `memory_bytes` before it is decoded. If it returns true, it has made space, and the block
-    /// is to be offered.
+    /// Decides about a missed block of `memory_bytes` before it is decoded. If it returns true, it has made
+    /// space, and the block is to be offered.
     pub(super) fn admits(&self, slots: &BlockSlots, number: usize, memory_bytes: usize) -> bool {
         let Some(slot) = slots.of(number) else { return false };
         // Declared first, so that it is dropped after the lock is released.
@@ -268,8 +271,8 @@ impl BlockCache {
         shard.admit(slot, memory_bytes + size_of::<Queued>(), &mut freed)
     }
 
-    /// As [`BlockCache::offer`], for a slot that another block may occupy. That one gives way when its hits are used up.
-    /// Returns a refused block as the error.
+    /// As [`BlockCache::offer`], for a slot that another block may occupy. That one gives way when its hits
+    /// are used up. Returns a refused block as the error.
     pub(super) fn offer_shared_slot(
         &self,
         slots: &Arc<BlockSlots>,
@@ -385,7 +388,8 @@ impl Shard {
         self.bytes -= charge(block);
     }
 
-    /// Evicts the oldest block, or requeues it if `may_spare` and it has a hit left. `None` if the queue is empty.
+    /// Evicts the oldest block, or requeues it if `may_spare` and it has a hit left. `None` if the queue is
+    /// empty.
     fn clock_step(&mut self, may_spare: bool, freed: &mut Vec<Freed>) -> Option<ClockStep> {
         let queued = self.queue.pop_front()?;
         let Some(slots) = queued.slots.upgrade() else { return Some(ClockStep::Left) };

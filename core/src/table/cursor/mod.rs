@@ -1,7 +1,7 @@
 //! Cursor over a table.
 //!
-//! A [`Walk`] is the position, and is given its table with each move. So a scan can borrow the tables of its view, whose
-//! reference counts all threads would contend for. A [`TableCursor`] is a walk with its table.
+//! A [`Walk`] is the position, and is given its table with each move. So a scan can borrow the tables of its
+//! view, whose reference counts all threads would contend for. A [`TableCursor`] is a walk with its table.
 
 use alloc::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Keeps the bytes that a cursor will decode next on their way into the CPU's cache.
 //!
-//! A cached block is usually in none of the CPU's caches, and each entry's length must be read to find the next one. Without
-//! prefetching, each row would wait for main memory.
+//! A cached block is usually in none of the CPU's caches, and each entry's length must be read to find the
+//! next one. Without prefetching, each row would wait for main memory.
 
 use core::ops::Range;
 
@@ -9,7 +9,8 @@ use crate::prefetch;
 use crate::table::block::Block;
 use crate::table::slots::{BlockHint, Part};
 
-/// How far a cursor prefetches. More would delay the other runs of a merge with rows that a short scan never reaches.
+/// How far a cursor prefetches. More would delay the other runs of a merge with rows that a short scan never
+/// reaches.
 const AHEAD_BYTES: usize = 768;
 
 pub(super) struct Prefetcher {

@@ -1,5 +1,5 @@
-//! A cursor's reads from its table's file. They grow while the blocks follow each other, and a long sequence is also loaded
-//! in the background.
+//! A cursor's reads from its table's file. They grow while the blocks follow each other, and a long sequence
+//! is also loaded in the background.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -11,9 +11,11 @@ use crate::vfs::Vfs;
 
 /// Bytes of the first read ahead: a short scan needs no more.
 const FIRST_AHEAD_BYTES: usize = 8 << 10;
-/// A cursor leaves the table's map this many bytes after a seek, because a page fault reads only one page from the disk.
+/// A cursor leaves the table's map this many bytes after a seek, because a page fault reads only one page
+/// from the disk.
 const MAPPED_BYTES_MAX: usize = 32 << 10;
-/// After this many bytes in sequence, a cursor keeps as many more in flight in the background, up to the maximum.
+/// After this many bytes in sequence, a cursor keeps as many more in flight in the background, up to the
+/// maximum.
 const BACKGROUND_BYTES_MIN: u64 = 128 << 10;
 const BACKGROUND_BYTES_MAX: u64 = 1 << 20;
 

@@ -1,8 +1,8 @@
 //! The seeks of a [`Walk`].
 //!
-//! A seek to a key is a chain of cache misses: the index, the cache slot, the block's restarts, the entries. Each
-//! [`SeekStep`] prefetches what the next one reads. A scan takes a step in all of its tables before the next step, so their
-//! misses overlap.
+//! A seek to a key is a chain of cache misses: the index, the cache slot, the block's restarts, the entries.
+//! Each [`SeekStep`] prefetches what the next one reads. A scan takes a step in all of its tables before the
+//! next step, so their misses overlap.
 
 use nokv_formats::KeyRef;
 use nokv_formats::block::HEADER_BYTES;

@@ -2,7 +2,8 @@
 //!
 //! 1. Every move is given the same table, until [`Walk::reset`].
 //! 2. After an error the walk is invalid.
-//! 3. Keys are prefix-compressed, so the key at an offset can be built only from the previous key, or at a restart.
+//! 3. Keys are prefix-compressed, so the key at an offset can be built only from the previous key, or at a
+//!    restart.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -141,7 +142,8 @@ impl Walk {
         self.moved(table, Self::step)
     }
 
-    /// The common case of [`Walk::prev_key`], which needs no table. If it returns false, only that may follow.
+    /// The common case of [`Walk::prev_key`], which needs no table. If it returns false, only that may
+    /// follow.
     pub(crate) fn prev_in_block(&mut self) -> bool {
         debug_assert!(self.is_valid);
         let (number, before) = self.head();
@@ -408,8 +410,8 @@ impl Walk {
         }
     }
 
-    /// The last block that holds no key above the current one. The blocks up to it, which a frequently written key can
-    /// fill by the thousand, need not be read.
+    /// The last block that holds no key above the current one. The blocks up to it, which a frequently
+    /// written key can fill by the thousand, need not be read.
     #[cold]
     fn last_block_of_key<V: Vfs>(&mut self, open: &Open<'_, V>) -> Result<usize> {
         let successor = [&self.key.user_key[..], &[0]].concat();
@@ -446,7 +448,8 @@ impl Walk {
                     return Ok(());
                 }
                 if i > 1 && self.index.continues(open, i - 1)? {
-                    // The key starts in the block that the index finds, or in the next. Skip those behind them.
+                    // The key starts in the block that the index finds, or in the next. Skip those behind
+                    // them.
                     i = i.min(self.index.find(open, self.key.as_ref())? + 2);
                 }
             }

@@ -1,7 +1,7 @@
 //! The engine's WAL: atomic batches stored in walfs segments.
 //!
-//! Thread-safe. A batch is one record, or several parts if it does not fit a segment. Each record starts with an
-//! envelope (see [`nokv_formats::envelope`]). Invariants:
+//! Thread-safe. A batch is one record, or several parts if it does not fit a segment. Each record starts with
+//! an envelope (see [`nokv_formats::envelope`]). Invariants:
 //! 1. Records are numbered without holes, in the order of the log; the number is the walfs log index too.
 //! 2. No sync ends inside a batch: a batch is stored under one hold of the append lock, and its segments are
 //!    made before its first part is stored.
@@ -190,8 +190,9 @@ impl<V: Vfs> BatchLog<V> {
     /// returns, and a power failure once [`BatchLog::durable`] reached its end.
     ///
     /// # Errors
-    /// After [`Error::is_no_space`] nothing is appended and the log stays usable. Other write errors poison it, and so
-    /// does a disk that fills up between the parts of a batch, which is reported as [`Error::OutcomeUnknown`].
+    /// After [`Error::is_no_space`] nothing is appended and the log stays usable. Other write errors poison
+    /// it, and so does a disk that fills up between the parts of a batch, which is reported as
+    /// [`Error::OutcomeUnknown`].
     pub fn append(&self, first_seq: Seq, sections: &[Section<'_>]) -> Result<Appended> {
         let mut state = self.tail.state();
         let appended = self.append_locked(&mut state, first_seq, sections);
@@ -251,7 +252,8 @@ impl<V: Vfs> BatchLog<V> {
             if state.free_bytes() >= PART_FREE_BYTES_MIN { part_body(state.free_bytes()) } else { 0 };
         let mut segments = 0;
         let mut uncovered = body_len.saturating_sub(first_body);
-        // ORDER: reserve all space before storing the first part, so that a full disk leaves no partial batch.
+        // ORDER: reserve all space before storing the first part, so that a full disk leaves no partial
+        // batch.
         while uncovered > 0 {
             segments += 1;
             let free_bytes = self.reserve(state, segments).inspect_err(|_| self.tail.drop_next(state, 1))?;
@@ -292,7 +294,8 @@ impl<V: Vfs> BatchLog<V> {
                 finish_frame(&mut state.frame, 0);
                 state.store_frame()
             });
-            // Nothing may follow a partial batch, so poison the log. A full disk on the first part wrote nothing.
+            // Nothing may follow a partial batch, so poison the log. A full disk on the first part wrote
+            // nothing.
             let at = stored.map_err(|e| if part == 0 && e.is_no_space() { e } else { poison(state, e) })?;
             start.get_or_insert(at);
             state.record_no += 1;
@@ -307,7 +310,8 @@ impl<V: Vfs> BatchLog<V> {
         }
     }
 
-    /// Preallocates up to the segment `ahead` positions after the active one, and returns its record capacity.
+    /// Preallocates up to the segment `ahead` positions after the active one, and returns its record
+    /// capacity.
     fn reserve(&self, state: &mut State<V>, ahead: usize) -> Result<u64> {
         // A segment may stay unused, so its header must not name a first record yet.
         Ok(self.tail.reserve(state, ahead, 0)? - HEADER_BYTES as u64)
@@ -340,8 +344,8 @@ impl<V: Vfs> BatchLog<V> {
         Ok(())
     }
 
-    /// Syncs all batches appended before the call and returns the durable position. Concurrent callers share a
-    /// sync, and appends are not blocked.
+    /// Syncs all batches appended before the call and returns the durable position. Concurrent callers share
+    /// a sync, and appends are not blocked.
     ///
     /// # Errors
     /// A failed sync poisons the log and leaves the batches' durability unknown.
@@ -349,8 +353,8 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.sync()
     }
 
-    /// Like [`BatchLog::sync`], but first calls `before` to sync the data that batches point to. Batches appended
-    /// while it runs are not marked durable.
+    /// Like [`BatchLog::sync`], but first calls `before` to sync the data that batches point to. Batches
+    /// appended while it runs are not marked durable.
     ///
     /// # Errors
     /// As [`BatchLog::sync`], plus errors from `before`.
@@ -432,7 +436,8 @@ impl<V: Vfs> BatchLog<V> {
         restarted
     }
 
-    /// Continues in a file that never held a record, and returns its segment number. No earlier file is recycled.
+    /// Continues in a file that never held a record, and returns its segment number. No earlier file is
+    /// recycled.
     pub(crate) fn continue_in_new_file(&self) -> Result<u32> {
         let _no_release = self.releasing.lock();
         let mut state = self.tail.state();
@@ -475,8 +480,9 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.prepare_next_if_wanted()
     }
 
-    /// Deletes the segments before `segment`, except the active one. Returns their bytes. Syncs go on meanwhile,
-    /// unless a segment was never synced. A log that syncs often keeps up to two of the files for reuse.
+    /// Deletes the segments before `segment`, except the active one. Returns their bytes. Syncs go on
+    /// meanwhile, unless a segment was never synced. A log that syncs often keeps up to two of the files for
+    /// reuse.
     ///
     /// # Errors
     /// I/O errors. Another call can delete the remaining segments.
@@ -547,8 +553,8 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.state().tally.forget_group(group, before);
     }
 
-    /// Takes a snapshot of the log from segment `from` on. The caller must prevent segment deletion during this
-    /// call only.
+    /// Takes a snapshot of the log from segment `from` on. The caller must prevent segment deletion during
+    /// this call only.
     ///
     /// # Errors
     /// Returns any I/O error.
@@ -562,7 +568,8 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.state().seqs.seek(seq).map_or(0, |start| start.segment)
     }
 
-    /// A snapshot with all operations from `seq` on, and where to start in it. `None` if the log starts later.
+    /// A snapshot with all operations from `seq` on, and where to start in it. `None` if the log starts
+    /// later.
     pub(crate) fn seek(&self, seq: Seq) -> Result<Option<(LogSnapshot<V>, Position)>> {
         let _no_release = self.releasing.lock();
         let from = self.tail.state().seqs.seek(seq);

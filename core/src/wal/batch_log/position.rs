@@ -14,8 +14,8 @@ use crate::frames::{Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
 impl<V: Vfs> BatchLog<V> {
-    /// Whether `at` is the start of a batch or the end of a segment's records. The caller must prevent segment
-    /// deletion.
+    /// Whether `at` is the start of a batch or the end of a segment's records. The caller must prevent
+    /// segment deletion.
     ///
     /// # Errors
     /// Returns any I/O error.
@@ -60,8 +60,9 @@ impl<V: Vfs> BatchLog<V> {
         }
     }
 
-    /// Visits the bodies of the batches of one segment, from the one at `from` to the one at offset `last`. It holds one
-    /// batch in memory at a time. The segment may be deleted or recycled meanwhile, because each record names its position.
+    /// Visits the bodies of the batches of one segment, from the one at `from` to the one at offset `last`.
+    /// It holds one batch in memory at a time. The segment may be deleted or recycled meanwhile, because each
+    /// record names its position.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if a batch is missing or damaged; errors from `visit`; I/O errors.

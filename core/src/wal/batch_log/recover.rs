@@ -1,13 +1,14 @@
 //! WAL recovery: distinguishes a torn tail from corruption.
 //!
-//! The *chain* is the run of records from the floor on that are valid, consecutively numbered, and carry the right
-//! position and database id. The *mark* is the highest position proven durable: by the durable position in any
-//! valid record (even past the chain), by a header whose write offset advanced, or by a clean close. A chain that
-//! ends before the mark is *corruption*: recovery fails and changes nothing. Otherwise, anything after the last
-//! complete batch is a *torn tail*: unsynced appends, of which some sectors may have reached the disk.
+//! The *chain* is the run of records from the floor on that are valid, consecutively numbered, and carry the
+//! right position and database id. The *mark* is the highest position proven durable: by the durable position
+//! in any valid record (even past the chain), by a header whose write offset advanced, or by a clean close. A
+//! chain that ends before the mark is *corruption*: recovery fails and changes nothing. Otherwise, anything
+//! after the last complete batch is a *torn tail*: unsynced appends, of which some sectors may have reached
+//! the disk.
 //!
-//! A recycled segment also holds records of its earlier use, which name a lower segment. They prove nothing, and are no
-//! torn tail if the chain ends at zeros before them.
+//! A recycled segment also holds records of its earlier use, which name a lower segment. They prove nothing,
+//! and are no torn tail if the chain ends at zeros before them.
 //!
 //! ```text
 //! crash after                                        the next recovery finds
@@ -20,9 +21,9 @@
 //! f. the last header's write offset stored           the same
 //! ```
 //!
-//! Known limit: if the sync in step c fails, the next recovery rewrites the records but not the zeros after them, which
-//! the page cache already shows as zeros. If the disk dropped those zeros, stale bytes can reappear after the end of the
-//! log following a power failure.
+//! Known limit: if the sync in step c fails, the next recovery rewrites the records but not the zeros after
+//! them, which the page cache already shows as zeros. If the disk dropped those zeros, stale bytes can
+//! reappear after the end of the log following a power failure.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
@@ -55,8 +56,8 @@ pub struct RecoverFrom {
     pub floor_segment: u32,
     /// What [`BatchLog::seal_for_close`] gave, if the database was closed cleanly and not opened since.
     pub clean_end: Option<Position>,
-    /// Ends recovery before this record even though it is valid. A position before the durable mark is reported as
-    /// corruption.
+    /// Ends recovery before this record even though it is valid. A position before the durable mark is
+    /// reported as corruption.
     pub end_before: Option<Position>,
 }
 
@@ -90,7 +91,8 @@ pub struct RecoveryReport {
     pub end: Position,
     /// How far the log is proved to have been durable.
     pub durable_mark: Position,
-    /// The torn tail, if there is one. [`BatchLog::recover`] truncates it; [`replay_read_only`] only reports it.
+    /// The torn tail, if there is one. [`BatchLog::recover`] truncates it; [`replay_read_only`] only reports
+    /// it.
     pub cut: Option<Cut>,
     /// Segments with a damaged header; rebuilt from the records.
     pub headers_rebuilt: Vec<u32>,
@@ -124,7 +126,8 @@ struct Walk {
     at: Position,
     broken: Option<Broken>,
     mark: Position,
-    /// The end of the last complete batch, its segment's record count up to there, and the next record number.
+    /// The end of the last complete batch, its segment's record count up to there, and the next record
+    /// number.
     good: Position,
     good_entries: u64,
     good_next: Option<u64>,
@@ -256,8 +259,9 @@ impl Walk {
         let mut behind_from = HEADER_BYTES as u64;
         if self.broken.is_none() {
             behind_from = self.records(s, frames, visit)?;
-            // Records are synced before their segment is sealed, so a mismatch cannot come from a crash. A chain
-            // that broke before the write offset is reported as corruption by the check against the mark.
+            // Records are synced before their segment is sealed, so a mismatch cannot come from a crash. A
+            // chain that broke before the write offset is reported as corruption by the check against the
+            // mark.
             let sealed = header.filter(SegmentHeader::is_sealed);
             if self.broken.is_none()
                 && sealed.is_some_and(|h| (h.write_offset, h.entry_count) != (s.end, s.entries))
@@ -301,7 +305,8 @@ impl Walk {
         Ok(is_recycled)
     }
 
-    /// Follows the chain through a segment. Returns the offset from which to search for records outside the chain.
+    /// Follows the chain through a segment. Returns the offset from which to search for records outside the
+    /// chain.
     fn records<F: VfsFile>(
         &mut self,
         s: &mut Surveyed,
@@ -358,8 +363,8 @@ impl Walk {
             }
             Some(_) => {}
             None if number > self.good.segment && (first == 0 || self.is_open_start) => {
-                // No record has been seen, so earlier ones may be lost. This segment's first record number proves
-                // nothing, because the previous header may have been lost with its records.
+                // No record has been seen, so earlier ones may be lost. This segment's first record number
+                // proves nothing, because the previous header may have been lost with its records.
                 if matches!(frames.parse_at(HEADER_BYTES as u64)?, ParsedFrame::Record(_)) {
                     self.break_at(self.at, "records in the first segment");
                     return Ok(());
@@ -417,7 +422,8 @@ fn walk<V: Vfs>(
     let mut last_number = None;
     for found in live {
         if found.file_bytes < HEADER_BYTES as u64 {
-            // Segments are renamed into place when complete, so a crash cannot leave one shorter than its header.
+            // Segments are renamed into place when complete, so a crash cannot leave one shorter than its
+            // header.
             return Err(Error::corrupt(
                 &found.path,
                 found.file_bytes,
@@ -530,13 +536,13 @@ pub(crate) fn replay_with_window<V: Vfs>(
 }
 
 impl<V: Vfs> BatchLog<V> {
-    /// Recovers the log in `dir`: passes every complete batch to `visit` in order, truncates a torn tail and opens
-    /// the log for appends. See the module for the order of writes. `before_writing` runs once, after the last
-    /// batch and before any change, to sync the data that batches point to.
+    /// Recovers the log in `dir`: passes every complete batch to `visit` in order, truncates a torn tail and
+    /// opens the log for appends. See the module for the order of writes. `before_writing` runs once, after
+    /// the last batch and before any change, to sync the data that batches point to.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], before any change; callback errors; I/O errors. On error, discard any batches already
-    /// delivered.
+    /// [`Error::Corrupt`], before any change; callback errors; I/O errors. On error, discard any batches
+    /// already delivered.
     pub fn recover(
         fs: &V,
         dir: &str,
@@ -606,8 +612,8 @@ impl<V: Vfs> BatchLog<V> {
     }
 }
 
-/// Durably zeroes the space after the kept records, newest segment first, then seals segments oldest first. Returns
-/// the active segment.
+/// Durably zeroes the space after the kept records, newest segment first, then seals segments oldest first.
+/// Returns the active segment.
 fn truncate_and_seal<V: Vfs>(
     fs: &V,
     config: &Config,

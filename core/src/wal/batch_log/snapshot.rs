@@ -1,7 +1,7 @@
 //! Reads a fixed prefix of the WAL concurrently with appends and segment deletion.
 //!
-//! A [`LogSnapshot`] from [`super::BatchLog::snapshot`] keeps its files open, so deleted segments stay readable.
-//! All its records are complete, so invalid data is an error, never a torn tail.
+//! A [`LogSnapshot`] from [`super::BatchLog::snapshot`] keeps its files open, so deleted segments stay
+//! readable. All its records are complete, so invalid data is an error, never a torn tail.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,7 +1,7 @@
 //! WAL section counts by segment and group. Updated on append and rebuilt by replay.
 //!
-//! Guarded by the append lock. Segments below the floor are obsolete, so open neither replays nor counts them, and
-//! deletes them.
+//! Guarded by the append lock. Segments below the floor are obsolete, so open neither replays nor counts
+//! them, and deletes them.
 //!
 //! A batch is counted in the segment of its first record, the oldest one it pins.
 

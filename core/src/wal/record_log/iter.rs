@@ -2,8 +2,8 @@
 //!
 //! Invariants
 //! 1. Every truncation or trim advances the epoch. Cached positions are valid for one epoch.
-//! 2. An iterator advances only if the epoch is unchanged since it located the record. It either returns the record
-//!    as it was before a truncation, or retries.
+//! 2. An iterator advances only if the epoch is unchanged since it located the record. It either returns the
+//!    record as it was before a truncation, or retries.
 //! 3. Iterators register their next id, and a truncation invalidates those whose position it removes.
 
 use alloc::vec::Vec;

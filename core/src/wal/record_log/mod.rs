@@ -1,19 +1,20 @@
-//! A log of records with consecutive ids, such as a Raft log. Appends are durable on return, and both ends can be
-//! truncated.
+//! A log of records with consecutive ids, such as a Raft log. Appends are durable on return, and both ends
+//! can be truncated.
 //!
 //! Thread-safe. Each record is one walfs record with its id as the log index, so an original walfs log with
 //! consecutive indexes opens too. For an in-memory log, use an in-memory file system. Invariants:
-//! 1. Ids are consecutive, and an empty log may start at any valid id. 0 ("no index" in walfs) and `u64::MAX` (no
-//!    successor) are invalid.
-//! 2. A successful append is durable. A failed or interrupted one leaves a possibly empty prefix of its records.
-//! 3. A truncation is atomic: after a crash all of it happened or nothing. Trimming takes whole segments, oldest first,
-//!    never the newest; a crash leaves some of them.
+//! 1. Ids are consecutive, and an empty log may start at any valid id. 0 ("no index" in walfs) and `u64::MAX`
+//!    (no successor) are invalid.
+//! 2. A successful append is durable. A failed or interrupted one leaves a possibly empty prefix of its
+//!    records.
+//! 3. A truncation is atomic: after a crash all of it happened or nothing. Trimming takes whole segments,
+//!    oldest first, never the newest; a crash leaves some of them.
 //! 4. Iterators block neither truncation nor trimming. One whose position was removed returns
 //!    [`Error::RemovedUnderIterator`].
 //!
-//! Lock order: `cutting`, `appending`, then those of the log, then `shared`. Whoever cuts the log holds `cutting`, and
-//! `appending` too where ids change; appenders hold `appending` while they store, not while they sync. `shared` is
-//! never held across I/O.
+//! Lock order: `cutting`, `appending`, then those of the log, then `shared`. Whoever cuts the log holds
+//! `cutting`, and `appending` too where ids change; appenders hold `appending` while they store, not while
+//! they sync. `shared` is never held across I/O.
 //!
 //! # Example
 //! ```
@@ -84,8 +85,9 @@ impl<V: Vfs> RecordLog<V> {
     /// Opens the log in `dir`, made if it is missing. A directory holds at most one.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for corruption other than a torn tail, or non-consecutive ids; [`Error::Locked`] if it is
-    /// open elsewhere; I/O errors. Also rejects `read_only`, and segments too small for the largest record.
+    /// [`Error::Corrupt`] for corruption other than a torn tail, or non-consecutive ids; [`Error::Locked`] if
+    /// it is open elsewhere; I/O errors. Also rejects `read_only`, and segments too small for the largest
+    /// record.
     pub fn open(fs: V, dir: &str, options: LogOptions) -> Result<Self> {
         if options.read_only {
             let text = "a record log cannot be opened read-only: open it as a `Log` to inspect it";
@@ -110,8 +112,8 @@ impl<V: Vfs> RecordLog<V> {
         self.log.index_bounds().map(|(_, last)| last)
     }
 
-    /// Iterates from the first record with an id of at least `start`. At the end it returns `None`, and resumes
-    /// after further appends.
+    /// Iterates from the first record with an id of at least `start`. At the end it returns `None`, and
+    /// resumes after further appends.
     pub fn iter(&self, start: u64) -> RecordIter<'_, V> {
         RecordIter::new(self, start)
     }
@@ -119,9 +121,9 @@ impl<V: Vfs> RecordLog<V> {
     /// Appends records and returns when they are durable. Appends at the same time share syncs.
     ///
     /// # Errors
-    /// [`Error::RecordTooBig`] and [`Error::NotSequential`] write nothing. A full disk is recoverable but may leave
-    /// a prefix of `records`: see [`RecordLog::last_id`]. Other write or sync errors poison the log and leave the
-    /// outcome unknown. Earlier records are never affected.
+    /// [`Error::RecordTooBig`] and [`Error::NotSequential`] write nothing. A full disk is recoverable but may
+    /// leave a prefix of `records`: see [`RecordLog::last_id`]. Other write or sync errors poison the log and
+    /// leave the outcome unknown. Earlier records are never affected.
     pub fn append(&self, records: &[Record<'_>]) -> Result<()> {
         let Some(first) = records.first() else { return Ok(()) };
         if let Some(big) = records.iter().find(|r| r.data.len() > MAX_RECORD_DATA_LEN) {
@@ -145,7 +147,8 @@ impl<V: Vfs> RecordLog<V> {
     /// Atomically and durably removes the records after `last_to_keep`. An emptied log accepts any next id.
     ///
     /// # Errors
-    /// I/O errors, most of which poison the log. After reopening, either all or none of the records are removed.
+    /// I/O errors, most of which poison the log. After reopening, either all or none of the records are
+    /// removed.
     pub fn truncate(&self, last_to_keep: u64) -> Result<()> {
         let _one_at_a_time = self.cutting.lock();
         let mut last = self.appending.lock();
@@ -166,8 +169,8 @@ impl<V: Vfs> RecordLog<V> {
         done.map(|_| ())
     }
 
-    /// Deletes the segments that hold only records up to `discard_up_to`, except the newest segment. Some or all of
-    /// those records may therefore remain.
+    /// Deletes the segments that hold only records up to `discard_up_to`, except the newest segment. Some or
+    /// all of those records may therefore remain.
     ///
     /// # Errors
     /// I/O errors. Another call can delete the remaining segments.

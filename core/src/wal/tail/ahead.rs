@@ -1,8 +1,8 @@
 //! Segment sizes and preallocation.
 //!
-//! After a start, each segment is four times as large as the one before, up to `segment_bytes`: a database that takes
-//! few writes needs little space, and one under load changes segments rarely. A size limit keeps them smaller while the
-//! disk has little space.
+//! After a start, each segment is four times as large as the one before, up to `segment_bytes`: a database
+//! that takes few writes needs little space, and one under load changes segments rarely. A size limit keeps
+//! them smaller while the disk has little space.
 
 use super::{State, Tail};
 use crate::error::{Error, IoOp, Result};
@@ -43,8 +43,8 @@ impl<V: Vfs> Tail<V> {
         }
     }
 
-    /// Preallocates segments so that the next `count` rotations, at least one, cannot run out of space. Returns the size
-    /// of the last of them. `first_log_index` is a guess for the first one.
+    /// Preallocates segments so that the next `count` rotations, at least one, cannot run out of space.
+    /// Returns the size of the last of them. `first_log_index` is a guess for the first one.
     pub fn reserve(&self, state: &mut State<V>, count: usize, first_log_index: u64) -> Result<u64> {
         let mut next = self.next.lock();
         while next.len() < count {
@@ -66,8 +66,8 @@ impl<V: Vfs> Tail<V> {
         self.switch_to_small(state, first_log_index, bytes_max)
     }
 
-    /// Like [`Tail::restart`], but always leaves the active segment, and no file up to it is ever recycled. The caller
-    /// excludes removals.
+    /// Like [`Tail::restart`], but always leaves the active segment, and no file up to it is ever recycled.
+    /// The caller excludes removals.
     pub fn continue_in_new_file(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
         state.check_usable()?;
         self.drop_spares()?;
@@ -137,8 +137,8 @@ impl<V: Vfs> Tail<V> {
         state.free_bytes() < state.active.segment.capacity / 8
     }
 
-    /// Deletes all but `keep` preallocated segments, newest first. One that cannot be deleted stays preallocated. The
-    /// caller blocks appends, because a multi-part batch relies on its reserved segments.
+    /// Deletes all but `keep` preallocated segments, newest first. One that cannot be deleted stays
+    /// preallocated. The caller blocks appends, because a multi-part batch relies on its reserved segments.
     pub fn drop_next(&self, _: &mut State<V>, keep: usize) {
         let mut next = self.next.lock();
         while next.len() > keep
@@ -159,8 +159,8 @@ impl<V: Vfs> Tail<V> {
         self.prepare_after(None)
     }
 
-    /// Like [`Tail::prepare_next`], but only if the active segment is half full. An append may have rotated since
-    /// [`Tail::wants_next`] was true.
+    /// Like [`Tail::prepare_next`], but only if the active segment is half full. An append may have rotated
+    /// since [`Tail::wants_next`] was true.
     pub fn prepare_next_if_wanted(&self) -> Result<bool> {
         let state = self.state.lock();
         state.check_usable()?;
@@ -200,7 +200,8 @@ fn next_number(number: u32) -> Result<u32> {
     number.checked_add(1).ok_or_else(|| Error::InvalidArgument("the log is out of segment numbers".into()))
 }
 
-/// Poisons the writer after a failed write, rename or sync. Running out of space or file handles is recoverable.
+/// Poisons the writer after a failed write, rename or sync. Running out of space or file handles is
+/// recoverable.
 fn poison_unless_clean<V: Vfs>(state: &mut State<V>, e: &Error) {
     if let Error::Io { source, .. } = e
         && matches!(IoOp::of(e), Some(IoOp::Sync | IoOp::SyncLogDir | IoOp::Write | IoOp::Rename))

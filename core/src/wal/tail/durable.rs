@@ -41,8 +41,8 @@ impl<V: Vfs> Tail<V> {
 
     /// Calls `before`, then syncs everything appended before the call. Concurrent callers share a sync.
     ///
-    /// `before` syncs the data that records point to. The end of the log is captured first and nothing later is
-    /// marked durable, since a later record may point to data that `before` missed.
+    /// `before` syncs the data that records point to. The end of the log is captured first and nothing later
+    /// is marked durable, since a later record may point to data that `before` missed.
     pub fn sync_after(&self, before: impl FnOnce() -> Result<()>) -> Result<Position> {
         let wanted = {
             let state = self.state.lock();
@@ -124,7 +124,8 @@ impl<V: Vfs> Tail<V> {
         if planted::is(Bug::EndBeforeBytes) {
             self.poison(active.segment.update_header(|h| h.write_offset = active.end))?;
         }
-        // ORDER: all data, then the seals, then the durable position, so that no durable mark falls inside a batch.
+        // ORDER: all data, then the seals, then the durable position, so that no durable mark falls inside a
+        // batch.
         for old in rotated.iter().chain([&active]) {
             self.poison(old.segment.flush(old.end))?;
         }
@@ -150,8 +151,8 @@ impl<V: Vfs> Tail<V> {
             }
         }
         if self.config.only_headers_prove {
-            // Fail even though the data is synced: without the header, later corruption would look like a torn
-            // tail. The next sync retries.
+            // Fail even though the data is synced: without the header, later corruption would look like a
+            // torn tail. The next sync retries.
             claimed?;
             self.advance_durable(end);
         }

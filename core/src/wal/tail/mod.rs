@@ -1,13 +1,13 @@
-//! The log writer shared by [`super::Log`] and [`super::BatchLog`]. Appending and rotation are here, syncing and
-//! sealing in `durable`, preallocation in `ahead`, and recycling in `recycle`.
+//! The log writer shared by [`super::Log`] and [`super::BatchLog`]. Appending and rotation are here, syncing
+//! and sealing in `durable`, preallocation in `ahead`, and recycling in `recycle`.
 //!
 //! Invariants
 //! 1. Frames are stored in order under the `state` lock; a frame is one store.
-//! 2. `durable` moves only after a flush returned, and covers every earlier segment. Earlier segments are sealed,
-//!    durably, before it moves past them: so an unsealed segment before a durable position is damage.
+//! 2. `durable` moves only after a flush returned, and covers every earlier segment. Earlier segments are
+//!    sealed, durably, before it moves past them: so an unsealed segment before a durable position is damage.
 //! 3. The active header's write offset is stored only after the flush that covers it.
-//! 4. A panic or a failed write or sync poisons the writer: every later call returns that error. A full disk during segment
-//!    creation is recoverable and has no effect.
+//! 4. A panic or a failed write or sync poisons the writer: every later call returns that error. A full disk
+//!    during segment creation is recoverable and has no effect.
 
 mod ahead;
 mod durable;
@@ -334,8 +334,8 @@ impl<V: Vfs> Tail<V> {
         Ok(sealed + self.release_oldest(segment, oldest, |state| state.rotated.pop_front())?)
     }
 
-    /// Removes the sealed segments before `segment`, without blocking syncs. The caller excludes other removals and
-    /// truncation.
+    /// Removes the sealed segments before `segment`, without blocking syncs. The caller excludes other
+    /// removals and truncation.
     pub fn release_sealed_below(&self, segment: u32) -> Result<u64> {
         let oldest = |state: &State<V>| state.settled.front().cloned();
         self.release_oldest(segment, oldest, |state| state.settled.pop_front())
@@ -363,8 +363,8 @@ impl<V: Vfs> Tail<V> {
     }
 }
 
-/// Whether a write failed on a full disk. A header is then unchanged, since only writes past the end of a file can
-/// be partial.
+/// Whether a write failed on a full disk. A header is then unchanged, since only writes past the end of a
+/// file can be partial.
 fn is_refused(e: &Error) -> bool {
     IoOp::of(e) == Some(IoOp::Write) && e.is_no_space()
 }
@@ -392,8 +392,8 @@ pub(crate) fn index_of(bytes: &[u8]) -> Vec<IndexEntry> {
     entries
 }
 
-/// Writes the index of a sealed segment beside it: temporary file, sync, rename. It can be rebuilt at any time,
-/// so its name need not be durable.
+/// Writes the index of a sealed segment beside it: temporary file, sync, rename. It can be rebuilt at any
+/// time, so its name need not be durable.
 pub(crate) fn write_index<V: Vfs>(fs: &V, config: &Config, number: u32) -> Result<()> {
     let mut bytes = Vec::new();
     read_segment(fs, &join(&config.dir, &segment_file_name(number, &config.ext)), &mut bytes)?;
@@ -408,8 +408,8 @@ pub(crate) fn write_whole<V: Vfs>(fs: &V, path: &str, bytes: &[u8]) -> Result<()
     fs.rename(&temporary, path).at(IoOp::Rename.name(), path)
 }
 
-/// Writes and syncs a temporary file to be renamed to `path`, and returns its path. A file left by an error is
-/// ignored.
+/// Writes and syncs a temporary file to be renamed to `path`, and returns its path. A file left by an error
+/// is ignored.
 pub(crate) fn write_temporary<V: Vfs>(fs: &V, path: &str, bytes: &[u8]) -> Result<String> {
     let temporary = alloc::format!("{path}.tmp");
     let file = match fs.create(&temporary) {

@@ -1,8 +1,8 @@
-//! Segment recycling: a released segment becomes a *spare*, and then a new segment. Its blocks were written before, so
-//! a sync updates no file system metadata and no zeros are written ahead.
+//! Segment recycling: a released segment becomes a *spare*, and then a new segment. Its blocks were written
+//! before, so a sync updates no file system metadata and no zeros are written ahead.
 //!
-//! The old records stay in the file. Each names the segment it was written to, and segment numbers only grow, so
-//! recovery never takes one for a new record. A file that has another link or reader is deleted instead.
+//! The old records stay in the file. Each names the segment it was written to, and segment numbers only grow,
+//! so recovery never takes one for a new record. A file that has another link or reader is deleted instead.
 //!
 //! ```text
 //! crash after                                   the next open finds
@@ -24,8 +24,8 @@ use crate::wal::survey::SegmentInfo;
 const SPARES_MAX: usize = 2;
 
 impl<V: Vfs> Tail<V> {
-    /// Durably renames a released segment to a spare. Returns false if it is to be deleted instead. The caller excludes
-    /// other removals.
+    /// Durably renames a released segment to a spare. Returns false if it is to be deleted instead. The
+    /// caller excludes other removals.
     pub(super) fn keep_as_spare(&self, info: &SegmentInfo) -> Result<bool> {
         // A segment that was below the floor at open has no entries here: its contents are unknown.
         let fits = info.sealed && info.entries > 0 && info.file_bytes == self.bytes_after(u64::MAX);

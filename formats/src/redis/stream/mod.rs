@@ -1,5 +1,5 @@
-//! Stored formats of a stream: entries, consumer groups and pending entries. A *part* is the suffix of a row's
-//! key after the collection prefix.
+//! Stored formats of a stream: entries, consumer groups and pending entries. A *part* is the suffix of a
+//! row's key after the collection prefix.
 //!
 //! ```text
 //! value of the key       := head without ends, state
@@ -14,10 +14,11 @@
 //!   0x02, group u64, 0x02, consumer u64, id            nothing
 //! id := milliseconds u64, sequence u64
 //! ```
-//! Integers within parts are big-endian, in values little-endian. `first id` is that of the first entry, 0-0 if
-//! there is none; `lowest id` is that of the group's first pending entry, 0-0 if there is none. `read` is how
-//! many entries of the stream the group has read, -1 if that is not known; times are Unix milliseconds, `active`
-//! is -1 before the first entry. Each pending entry of a group has one row under 0x01 and one under 0x02.
+//! Integers within parts are big-endian, in values little-endian. `first id` is that of the first entry, 0-0
+//! if there is none; `lowest id` is that of the group's first pending entry, 0-0 if there is none. `read` is
+//! how many entries of the stream the group has read, -1 if that is not known; times are Unix milliseconds,
+//! `active` is -1 before the first entry. Each pending entry of a group has one row under 0x01 and one under
+//! 0x02.
 
 use alloc::vec::Vec;
 
@@ -135,7 +136,8 @@ impl State {
         })
     }
 
-    /// The number of entries added up to `id`, if it can be derived without a scan. `count` is the stream's length.
+    /// The number of entries added up to `id`, if it can be derived without a scan. `count` is the stream's
+    /// length.
     pub fn read_up_to(&self, count: u64, id: Id) -> Option<u64> {
         if self.added == 0 {
             return Some(0);

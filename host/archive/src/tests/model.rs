@@ -1,5 +1,6 @@
-//! Thirty days of a server: writes, expiry, GC, erasures, crashes, rollbacks, clock steps, outages, prunes and lost or damaged
-//! files. `NOKV_BACKUP_SEEDS` sets the number of runs, and `NOKV_BACKUP_FIRST` the first seed.
+//! Thirty days of a server: writes, expiry, GC, erasures, crashes, rollbacks, clock steps, outages, prunes
+//! and lost or damaged files. `NOKV_BACKUP_SEEDS` sets the number of runs, and `NOKV_BACKUP_FIRST` the first
+//! seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +15,8 @@ use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, Op, Rule};
 use super::{Content, DAY_MS, HOUR_MS, RANDOM_STATE, Server, content, files, random, renew, restore_to};
 use crate::{Archive, Policy};
 
-/// What the database held during a time. Spans overlap if the clock steps back, or if a crash may have undone one.
+/// What the database held during a time. Spans overlap if the clock steps back, or if a crash may have undone
+/// one.
 #[derive(Clone)]
 struct Span {
     from: u64,

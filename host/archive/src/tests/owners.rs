@@ -1,4 +1,5 @@
-//! A master, its replica and stale copies of both have the same settings. `NOKV_BACKUP_SEEDS` sets the number of runs.
+//! A master, its replica and stale copies of both have the same settings. `NOKV_BACKUP_SEEDS` sets the number
+//! of runs.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! Gathers the facts for the [rule](super::rule) without a lock, and acts on its verdict.
 //!
-//! A directory's lock is held exactly while its writer lives, so trying it shows whether the address is quiet, and a successor has
-//! to ask for it. An object store gives its lock to the latest caller, so only watching the files shows that.
+//! A directory's lock is held exactly while its writer lives, so trying it shows whether the address is
+//! quiet, and a successor has to ask for it. An object store gives its lock to the latest caller, so only
+//! watching the files shows that.
 
 use nokv_db::{Db, Result, Vfs};
 
@@ -113,8 +114,8 @@ impl<V: Vfs> Claim<V> {
     /// Takes the address if the rule allows that now. `keys` is [`Destination::keys`].
     ///
     /// # Errors
-    /// [`nokv_db::Error::InvalidArgument`] if the address holds something else; the I/O error `WouldBlock` while a directory
-    /// that this server may take is still locked.
+    /// [`nokv_db::Error::InvalidArgument`] if the address holds something else; the I/O error `WouldBlock`
+    /// while a directory that this server may take is still locked.
     pub fn poll<D: Vfs>(
         &mut self,
         archive: &Archive<D>,
@@ -193,7 +194,8 @@ impl<V: Vfs> Claim<V> {
         Ok(())
     }
 
-    /// Records a clean stop. The next start of this database then need not wait, whatever happens to it meanwhile.
+    /// Records a clean stop. The next start of this database then need not wait, whatever happens to it
+    /// meanwhile.
     pub fn release<D: Vfs>(&mut self, writer: Writer<D, V>) -> Result<()> {
         self.check_for_successor(&writer.target.archive)?;
         self.membership.stop = Some(random());

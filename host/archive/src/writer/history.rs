@@ -6,7 +6,8 @@
 //! | b. upload them | the same; it skips those that have arrived |
 //! | c. release their part of the log | as after b |
 //!
-//! So the database knows every file that its log can have produced. Any other one is of a copy, and ends the history.
+//! So the database knows every file that its log can have produced. Any other one is of a copy, and ends the
+//! history.
 
 use nokv_core::engine::backup_notes::RETAINED_BYTES;
 use nokv_core::vfs::join;
@@ -198,8 +199,8 @@ impl History {
         Ok(!self.is_overtaken(bases, &changes))
     }
 
-    /// Fails if the history has gone on elsewhere under the same lock, as before a machine was reverted with its memory.
-    /// Returns whether its last file is there.
+    /// Fails if the history has gone on elsewhere under the same lock, as before a machine was reverted with
+    /// its memory. Returns whether its last file is there.
     pub(super) fn check_end(&self, archive: &Archive<impl Vfs>) -> Result<bool> {
         let changes = self.list_end(archive)?;
         if self.is_overtaken(&[], &changes) {
@@ -364,7 +365,8 @@ impl History {
     }
 
     fn add_file(&mut self, ops: &WriteBatch, states: &mut States) {
-        // A reverted machine can repeat a file's name and its random numbers, but then not with other operations.
+        // A reverted machine can repeat a file's name and its random numbers, but then not with other
+        // operations.
         let id = xxhash_rust::xxh3::xxh3_64_with_seed(ops.encoded(), self.writer ^ self.last_writer);
         let writers = (std::mem::replace(&mut self.last_writer, id), id);
         let (marks, families) = self.state.clone().into_iter().unzip();
@@ -413,7 +415,8 @@ impl History {
         });
     }
 
-    /// Asks the planner whether the listings have all files of the last stored moment. Returns the size of `base`.
+    /// Asks the planner whether the listings have all files of the last stored moment. Returns the size of
+    /// `base`.
     pub(super) fn check(
         &self,
         archive: &Archive<impl Vfs>,

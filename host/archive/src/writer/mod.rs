@@ -1,7 +1,8 @@
-//! Keeps the backup of an open database up to date. The caller provides the thread, and the database the clock.
+//! Keeps the backup of an open database up to date. The caller provides the thread, and the database the
+//! clock.
 //!
-//! Each step stores the changes that are due, and advances one job: a base or a prune. The database never waits for any of
-//! it, and gives up the files that it keeps for the backup when its disk needs the space.
+//! Each step stores the changes that are due, and advances one job: a base or a prune. The database never
+//! waits for any of it, and gives up the files that it keeps for the backup when its disk needs the space.
 
 use std::sync::Arc;
 
@@ -45,9 +46,11 @@ pub const UNMOUNTED: &str = "find this database's backup in";
 const NO_POSITION: &str = "this database does not continue it, as after a failover, a power failure, a restore or writes without nokv-backup";
 /// The size of a piece, and of the operations in a change file.
 const FILE_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
-/// A base is also due after changes of half its size, and at least this much. That bounds the time of a restore.
+/// A base is also due after changes of half its size, and at least this much. That bounds the time of a
+/// restore.
 const CHANGED_BYTES_MIN: u64 = 64 * FILE_BYTES as u64;
-/// It is also due after this many change files, plus some for each of its pieces. That bounds the requests of a restore.
+/// It is also due after this many change files, plus some for each of its pieces. That bounds the requests of
+/// a restore.
 const CHANGE_FILES_MIN: u64 = 1000;
 const CHANGE_FILES_PER_PIECE: u64 = 16;
 const UPLOADS_MAX: usize = 8;
@@ -58,7 +61,8 @@ const BASE_RETRY_MS_MIN: u64 = 2000;
 const BASE_RETRY_MS_MAX: u64 = 600_000;
 /// How often a base records its progress.
 const RECORD_INTERVAL_MS: u64 = 2000;
-/// Listings are billed, so the end of the history is checked only after this many uploads, or a pause of the process.
+/// Listings are billed, so the end of the history is checked only after this many uploads, or a pause of the
+/// process.
 const UNCHECKED_UPLOADS_MAX: u64 = 30;
 const HOUR_MS: u64 = 3_600_000;
 
@@ -126,7 +130,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
     /// Locks the archive, for [`Writer::take_base`].
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the address holds something else; the I/O error `WouldBlock` if it has a writer.
+    /// [`Error::InvalidArgument`] if the address holds something else; the I/O error `WouldBlock` if it has a
+    /// writer.
     pub fn open(archive: &Archive<D>, db: Db<V>, policy: Policy) -> Result<Self> {
         let destination = Destination { address: archive.dir.clone(), keys: 0 };
         let database = db.engine().database_id();
@@ -136,7 +141,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         Self::on(target, Timeline::default(), policy)
     }
 
-    /// As [`Writer::open`], for a continuous backup. `keys` is [`Destination::keys`], and its buffers take about `memory_bytes`.
+    /// As [`Writer::open`], for a continuous backup. `keys` is [`Destination::keys`], and its buffers take
+    /// about `memory_bytes`.
     fn follow(
         archive: &Archive<D>,
         db: Db<V>,
@@ -237,7 +243,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         Some((upload.done_bytes(), self.base_bytes))
     }
 
-    /// Does a bounded amount of work, and returns whether it found any. It can be called again after an error.
+    /// Does a bounded amount of work, and returns whether it found any. It can be called again after an
+    /// error.
     pub fn step(&mut self) -> Result<bool> {
         self.timeline.sample(&self.target.db);
         self.clock.watch(&self.target.db);
@@ -378,8 +385,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let is_prune_due =
             self.pruned_ms.map_or(!self.is_base_due(now), |ms| now.abs_diff(ms) >= interval_ms);
         match self.job {
-            // The base interrupts the prune, which stays due. After a failed base the prune continues, because
-            // the base may need the space that it frees.
+            // The base interrupts the prune, which stays due. After a failed base the prune continues,
+            // because the base may need the space that it frees.
             Some(Job::Prune(_)) if is_urgent && self.base_failure.is_none() => {
                 self.job = None;
                 self.pruned_ms = Some(0);
@@ -484,7 +491,8 @@ impl<D: Vfs, V: Vfs> Writer<D, V> {
         let has_more = upload.step(&mut self.target)?;
         let now = self.target.db.engine().wall_ms();
         let name = upload.name;
-        // ORDER: a base shows no state that the stored changes lack, so they alone decide who may continue the history.
+        // ORDER: a base shows no state that the stored changes lack, so they alone decide who may continue
+        // the history.
         if !has_more && self.store_changes(Some(name.unix_ms))? {
             return Ok(true);
         }

@@ -66,8 +66,8 @@ impl ClockSteps {
         }
     }
 
-    /// Removes the histories of an excursion, whose dates would hide or invent moments. Call it once the history `current`
-    /// has a base. Returns whether there were any.
+    /// Removes the histories of an excursion, whose dates would hide or invent moments. Call it once the
+    /// history `current` has a base. Returns whether there were any.
     pub(super) fn retract(&mut self, archive: &Archive<impl Vfs>, current: u64) -> Result<bool> {
         let Some(&id) = self.misdated.last().filter(|id| **id < current) else { return Ok(false) };
         // ORDER: from the end, so that an interruption leaves a shorter history.

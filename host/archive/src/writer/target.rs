@@ -20,7 +20,8 @@ pub(super) struct Target<D: Vfs, V: Vfs> {
 }
 
 impl<D: Vfs, V: Vfs> Target<D, V> {
-    /// On an object store, this stops the present writer. So the caller first proves its right to the address.
+    /// On an object store, this stops the present writer. So the caller first proves its right to the
+    /// address.
     pub(super) fn open(archive: &Archive<D>, db: Db<V>, destination: Destination) -> Result<Self> {
         let dir = &archive.dir;
         for dir in [dir, &archive.pieces_dir(), &join(dir, "changes")] {

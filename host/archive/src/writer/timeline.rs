@@ -1,8 +1,8 @@
-//! Records which state the database had at which time, because the log has no times. It never waits for the destination,
-//! so the moments of an outage can be restored too.
+//! Records which state the database had at which time, because the log has no times. It never waits for the
+//! destination, so the moments of an outage can be restored too.
 //!
-//! The states that are not stored yet also go to the engine's [notes](backup_notes), behind the history's position. Any
-//! prefix of that file is true, so appends are synced only now and then.
+//! The states that are not stored yet also go to the engine's [notes](backup_notes), behind the history's
+//! position. Any prefix of that file is true, so appends are synced only now and then.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -103,7 +103,8 @@ pub(super) fn present<V: Vfs>(db: &Db<V>) -> Result<Option<(u64, Families)>> {
     Ok(Some((snapshot.seq().0, all)))
 }
 
-/// A Redis server deletes expired keys through the log. The compactions of other programs drop them without a trace.
+/// A Redis server deletes expired keys through the log. The compactions of other programs drop them without a
+/// trace.
 fn may_have_lost_expired_keys<V: Vfs>(db: &Db<V>) -> Result<bool> {
     let Some(cf) = db.cf(FAMILY_EXPIRIES) else { return Ok(false) };
     let kept_from_ms = db.engine().expiry_cut_ms().saturating_add(1);

@@ -1,5 +1,6 @@
-//! Uploads a base, a few pieces at a time. A piece is named after its content, so none is uploaded twice, and a file whose
-//! pieces are known is not even read. A sample of the shared pieces is read back. If one is damaged, all are.
+//! Uploads a base, a few pieces at a time. A piece is named after its content, so none is uploaded twice, and
+//! a file whose pieces are known is not even read. A sample of the shared pieces is read back. If one is
+//! damaged, all are.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|

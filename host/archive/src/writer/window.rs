@@ -1,6 +1,8 @@
-//! How many files are uploaded at once. Parallel uploads hide latency, but on a slow link they only make each other time out.
+//! How many files are uploaded at once. Parallel uploads hide latency, but on a slow link they only make each
+//! other time out.
 
-/// A full round that is faster than the first widens the window, and any that is slower than the second halves it.
+/// A full round that is faster than the first widens the window, and any that is slower than the second
+/// halves it.
 const FAST_MS: u64 = 1500;
 const SLOW_MS: u64 = 10_000;
 

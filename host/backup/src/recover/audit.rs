@@ -1,15 +1,16 @@
 //! Finds the transactions that the survivors have only in part, or whose outcome they do not have.
 //!
-//! Each copy of a region ends at its own moment, so a transaction that spans regions can be cut in two ways. Both leave
-//! a [link](links) whose other end is missing:
+//! Each copy of a region ends at its own moment, so a transaction that spans regions can be cut in two ways.
+//! Both leave a [link](links) whose other end is missing:
 //!
 //! | the survivors have | they lack | found by |
 //! |---|---|---|
 //! | the commit of the primary key | the prewrite of another key | the keys listed in the status record |
 //! | the commit of another key | the commit of the primary key | the link at that key |
 //!
-//! In the second case the primary's lock may have survived. It is still not applied: only the lost status record lists
-//! the transaction's other regions, so a transaction that was completed from its locks could be partial unnoticed.
+//! In the second case the primary's lock may have survived. It is still not applied: only the lost status
+//! record lists the transaction's other regions, so a transaction that was completed from its locks could be
+//! partial unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,8 +60,9 @@ impl Survivors {
                 replica.last_flushes[space] < flushed[space]
                     && !Selection::rows(1 << space).ranges(&range.start, &range.end).is_empty()
             });
-            // A copy lacks only transactions that started above its safe point, and their links may be collected. If
-            // part of a region has a newer copy, even a transaction within that region may be cut, and it has no links.
+            // A copy lacks only transactions that started above its safe point, and their links may be
+            // collected. If part of a region has a newer copy, even a transaction within that region may be
+            // cut, and it has no links.
             if !self.has_links || replica.readable_from < collected || replica.range != *range || lacks_flush
             {
                 push_range(&mut audit.losses.unchecked, range);
@@ -75,17 +77,20 @@ impl Survivors {
         Ok(Losses { partial: audit.partial.into_values().collect(), ..audit.losses })
     }
 
-    /// Returns whether the best copy of `key` has the write of a transaction that committed, as a lock or as a version.
+    /// Returns whether the best copy of `key` has the write of a transaction that committed, as a lock or as
+    /// a version.
     fn has_write(&self, key: &[u8], start: u64, commit: u64) -> Result<bool> {
         let Some(Replica { db, readable_from, .. }) = self.replica_of(key) else { return Ok(false) };
-        // A region refuses prewrites below its safe point, so this copy was past the prewrite. GC may have followed.
+        // A region refuses prewrites below its safe point, so this copy was past the prewrite. GC may have
+        // followed.
         if start < *readable_from {
             return Ok(true);
         }
         let row_at = |cf, version| -> Result<_> {
             Ok(db.get_versioned_entry(cf, key, Version(version))?.filter(|row| row.version.0 == version))
         };
-        // If the primary's commit entry was discarded and proposed again, the version has another commit timestamp.
+        // If the primary's commit entry was discarded and proposed again, the version has another commit
+        // timestamp.
         Ok(row_at(CfId::DEFAULT, commit)?.is_some()
             || db.lock(key)?.is_some_and(|lock| lock.start == start)
             || row_at(CfId::WRITE, start)?.is_some_and(|row| row.meta == links::AT_SECONDARY))

@@ -1,4 +1,5 @@
-//! Offline recovery: turns the directories of stopped nodes into an ordinary backup, and reports what is lost.
+//! Offline recovery: turns the directories of stopped nodes into an ordinary backup, and reports what is
+//! lost.
 //!
 //! ```text
 //! overlay     a copy-on-write view of a directory, so that the store's own restart code can run on it
@@ -6,7 +7,8 @@
 //! read        the newest value of each key
 //! audit       locks without an outcome, and partial transactions
 //! ```
-//! A log is applied to its end, because entries that a survivor did not know to be committed may have been acknowledged.
+//! A log is applied to its end, because entries that a survivor did not know to be committed may have been
+//! acknowledged.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
@@ -102,7 +104,8 @@ pub struct PartialTransaction {
     pub commit: u64,
     /// Keys whose write survived.
     pub present: Vec<Bytes>,
-    /// Keys whose write is lost. If the primary key is among them, the transaction may have had other keys too.
+    /// Keys whose write is lost. If the primary key is among them, the transaction may have had other keys
+    /// too.
     pub missing: Vec<Bytes>,
 }
 
@@ -110,8 +113,8 @@ pub struct PartialTransaction {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Losses {
-    /// The ranges of which no survivor has a copy. If one was split off another region, transactions from before the
-    /// split can be partial without being listed.
+    /// The ranges of which no survivor has a copy. If one was split off another region, transactions from
+    /// before the split can be partial without being listed.
     pub missing: Vec<KeyRange>,
     /// The locks without a surviving outcome, in key order.
     pub locks: Vec<UndecidedLock>,
@@ -121,8 +124,8 @@ pub struct Losses {
     pub partial: Vec<PartialTransaction>,
     /// An upper bound on the number of partial transactions that did not fit in the list.
     pub partial_omitted: u64,
-    /// The ranges in which transactions may be partial without being listed: the copy is much older than the others,
-    /// or the cluster ran a release that did not record the parts of a transaction.
+    /// The ranges in which transactions may be partial without being listed: the copy is much older than the
+    /// others, or the cluster ran a release that did not record the parts of a transaction.
     pub unchecked: Vec<KeyRange>,
     /// The transactions that are too large to be checked.
     pub unchecked_transactions: Vec<UncheckedTransaction>,
@@ -134,7 +137,8 @@ pub struct Losses {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recovery {
-    /// The new backup. Its timestamp is the latest that a survivor has seen; it is not a snapshot at that timestamp.
+    /// The new backup. Its timestamp is the latest that a survivor has seen; it is not a snapshot at that
+    /// timestamp.
     pub backup: Backup,
     /// The store ids of the survivors.
     pub stores: Vec<u64>,
@@ -143,11 +147,12 @@ pub struct Recovery {
 }
 
 impl<V: Vfs> Backups<V> {
-    /// Writes the survivors' data as the first backup of this directory. `progress` counts the rows that were read.
+    /// Writes the survivors' data as the first backup of this directory. `progress` counts the rows that were
+    /// read.
     ///
     /// # Errors
-    /// Returns [`BackupError::Occupied`] if the directory has a backup, and [`BackupError::Files`] if a file cannot be
-    /// read or written. The call can then be repeated.
+    /// Returns [`BackupError::Occupied`] if the directory has a backup, and [`BackupError::Files`] if a file
+    /// cannot be read or written. The call can then be repeated.
     pub fn recover(&self, survivors: &Survivors, progress: Progress<'_>) -> Result<Recovery> {
         create_dir(&self.fs, &self.dir)?;
         let (this, _anchor) = &self.anchored()?;

@@ -1,4 +1,5 @@
-//! Reads the newest value of each key from the survivors. A lock counts if its primary key has a commit record.
+//! Reads the newest value of each key from the survivors. A lock counts if its primary key has a commit
+//! record.
 
 use std::cmp::Ordering;
 

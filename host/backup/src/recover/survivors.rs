@@ -1,4 +1,5 @@
-//! Opens the directories of stopped nodes, replays their Raft logs, and chooses the best copy of each key range.
+//! Opens the directories of stopped nodes, replays their Raft logs, and chooses the best copy of each key
+//! range.
 
 use std::fs::File;
 use std::path::Path;
@@ -71,12 +72,13 @@ pub(super) struct Replica {
 }
 
 impl Survivors {
-    /// Opens the directories of stopped nodes. Scratch files, about as large as the nodes' Raft logs and received
-    /// snapshots, go to the system's temporary directory.
+    /// Opens the directories of stopped nodes. Scratch files, about as large as the nodes' Raft logs and
+    /// received snapshots, go to the system's temporary directory.
     ///
     /// # Errors
-    /// Returns [`BackupError::Files`] with [`Error::Locked`] if a node is running, or with the name of a file that is
-    /// unreadable or corrupt. Returns [`BackupError::Unfit`] unless all directories are nodes of one cluster.
+    /// Returns [`BackupError::Files`] with [`Error::Locked`] if a node is running, or with the name of a file
+    /// that is unreadable or corrupt. Returns [`BackupError::Unfit`] unless all directories are nodes of one
+    /// cluster.
     pub fn open(dirs: &[impl AsRef<Path>]) -> Result<Self> {
         let text = |path: &Path| {
             let what = || BackupError::Unfit(format!("the name {} is not UTF-8", path.display()));
@@ -89,8 +91,8 @@ impl Survivors {
         Ok(Self { _locks: locks, ..Self::open_on(&disks, (StdFs::new(), &text(&std::env::temp_dir())?))? })
     }
 
-    /// Like [`Survivors::open`], with a file system for each directory and for the directory of scratch files. The
-    /// caller must make sure that the nodes are stopped.
+    /// Like [`Survivors::open`], with a file system for each directory and for the directory of scratch
+    /// files. The caller must make sure that the nodes are stopped.
     ///
     /// # Errors
     /// The same as for [`Survivors::open`].
@@ -261,13 +263,15 @@ fn open_store(overlay: Overlay, dir: &str) -> Result<Store<Overlay>> {
     let Some(identity) = identity else {
         return Err(BackupError::Unfit(format!("{dir} is not the directory of a member of a cluster")));
     };
-    // A disk that is known to be an older copy may not vote, but its data is as good as that of a lagging node.
+    // A disk that is known to be an older copy may not vote, but its data is as good as that of a lagging
+    // node.
     trust_disks(&db)?;
     let options = ServerOptions::new(identity.store, ([127, 0, 0, 1], 0).into(), 1).store(String::new());
     Ok(Store::open(db, options)?)
 }
 
-/// Cuts the key space at all region boundaries, and gives each part to the covering replica of the highest rank.
+/// Cuts the key space at all region boundaries, and gives each part to the covering replica of the highest
+/// rank.
 fn best_copies(replicas: &[Replica]) -> Vec<Part> {
     let bounds = replicas.iter().flat_map(|replica| [replica.range.start.clone(), replica.range.end.clone()]);
     let mut starts: Vec<Bytes> = bounds.chain([FIRST_KEY]).filter(|key| *key >= FIRST_KEY).collect();

@@ -26,8 +26,8 @@ pub(crate) fn earlier(args: &[OsString]) -> Vec<PathBuf> {
     files
 }
 
-/// Returns whether a node skips this file, if it is not the last. The service `nokv-node` always names `node.toml`,
-/// which an operator may have deleted after naming another file in `node.env`.
+/// Returns whether a node skips this file, if it is not the last. The service `nokv-node` always names
+/// `node.toml`, which an operator may have deleted after naming another file in `node.env`.
 /// Any other missing file is an error: its name may be mistyped, and it may have had the password.
 pub(super) fn is_deleted_default(file: &Path) -> bool {
     file.ends_with("node.toml") && matches!(file.try_exists(), Ok(false))
@@ -75,8 +75,8 @@ pub(crate) fn merge(earlier: Loaded, mut later: Loaded, path: &Path) -> Result<L
     Ok(later)
 }
 
-/// Returns the TOML files of a Redis server, lowest precedence first. `named` is the value of `nokv-options`, and
-/// `settings` are those of the command line.
+/// Returns the TOML files of a Redis server, lowest precedence first. `named` is the value of `nokv-options`,
+/// and `settings` are those of the command line.
 #[cfg(feature = "redis")]
 pub(crate) fn of_server<'a>(cli: &'a Cli, named: Option<&'a Path>, settings: &[String]) -> Vec<&'a Path> {
     let mut files = cli.config_files();

@@ -97,7 +97,8 @@ fn tip(error: &clap::Error) -> Option<String> {
     Some(advice.to_owned())
 }
 
-/// Adds a suggestion to an unknown-command error for synonyms and transposed letters, which clap does not find.
+/// Adds a suggestion to an unknown-command error for synonyms and transposed letters, which clap does not
+/// find.
 pub(crate) fn suggest(mut error: clap::Error) -> clap::Error {
     if let Some(tip) = tip(&error) {
         for kind in [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand, ContextKind::Usage] {

@@ -1,7 +1,9 @@
-//! Command-line arguments. Scripts rely on command names, flags and exit codes, so any change needs a changelog entry.
+//! Command-line arguments. Scripts rely on command names, flags and exit codes, so any change needs a
+//! changelog entry.
 //!
 //! A flag is a field of its command's argument type, which stands beside the command.
-//! The doc comments are the help texts: `-h` shows the first paragraph, `--help` and the man page show everything.
+//! The doc comments are the help texts: `-h` shows the first paragraph, `--help` and the man page show
+//! everything.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -34,17 +36,18 @@ pub(crate) mod quantity;
 
 /// A key-value database: embedded, as a Redis server, or as a cluster
 ///
-/// Most commands operate on the database in the directory given with --workdir. `set`, `import`, `redis` and `workload`
-/// create the database if it does not exist.
+/// Most commands operate on the database in the directory given with --workdir. `set`, `import`, `redis` and
+/// `workload` create the database if it does not exist.
 ///
-/// Only one process can have a database open at a time. Meanwhile `stats`, `manifest`, `vlog` and `regions` can still
-/// read its files, and `stats`, `top`, `hot` and `pins` can query the process with --expvar.
+/// Only one process can have a database open at a time. Meanwhile `stats`, `manifest`, `vlog` and `regions`
+/// can still read its files, and `stats`, `top`, `hot` and `pins` can query the process with --expvar.
 ///
-/// Results go to standard output; errors, notes, progress bars and logs go to standard error. Errors have the form
-/// `nokv: what failed: where: what to do next`. It is not an error if the reader of the output closes the pipe early.
+/// Results go to standard output; errors, notes, progress bars and logs go to standard error. Errors have the
+/// form `nokv: what failed: where: what to do next`. It is not an error if the reader of the output closes
+/// the pipe early.
 ///
-/// A SIZE is a number of bytes, or has a unit: 64KiB, 512MiB, 1.5GiB. K, KB and KiB all mean 1024 bytes. A TIME has a
-/// unit: 500ms, 90s, 1h30m.
+/// A SIZE is a number of bytes, or has a unit: 64KiB, 512MiB, 1.5GiB. K, KB and KiB all mean 1024 bytes. A
+/// TIME has a unit: 500ms, 90s, 1h30m.
 #[derive(Debug, Parser)]
 #[command(name = "nokv", version, max_term_width = 100)]
 #[command(after_help = "\
@@ -68,18 +71,19 @@ pub struct Cli {
 
     /// Use a cluster instead of a directory: the address of any of its nodes
     ///
-    /// Separate several addresses with commas. Applies to get, set, del, scan, import, export, workload, redis, top and
-    /// the subcommands of `nokv cluster`. These commands use $NOKV_CLUSTER if neither this flag nor a directory is given.
-    /// For `serve`, this is the address of `nokv pd`. The flag's other name is --pd-addr.
+    /// Separate several addresses with commas. Applies to get, set, del, scan, import, export, workload,
+    /// redis, top and the subcommands of `nokv cluster`. These commands use $NOKV_CLUSTER if neither this
+    /// flag nor a directory is given. For `serve`, this is the address of `nokv pd`. The flag's other name is
+    /// --pd-addr.
     #[arg(long = "cluster", visible_alias = "pd-addr", global = true, value_name = "HOST:PORT")]
     pub pd_addr: Option<String>,
 
     /// Database options file, as printed by `nokv options --toml`
     ///
-    /// Commands that write to the database apply the options, and servers log any exception. Other commands use only
-    /// work_dir. --workdir overrides
-    /// work_dir. For `serve`, the file can also set every flag and, below a line `[redis]`, Redis settings. `redis` also
-    /// accepts a redis.conf (any file whose name does not end in .toml). `pd` and `config` expect a topology file instead.
+    /// Commands that write to the database apply the options, and servers log any exception. Other commands
+    /// use only work_dir. --workdir overrides work_dir. For `serve`, the file can also set every flag and,
+    /// below a line `[redis]`, Redis settings. `redis` also accepts a redis.conf (any file whose name does
+    /// not end in .toml). `pd` and `config` expect a topology file instead.
     ///
     /// If the flag is repeated, all files apply, and later ones take precedence. `pd` and `config`
     /// use only the last file.
@@ -119,8 +123,8 @@ pub enum Command {
 
     /// Set the value of a key
     ///
-    /// The write is synced to disk before the command exits. Without VALUE, the value is read from standard input,
-    /// byte for byte, from one byte to 256 MiB.
+    /// The write is synced to disk before the command exits. Without VALUE, the value is read from standard
+    /// input, byte for byte, from one byte to 256 MiB.
     #[command(after_help = "\
 Examples:
   nokv set --workdir db --ttl 30m session:7 Ada
@@ -129,8 +133,8 @@ Examples:
 
     /// Delete a key, or all keys with a prefix
     ///
-    /// Deleting a key that does not exist is not an error. --prefix deletes the keys that `scan --keys-only` lists, in
-    /// batches; if it is interrupted, run it again.
+    /// Deleting a key that does not exist is not an error. --prefix deletes the keys that `scan --keys-only`
+    /// lists, in batches; if it is interrupted, run it again.
     Del(Del),
 
     /// Print records in key order
@@ -145,23 +149,25 @@ Examples:
 
     /// Import records from a file
     ///
-    /// If a key occurs more than once, the last record wins; the command reports the number of repeated keys. Exit code
-    /// 0 means that all records are synced to disk. An interrupted import leaves a prefix of the input in the database.
+    /// If a key occurs more than once, the last record wins; the command reports the number of repeated keys.
+    /// Exit code 0 means that all records are synced to disk. An interrupted import leaves a prefix of the
+    /// input in the database.
     ///
-    /// Text must be UTF-8 or UTF-16, with or without a byte order mark. Line endings (LF or CR LF) are not part of the
-    /// value.
+    /// Text must be UTF-8 or UTF-16, with or without a byte order mark. Line endings (LF or CR LF) are not
+    /// part of the value.
     ///
-    /// Lines that start with # are comments, unless they have the cells of a record. A table row may omit empty last
-    /// cells. A misplaced quote stops the import. If a header has blanks after a separator, as in "name, id", the
-    /// blanks around cells are dropped, except inside quotes. In other tables they are kept, and a key that starts or
-    /// ends with a blank must be in quotes. In tsv, a first line of key, TAB, value is a header, unless you pass
-    /// --escapes yes.
+    /// Lines that start with # are comments, unless they have the cells of a record. A table row may omit
+    /// empty last cells. A misplaced quote stops the import. If a header has blanks after a separator, as in
+    /// "name, id", the blanks around cells are dropped, except inside quotes. In other tables they are kept,
+    /// and a key that starts or ends with a blank must be in quotes. In tsv, a first line of key, TAB, value
+    /// is a header, unless you pass --escapes yes.
     ///
-    /// A table may have 16,384 columns, with 1 MiB of names. Consecutive blank lines are limited to about 4 million, or
-    /// 128 MiB. --max-record-bytes does not apply to rdb.
+    /// A table may have 16,384 columns, with 1 MiB of names. Consecutive blank lines are limited to about 4
+    /// million, or 128 MiB. --max-record-bytes does not apply to rdb.
     ///
-    /// Compressed input may expand to 500 times its size plus 1 GiB (rdb: 64 MiB), hold 100 records per byte plus
-    /// 1,048,576, and use an xz or zstd window of 128 MiB. To avoid these three limits, decompress the file in a pipe.
+    /// Compressed input may expand to 500 times its size plus 1 GiB (rdb: 64 MiB), hold 100 records per byte
+    /// plus 1,048,576, and use an xz or zstd window of 128 MiB. To avoid these three limits, decompress the
+    /// file in a pipe.
     #[command(after_help = "\
 Examples:
   nokv import --workdir db --key id customers.csv
@@ -173,22 +179,23 @@ Examples:
 
     /// Print all records in a format that `import` reads
     ///
-    /// Records are printed in key order, and importing jsonl or tsv restores the same bytes. Only the default column family is
-    /// exported. This omits the data that `nokv redis` keeps in other column families: hashes, lists, sets, expiry
-    /// times and databases other than 0. Use `nokv checkpoint` to copy everything.
+    /// Records are printed in key order, and importing jsonl or tsv restores the same bytes. Only the default
+    /// column family is exported. This omits the data that `nokv redis` keeps in other column families:
+    /// hashes, lists, sets, expiry times and databases other than 0. Use `nokv checkpoint` to copy
+    /// everything.
     ///
-    /// In csv, text that a spreadsheet could take for a formula gets a leading apostrophe, also after a separator or
-    /// line break inside a cell, and binary data is escaped as by scan. `import` does not undo this. The command
-    /// reports how many cells it changed.
+    /// In csv, text that a spreadsheet could take for a formula gets a leading apostrophe, also after a
+    /// separator or line break inside a cell, and binary data is escaped as by scan. `import` does not undo
+    /// this. The command reports how many cells it changed.
     Export(Export),
 
     /// Serve the database to Redis clients
     ///
-    /// Creates the database if it does not exist. Ctrl-C or SIGTERM shuts the server down and persists all acknowledged
-    /// writes.
+    /// Creates the database if it does not exist. Ctrl-C or SIGTERM shuts the server down and persists all
+    /// acknowledged writes.
     ///
-    /// Any redis.conf setting can be passed as --NAME VALUE, as with redis-server. Settings override the file of
-    /// --config, and the flags below override both.
+    /// Any redis.conf setting can be passed as --NAME VALUE, as with redis-server. Settings override the file
+    /// of --config, and the flags below override both.
     #[cfg(feature = "redis")]
     #[command(after_help = "\
 Example:
@@ -198,10 +205,10 @@ Example:
 
     /// Run a local cluster, or manage a running cluster
     ///
-    /// Without a subcommand, starts one process per node on this machine, and a Redis server in front of them. Creates
-    /// the cluster in --workdir (default: nokv-cluster), or restarts the cluster that is already there. A node that
-    /// crashes is restarted. Ctrl-C or SIGTERM stops all nodes; all acknowledged writes are persisted. The file
-    /// cluster.json in the directory lists all addresses.
+    /// Without a subcommand, starts one process per node on this machine, and a Redis server in front of
+    /// them. Creates the cluster in --workdir (default: nokv-cluster), or restarts the cluster that is
+    /// already there. A node that crashes is restarted. Ctrl-C or SIGTERM stops all nodes; all acknowledged
+    /// writes are persisted. The file cluster.json in the directory lists all addresses.
     #[command(after_help = "\
 Example:
   nokv cluster --workdir cluster
@@ -211,11 +218,12 @@ Example:
 
     /// Run one node of a cluster
     ///
-    /// A node with a new directory waits until `nokv cluster init` bootstraps a cluster, or joins an existing cluster
-    /// with --join. To run all nodes on this machine, use `nokv cluster`. To serve a single database, use `nokv redis`.
+    /// A node with a new directory waits until `nokv cluster init` bootstraps a cluster, or joins an existing
+    /// cluster with --join. To run all nodes on this machine, use `nokv cluster`. To serve a single database,
+    /// use `nokv redis`.
     ///
-    /// Every flag is also a key of the TOML file of --config, such as redis_addr for --redis-addr. Flags override the
-    /// file. SIGTERM stops the node; SIGHUP does not.
+    /// Every flag is also a key of the TOML file of --config, such as redis_addr for --redis-addr. Flags
+    /// override the file. SIGTERM stops the node; SIGHUP does not.
     ///
     /// With --pd-addr or --raft-config, the node starts as in NoKV 0.7: the nodes bootstrap the cluster
     /// automatically, from the regions in the topology file or those recorded by `nokv config manifest`.
@@ -223,33 +231,34 @@ Example:
 
     /// Run a node without user data, replacing the PD of NoKV 0.7
     ///
-    /// The node holds only a replica of the control region, which stores cluster metadata and issues timestamps. It
-    /// joins the cluster of the nodes that name it in --pd-addr. Its directory is --workdir, else the one in the
-    /// topology file of --config, else nokv-pd. A cluster does not need such a node.
+    /// The node holds only a replica of the control region, which stores cluster metadata and issues
+    /// timestamps. It joins the cluster of the nodes that name it in --pd-addr. Its directory is --workdir,
+    /// else the one in the topology file of --config, else nokv-pd. A cluster does not need such a node.
     Pd(PdArgs),
 
     /// Create an access token for a cluster client
     ///
-    /// Prints the token, and appends its hash and permissions to the file that `nokv serve --tokens` reads. To revoke
-    /// the token, delete its line from that file.
+    /// Prints the token, and appends its hash and permissions to the file that `nokv serve --tokens` reads.
+    /// To revoke the token, delete its line from that file.
     ///
-    /// Write spaces, backslashes, asterisks and two dots inside a key as \xNN. A range never covers the elements or
-    /// expiry entries of Redis keys. `Txn::check` needs write. A client that finds a lock, and may not write both its
-    /// key and its primary key, waits until that transaction ends, even to read.
+    /// Write spaces, backslashes, asterisks and two dots inside a key as \xNN. A range never covers the
+    /// elements or expiry entries of Redis keys. `Txn::check` needs write. A client that finds a lock, and
+    /// may not write both its key and its primary key, waits until that transaction ends, even to read.
     Token(crate::commands::cluster::TokenArgs),
 
     /// Query a NoKV 0.7 topology file
     ///
-    /// Reads the file of --config (default: raft_config.example.json). Meant for scripts that start nodes and clients
-    /// from such a file. For database options, see `nokv options`.
+    /// Reads the file of --config (default: raft_config.example.json). Meant for scripts that start nodes and
+    /// clients from such a file. For database options, see `nokv options`.
     #[command(subcommand)]
     Config(ConfigCommand),
 
     /// Show statistics of a running process or a database directory
     ///
-    /// With --expvar, queries a running process. With --workdir, reads the files, even while another process has the
-    /// database open; counters and latencies are then 0. `entries` counts all versions and tombstones, not keys. Field
-    /// names are the same as in the JSON output. The HELP lines at /metrics define the corresponding metrics.
+    /// With --expvar, queries a running process. With --workdir, reads the files, even while another process
+    /// has the database open; counters and latencies are then 0. `entries` counts all versions and
+    /// tombstones, not keys. Field names are the same as in the JSON output. The HELP lines at /metrics
+    /// define the corresponding metrics.
     #[command(after_help = "\
 Examples:
   nokv stats --workdir db
@@ -258,8 +267,9 @@ Examples:
 
     /// Monitor a running process or cluster; q quits
     ///
-    /// Shows rates, LSM levels, cache hit rates, write stalls and hot keys. With --workdir instead of --expvar, polls
-    /// the files, which gives levels and sizes but no rates. With --cluster, shows the nodes and regions of a cluster.
+    /// Shows rates, LSM levels, cache hit rates, write stalls and hot keys. With --workdir instead of
+    /// --expvar, polls the files, which gives levels and sizes but no rates. With --cluster, shows the nodes
+    /// and regions of a cluster.
     #[command(after_help = "\
 Examples:
   nokv top --expvar 9090
@@ -285,8 +295,8 @@ Example:
 
     /// Show the manifest: the live files of the database
     ///
-    /// Prints the SSTables by level, the oldest WAL segment that is still needed, and the active segment of each
-    /// value-log bucket. Works while another process has the database open.
+    /// Prints the SSTables by level, the oldest WAL segment that is still needed, and the active segment of
+    /// each value-log bucket. Works while another process has the database open.
     Manifest,
 
     /// Show the value-log segments with their live and dead bytes
@@ -296,14 +306,14 @@ Example:
 
     /// Show the regions stored in the directory of a cluster node
     ///
-    /// A standalone database has no regions. Works while the node is running, but its files may lag behind: use `nokv
-    /// cluster regions` for the current state.
+    /// A standalone database has no regions. Works while the node is running, but its files may lag behind:
+    /// use `nokv cluster regions` for the current state.
     Regions,
 
     /// Show all database options with their descriptions
     ///
-    /// Shows the defaults, or the values from the file of --config. An asterisk marks values that differ from the
-    /// default.
+    /// Shows the defaults, or the values from the file of --config. An asterisk marks values that differ from
+    /// the default.
     #[command(after_help = "\
 Example:
   nokv options --toml --workdir db > db.toml
@@ -312,42 +322,43 @@ Example:
 
     /// Check the database for corruption
     ///
-    /// Verifies the checksums and invariants of all SSTables and of the unflushed part of the WAL. The exit code is 1
-    /// if there is corruption. Writes nothing. Prints a note if the WAL has a torn tail that the next open will
-    /// truncate.
+    /// Verifies the checksums and invariants of all SSTables and of the unflushed part of the WAL. The exit
+    /// code is 1 if there is corruption. Writes nothing. Prints a note if the WAL has a torn tail that the
+    /// next open will truncate.
     ///
-    /// Also checks Redis data, and names the keys that disagree with their elements or expiries. With --cluster, it checks
-    /// only that, at one snapshot of the running cluster.
+    /// Also checks Redis data, and names the keys that disagree with their elements or expiries. With
+    /// --cluster, it checks only that, at one snapshot of the running cluster.
     Check,
 
     /// Repair a corrupt database; a dry run without --apply
     ///
-    /// Prints the steps needed to open the database again, and the data that each step loses. Copy the directory before
-    /// you use --apply. Redis keys that have lost elements are named and deleted.
+    /// Prints the steps needed to open the database again, and the data that each step loses. Copy the
+    /// directory before you use --apply. Redis keys that have lost elements are named and deleted.
     ///
-    /// Without the manifest, repair merges overlapping tables by sequence number. That needs free space of about their
-    /// size until the next open deletes them. Deleted keys can reappear from tables that a crash has left behind. The
-    /// plan names those tables, and any that version 0.4.0 ingested, whose order it can only estimate. A column family
-    /// whose name is unreadable becomes recovered-N, unless it is the Redis server's.
+    /// Without the manifest, repair merges overlapping tables by sequence number. That needs free space of
+    /// about their size until the next open deletes them. Deleted keys can reappear from tables that a crash
+    /// has left behind. The plan names those tables, and any that version 0.4.0 ingested, whose order it can
+    /// only estimate. A column family whose name is unreadable becomes recovered-N, unless it is the Redis
+    /// server's.
     ///
-    /// After an interrupted repair, or one through the library, the Redis server finishes the Redis part at startup and
-    /// logs the keys. A missing chunk of a string reads as zeros, as in a sparse bitmap, so only repair can detect one
-    /// that is lost.
+    /// After an interrupted repair, or one through the library, the Redis server finishes the Redis part at
+    /// startup and logs the keys. A missing chunk of a string reads as zeros, as in a sparse bitmap, so only
+    /// repair can detect one that is lost.
     Repair(Repair),
 
     /// Run a full compaction and reclaim disk space
     ///
-    /// Drops deleted and overwritten data. Also garbage-collects value-log segments in which at least 10% of the bytes
-    /// are dead.
+    /// Drops deleted and overwritten data. Also garbage-collects value-log segments in which at least 10% of
+    /// the bytes are dead.
     Compact(Compact),
 
     /// Copy the database to a new directory, as of one point in time
     ///
-    /// The copy is an independent database. Immutable files are hard-linked if the file system supports it. If a Redis
-    /// server has the database open, use --redis-addr to make the server create the checkpoint.
+    /// The copy is an independent database. Immutable files are hard-linked if the file system supports it.
+    /// If a Redis server has the database open, use --redis-addr to make the server create the checkpoint.
     ///
-    /// With an s3:// address, the checkpoint is uploaded, and `nokv restore` downloads it. If the upload is interrupted,
-    /// run the command again: it keeps what it has stored.
+    /// With an s3:// address, the checkpoint is uploaded, and `nokv restore` downloads it. If the upload is
+    /// interrupted, run the command again: it keeps what it has stored.
     #[command(after_help = "\
 Examples:
   nokv checkpoint --workdir db copy
@@ -361,9 +372,9 @@ Examples:
 
     /// Benchmark a mix of reads, writes, deletes and scans
     ///
-    /// Creates the database if it does not exist. Only touches keys that start with "workload-". The same seed produces
-    /// the same operations. On Ctrl-C, the command syncs the writes so far, reports the results, closes the database
-    /// and exits with code 130.
+    /// Creates the database if it does not exist. Only touches keys that start with "workload-". The same
+    /// seed produces the same operations. On Ctrl-C, the command syncs the writes so far, reports the
+    /// results, closes the database and exits with code 130.
     #[command(after_help = "\
 Examples:
   nokv workload --workdir load --ops 1000000 --metrics-addr 9090
@@ -389,9 +400,9 @@ Examples:
 
     /// Back up a closed database to a directory or to S3
     ///
-    /// Reads back the files that the address has, and uploads those that are missing or damaged. If the command is
-    /// interrupted, run it again. A Redis server keeps such a backup by itself with the setting nokv-backup.
-    /// `nokv cluster backup --help` lists the variables for S3.
+    /// Reads back the files that the address has, and uploads those that are missing or damaged. If the
+    /// command is interrupted, run it again. A Redis server keeps such a backup by itself with the setting
+    /// nokv-backup. `nokv cluster backup --help` lists the variables for S3.
     #[command(after_help = "\
 Example:
   nokv backup /backups/db --workdir db --retention 7d")]
@@ -399,14 +410,14 @@ Example:
 
     /// List or verify the backups of a database
     ///
-    /// With --json, prints backups, periods and verified. The exit code is 2 if there is no backup, or if a file is found
-    /// to be missing or corrupt.
+    /// With --json, prints backups, periods and verified. The exit code is 2 if there is no backup, or if a
+    /// file is found to be missing or corrupt.
     Backups(Backups),
 
     /// Restore a backup, or a checkpoint on S3, into a new database
     ///
-    /// --workdir must be empty or not exist. Every byte is verified. If the command is interrupted, the directory does
-    /// not open as a database: run it again. For a cluster, use `nokv cluster restore`.
+    /// --workdir must be empty or not exist. Every byte is verified. If the command is interrupted, the
+    /// directory does not open as a database: run it again. For a cluster, use `nokv cluster restore`.
     #[command(after_help = "\
 Examples:
   nokv restore /backups/db --workdir db --at 2026-03-01T14:04:59Z
@@ -415,8 +426,8 @@ Examples:
 
     /// Build, read and check flash images of microcontrollers
     ///
-    /// An image is the whole contents of a chip or partition that the crate nokv-flash manages. No command changes an
-    /// existing image.
+    /// An image is the whole contents of a chip or partition that the crate nokv-flash manages. No command
+    /// changes an existing image.
     #[command(subcommand)]
     #[command(after_help = "\
 Examples:

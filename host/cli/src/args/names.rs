@@ -1,5 +1,5 @@
-//! Emulates the other binaries of NoKV 0.7: invoked through a link named `nokv-config` or `nokv-redis`, the program
-//! runs that subcommand.
+//! Emulates the other binaries of NoKV 0.7: invoked through a link named `nokv-config` or `nokv-redis`, the
+//! program runs that subcommand.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -37,8 +37,8 @@ impl Name {
         name
     }
 
-    /// Applies the defaults of the emulated binary. `nokv-redis` has a default directory, which it ignores on a
-    /// cluster.
+    /// Applies the defaults of the emulated binary. `nokv-redis` has a default directory, which it ignores on
+    /// a cluster.
     pub(crate) fn complete(&self, cli: &mut Cli, has_cluster: bool) {
         match self {
             Self::Redis if has_cluster => cli.workdir = None,

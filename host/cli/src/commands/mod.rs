@@ -61,7 +61,8 @@ impl<B: Backend> Session<'_, B> {
             Command::Top(args) => self.top(workdir, args),
             Command::Serve(args) => self.serve_node(workdir, cli.pd_addr.as_deref(), args),
             Command::Cluster(args) => {
-                // A cluster has its own default directory, so ignore the default `work_dir` of an options file.
+                // A cluster has its own default directory, so ignore the default `work_dir` of an options
+                // file.
                 let is_default = cli.workdir.is_none() && workdir == Some(&Options::default().work_dir);
                 let dir = match workdir {
                     Some(dir) if !is_default => dir,

@@ -1,5 +1,5 @@
-//! Implements clap's traits for the released argument types. The program's type declares the flags; the released type
-//! reads those for which it has a field, by the field's name.
+//! Implements clap's traits for the released argument types. The program's type declares the flags; the
+//! released type reads those for which it has a field, by the field's name.
 
 use std::ffi::OsString;
 
@@ -57,7 +57,8 @@ macro_rules! arguments {
     )*};
 }
 
-/// Defines an enum: `Released = Current { "name" => Variant(Arguments), }`. A newer subcommand is a usage error.
+/// Defines an enum: `Released = Current { "name" => Variant(Arguments), }`. A newer subcommand is a usage
+/// error.
 macro_rules! subcommands {
     (
         $(#[$meta:meta])*

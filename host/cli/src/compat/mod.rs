@@ -1,7 +1,7 @@
 //! The modules that `nokv::cli` had when it was released. The rest of this package never imports them.
 //!
-//! The argument types are frozen copies, filled from the program's parser. The other items are re-exported while they
-//! still have their released form; to change one, leave an adapter here.
+//! The argument types are frozen copies, filled from the program's parser. The other items are re-exported
+//! while they still have their released form; to change one, leave an adapter here.
 #![allow(deprecated, reason = "the adapters refer to each other")]
 
 mod adapter;

@@ -63,9 +63,9 @@ fn object(out: &mut dyn Write, fields: &Map<String, Json>, indent: usize) -> io:
     Ok(())
 }
 
-/// Prints objects as table rows, with one column per field name. Columns that do not fit the terminal continue in
-/// another table below, which repeats the key column (`file`, or else the first). Sizes are rounded; the JSON output
-/// has the exact values.
+/// Prints objects as table rows, with one column per field name. Columns that do not fit the terminal
+/// continue in another table below, which repeats the key column (`file`, or else the first). Sizes are
+/// rounded; the JSON output has the exact values.
 fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
     let mut columns: Vec<&str> = Vec::new();
     for name in items.iter().filter_map(Json::as_object).flat_map(Map::keys) {
@@ -116,8 +116,8 @@ fn table(out: &mut dyn Write, items: &[Json], indent: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Truncates `text` to one line of at most `width` columns. Keys are already escaped, so printable ASCII is not escaped
-/// again.
+/// Truncates `text` to one line of at most `width` columns. Keys are already escaped, so printable ASCII is
+/// not escaped again.
 fn short(text: &str, width: usize) -> String {
     match text.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) {
         true if text.len() <= width => text.to_owned(),

@@ -66,8 +66,8 @@ impl Drop for Progress {
     }
 }
 
-/// Returns a bar with the remaining time if the total is known, otherwise a spinner with the rate. Both always fit 80
-/// columns.
+/// Returns a bar with the remaining time if the total is known, otherwise a spinner with the rate. Both
+/// always fit 80 columns.
 fn style(unit: Unit, with_end: bool) -> ProgressStyle {
     let style = ProgressStyle::with_template(template(with_end));
     let numbers = move |state: &ProgressState, to: &mut dyn Write| {

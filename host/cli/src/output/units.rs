@@ -69,8 +69,8 @@ pub fn plain(value: &Json) -> Option<String> {
     })
 }
 
-/// Formats a statistic in its unit. `now` is Unix time in seconds. Returns `None` unless the value is a number or a
-/// boolean.
+/// Formats a statistic in its unit. `now` is Unix time in seconds. Returns `None` unless the value is a
+/// number or a boolean.
 pub fn show(value: &Json, unit: Unit, now: u64) -> Option<String> {
     match value {
         Json::Bool(true) => Some("yes".to_owned()),
@@ -121,7 +121,8 @@ fn seconds(s: f64) -> String {
     }
 }
 
-/// `text` on one line of plain ASCII, at most `width` wide: other bytes are escaped, what is too long ends in `..`.
+/// `text` on one line of plain ASCII, at most `width` wide: other bytes are escaped, what is too long ends in
+/// `..`.
 pub fn clip(text: &[u8], width: usize) -> String {
     let mut line = String::new();
     for byte in text {

@@ -13,7 +13,8 @@ pub(crate) struct WithCertificates<S>(pub(crate) S);
 impl<S: Source> Source for WithCertificates<S> {
     fn refresh(&self, need: Need) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async move {
-            // A client may open no connection for long, and would keep reporting a certificate that has been renewed.
+            // A client may open no connection for long, and would keep reporting a certificate that has been
+            // renewed.
             #[cfg(feature = "cluster")]
             if expiry::seconds_left().iter().any(|(role, _)| *role == "client") {
                 nokv_net::Credentials::of_process().reload().await;

@@ -1,8 +1,9 @@
 //! Keeps a server running when its terminal, or the reader of its output, goes away.
 //!
-//! 1. SIGHUP ends nothing. It creates the log file if that was moved away, and has the certificate and token files
-//!    checked at once. SIGUSR1, which many log rotation scripts send, does the same.
-//! 2. A failed write to standard output is logged, and is not an error. Output that is blocked at the start is discarded.
+//! 1. SIGHUP ends nothing. It creates the log file if that was moved away, and has the certificate and token
+//!    files checked at once. SIGUSR1, which many log rotation scripts send, does the same.
+//! 2. A failed write to standard output is logged, and is not an error. Output that is blocked at the start
+//!    is discarded.
 //! 3. Standard error never blocks: see [`log::stderr`].
 
 use std::io::{self, Write};
@@ -68,7 +69,8 @@ fn is_stdout_blocked() -> bool {
     let check = || {
         tokio::runtime::Builder::new_current_thread().enable_all().build().is_ok_and(|runtime| {
             runtime.block_on(async {
-                // The sender only polls, so the descriptor keeps its mode. A regular file is refused, and never blocks.
+                // The sender only polls, so the descriptor keeps its mode. A regular file is refused, and
+                // never blocks.
                 let out = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
                 let Ok(out) = out else { return false };
                 tokio::time::timeout(Duration::from_secs(1), out.writable()).await.is_err()

@@ -1,8 +1,8 @@
 //! Graceful Ctrl-C handling for long-running commands that can stop between steps.
 //!
-//! While a [`Watch`] exists, the first SIGINT only sets a flag and a second one terminates the process. Without a
-//! `Watch`, SIGINT terminates the process immediately. The handlers are installed once and never removed. If they
-//! cannot be installed, the default behaviour remains.
+//! While a [`Watch`] exists, the first SIGINT only sets a flag and a second one terminates the process.
+//! Without a `Watch`, SIGINT terminates the process immediately. The handlers are installed once and never
+//! removed. If they cannot be installed, the default behaviour remains.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};

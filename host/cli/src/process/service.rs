@@ -19,8 +19,8 @@ const LOG_DEFAULT: &str = "warn";
 pub struct ServiceArgs {
     /// Serve metrics and a status page over HTTP at this address
     ///
-    /// HOST:PORT, or just PORT for 127.0.0.1. Port 0 picks a free port. Paths: /metrics (Prometheus), /debug/vars
-    /// (JSON), /health, /ready, /live, and / for browsers.
+    /// HOST:PORT, or just PORT for 127.0.0.1. Port 0 picks a free port. Paths: /metrics (Prometheus),
+    /// /debug/vars (JSON), /health, /ready, /live, and / for browsers.
     #[arg(long, value_name = "ADDR", help_heading = "Metrics and log")]
     pub metrics_addr: Option<String>,
 
@@ -32,8 +32,8 @@ pub struct ServiceArgs {
 
     /// Log level [default: $NOKV_LOG, or warn; nokv redis: its loglevel]
     ///
-    /// One of off, error, warn, info, debug and trace, or TARGET=LEVEL pairs separated by commas. The audit log
-    /// is written at every level, unless you add nokv::audit=off.
+    /// One of off, error, warn, info, debug and trace, or TARGET=LEVEL pairs separated by commas. The audit
+    /// log is written at every level, unless you add nokv::audit=off.
     #[arg(long, value_name = "LEVEL", help_heading = "Metrics and log")]
     pub log: Option<String>,
 
@@ -71,7 +71,8 @@ impl ServiceArgs {
         Ok(())
     }
 
-    /// Initializes logging for a Redis server from `logfile` and `loglevel`. `--log` and `NOKV_LOG` override the level.
+    /// Initializes logging for a Redis server from `logfile` and `loglevel`. `--log` and `NOKV_LOG` override
+    /// the level.
     ///
     /// # Errors
     /// Fails if the log level is invalid or the log file is not writable.

@@ -65,8 +65,8 @@ mod windows {
 
     /// Ctrl-C, Ctrl-Break, the closing of the console and the system's shutdown.
     ///
-    /// Windows ends the process as soon as the handler of the last two returns. Tokio's handler never returns, which
-    /// leaves the server the system's timeout to close its database.
+    /// Windows ends the process as soon as the handler of the last two returns. Tokio's handler never
+    /// returns, which leaves the server the system's timeout to close its database.
     pub(crate) struct Signals(Runtime, (CtrlC, CtrlBreak, CtrlClose, CtrlShutdown));
 
     pub(crate) fn catch() -> std::io::Result<Signals> {

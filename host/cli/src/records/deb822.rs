@@ -8,8 +8,8 @@
 //! comment = "#" text LF
 //! ```
 //! The key is the text of the named field, continuation lines included, without white space around it. The
-//! value is the bytes of the stanza without the final line feed; its lines end with LF also where those of the file end
-//! with CR LF.
+//! value is the bytes of the stanza without the final line feed; its lines end with LF also where those of
+//! the file end with CR LF.
 
 use std::io::BufRead;
 
@@ -35,7 +35,8 @@ impl<R: BufRead> Reader<R> {
         self
     }
 
-    /// Reads the next stanza and returns its first line number, or `None` at the end. Comments alone are no stanza.
+    /// Reads the next stanza and returns its first line number, or `None` at the end. Comments alone are no
+    /// stanza.
     fn collect(&mut self) -> Result<Option<u64>, ReadError> {
         self.stanza.clear();
         self.stanza.shrink_to(1 << 20);

@@ -24,7 +24,8 @@ const WINDOW_BYTES_MAX: u64 = 128 << 20;
 const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const LZ4: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
-/// Returns a reader of the decompressed input, and whether the input was compressed. `magic` holds its first bytes.
+/// Returns a reader of the decompressed input, and whether the input was compressed. `magic` holds its first
+/// bytes.
 pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn BufRead>, bool) {
     let decompressed: Box<dyn Read> = if magic.starts_with(&[0x1f, 0x8b]) {
         Box::new(Streams::new(compressed, GzDecoder::new, GzDecoder::into_inner))
@@ -43,12 +44,14 @@ pub fn decompress(magic: &[u8], compressed: impl BufRead + 'static) -> (Box<dyn 
     (Box::new(BufReader::with_capacity(BUFFER_BYTES, decompressed)), true)
 }
 
-/// Whether the start of an input is long enough for [`decompress`]. A pipe may deliver no more for a long time.
+/// Whether the start of an input is long enough for [`decompress`]. A pipe may deliver no more for a long
+/// time.
 pub fn shows_format(start: &[u8]) -> bool {
     start.len() >= if start.starts_with(b"BZh") { MAGIC_BYTES } else { SHORT_MAGIC_BYTES }
 }
 
-/// Text can start with `BZh9` too, so the start of a block or of the end marker must follow. A cut header counts.
+/// Text can start with `BZh9` too, so the start of a block or of the end marker must follow. A cut header
+/// counts.
 fn is_bzip2(magic: &[u8]) -> bool {
     match magic {
         [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..] => {
@@ -67,7 +70,8 @@ fn invalid(what: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Err
     io::Error::new(ErrorKind::InvalidData, what)
 }
 
-/// Skips the zeros that tapes and block devices add after the last stream. Returns whether the input has ended.
+/// Skips the zeros that tapes and block devices add after the last stream. Returns whether the input has
+/// ended.
 fn is_at_end(compressed: &mut impl BufRead) -> io::Result<bool> {
     let mut is_padded = false;
     loop {
@@ -188,7 +192,8 @@ struct Lz4<R: BufRead> {
     compressed: Option<Ended<R>>,
 }
 
-/// Remembers the last bytes read, to detect truncation: the decoder accepts a file that ends between two blocks.
+/// Remembers the last bytes read, to detect truncation: the decoder accepts a file that ends between two
+/// blocks.
 struct Ended<R> {
     compressed: R,
     last: [u8; 8],
@@ -233,7 +238,8 @@ impl<R: BufRead> Read for Ended<R> {
 }
 
 impl<R> Ended<R> {
-    /// Returns whether the frame ended with its end mark: four zero bytes, then a checksum if the flags call for one.
+    /// Returns whether the frame ended with its end mark: four zero bytes, then a checksum if the flags call
+    /// for one.
     fn is_whole(&self) -> bool {
         const HAS_CHECKSUM: u8 = 1 << 2;
         if self.flags & HAS_CHECKSUM != 0 { self.last[..4] == [0; 4] } else { self.last[4..] == [0; 4] }

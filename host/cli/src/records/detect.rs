@@ -6,7 +6,8 @@ use super::text::Head;
 use super::{csv, deb822, jsonl, tsv};
 use crate::commands::data::args::InputFormat;
 
-/// Returns the format of an input that starts with `head`, or `None` if it is unclear. `field` is the value of `--key`.
+/// Returns the format of an input that starts with `head`, or `None` if it is unclear. `field` is the value
+/// of `--key`.
 pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
     let text = head.lines();
     let mut after_comments = text.split_inclusive(|b| *b == b'\n').filter(|line| !jsonl::is_skipped(line));
@@ -20,8 +21,8 @@ pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {
     match line.trim_ascii_start().first() {
         Some(b'[') if !is_tsv => return Some(InputFormat::Json),
         Some(b'{') if !is_tsv => {
-            // An object that continues past its first line means JSON. Without a line ending, it may just be one long
-            // JSON line.
+            // An object that continues past its first line means JSON. Without a line ending, it may just be
+            // one long JSON line.
             let is_open = serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof());
             let goes_on = is_open && line.ends_with(b"\n");
             return Some(if goes_on { InputFormat::Json } else { InputFormat::Jsonl });

@@ -5,9 +5,9 @@
 //!                                                and holds hexadecimal
 //! keyed = any JSON object LF                     with the name of the field that is the key
 //! ```
-//! For a keyed line, the key is the field's string or the literal text of its number, and the value is the whole line
-//! without its line ending. `user.id` means the field `id` of the nested object `user`, unless a field has exactly that
-//! name. Empty lines are skipped.
+//! For a keyed line, the key is the field's string or the literal text of its number, and the value is the
+//! whole line without its line ending. `user.id` means the field `id` of the nested object `user`, unless a
+//! field has exactly that name. Empty lines are skipped.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -33,8 +33,8 @@ struct Pair<'a> {
     value_hex: Option<Text<'a>>,
 }
 
-/// Maximum characters of an unknown field name in an error. A derived deserializer would copy the whole name several
-/// times.
+/// Maximum characters of an unknown field name in an error. A derived deserializer would copy the whole name
+/// several times.
 const NAME_CHARS_SHOWN: usize = 100;
 
 impl<'de> Visitor<'de> for Pair<'de> {
@@ -117,7 +117,8 @@ impl<R: BufRead> RecordReader for Reader<R> {
     }
 }
 
-/// Parses the object `text`, which starts at `line`. With `field`, extracts only the key; otherwise key and value.
+/// Parses the object `text`, which starts at `line`. With `field`, extracts only the key; otherwise key and
+/// value.
 pub(super) fn read_object(
     text: &[u8],
     field: Option<&str>,
@@ -283,7 +284,8 @@ impl<'de> Visitor<'de> for FieldOf<'_> {
         };
         match (found, below) {
             (Some(found), _) => Ok(found),
-            // The recursion ends: the path gets shorter, and the outer parse has already walked the nested value.
+            // The recursion ends: the path gets shorter, and the outer parse has already walked the nested
+            // value.
             (None, Some((rest, object))) if object.get().starts_with('{') => {
                 let mut parser = serde_json::Deserializer::from_str(object.get());
                 FieldOf(rest).deserialize(&mut parser).map_err(|_| missing())

@@ -1,7 +1,8 @@
 //! Limits on the memory and work that an input can cause. Each is checked while the input is read.
 //!
-//! Plain input costs time in proportion to its size. Compressed input can be a million times smaller than its content, so its
-//! content is bounded by the compressed bytes that were consumed. Decompressing it with another program lifts those bounds.
+//! Plain input costs time in proportion to its size. Compressed input can be a million times smaller than its
+//! content, so its content is bounded by the compressed bytes that were consumed. Decompressing it with
+//! another program lifts those bounds.
 
 use std::cell::Cell;
 use std::io::{self, Read};
@@ -11,7 +12,8 @@ use super::ReadError;
 
 /// Default of `--max-record-bytes`.
 pub const RECORD_BYTES_DEFAULT: u64 = 256 << 20;
-/// Limits on consecutive blank lines or empty rows. A spreadsheet may save a million empty rows of a hundred columns.
+/// Limits on consecutive blank lines or empty rows. A spreadsheet may save a million empty rows of a hundred
+/// columns.
 const BLANK_BYTES_MAX: u64 = 128 << 20;
 const BLANK_LINES_MAX: u64 = 4 << 20;
 /// Maximum compression ratio. Logs reach about 100, and gzip at most 1,032.

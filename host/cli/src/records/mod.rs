@@ -1,6 +1,7 @@
 //! Text formats for records: the input of `import`, and the output of `export` and `scan`.
 //!
-//! - Readers stream one record at a time. Memory grows with the bytes actually read, never with a declared size.
+//! - Readers stream one record at a time. Memory grows with the bytes actually read, never with a declared
+//!   size.
 //! - `limits` bounds the cost of one record and of compressed input.
 //! - Line endings (LF or CR LF) are not part of a value. Empty lines between records are skipped.
 //! - Every error has a 1-based line number: that of the error, or of the start of its record.
@@ -114,7 +115,8 @@ fn fill(input: &mut impl BufRead, line: u64) -> Result<&[u8], ReadError> {
             }
         }
     }
-    // The borrow checker rejects returning the buffer from the loop. A second call on a filled buffer does not read.
+    // The borrow checker rejects returning the buffer from the loop. A second call on a filled buffer does
+    // not read.
     input
         .fill_buf()
         .map_err(|e| ReadError::new(line, format!("the input cannot be read ({e})"), "import it again"))
@@ -134,8 +136,8 @@ impl<R: BufRead> Lines<R> {
         Self { input, number: 0, bytes_max: RECORD_BYTES_MAX, blank: BlankRun::default() }
     }
 
-    /// Appends the next line to `to`, with its line feed but without trailing carriage returns (a file that was
-    /// converted twice has two). Returns false at the end. `to` never grows beyond `bytes_max`.
+    /// Appends the next line to `to`, with its line feed but without trailing carriage returns (a file that
+    /// was converted twice has two). Returns false at the end. `to` never grows beyond `bytes_max`.
     fn append(&mut self, to: &mut Vec<u8>) -> Result<bool, ReadError> {
         self.number += 1;
         let start = to.len();

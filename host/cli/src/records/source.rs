@@ -1,4 +1,5 @@
-//! The input of `import`: a file or standard input, decompressed and converted to UTF-8 with LF or CR LF line endings.
+//! The input of `import`: a file or standard input, decompressed and converted to UTF-8 with LF or CR LF line
+//! endings.
 
 use std::cell::Cell;
 use std::fs::File;

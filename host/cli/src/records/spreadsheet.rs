@@ -1,8 +1,9 @@
 //! CSV output for spreadsheets (RFC 4180), with the columns `key` and `value`.
 //!
 //! Two kinds of cell differ from the stored bytes:
-//! - Text that a spreadsheet would evaluate as a formula gets a leading apostrophe. Quotes alone do not prevent that.
-//!   A spreadsheet that expects another separator ignores the quotes, so this holds after [`CELL_STARTS`] too.
+//! - Text that a spreadsheet would evaluate as a formula gets a leading apostrophe. Quotes alone do not
+//!   prevent that. A spreadsheet that expects another separator ignores the quotes, so this holds after
+//!   [`CELL_STARTS`] too.
 //! - Bytes that are not UTF-8 text are written with the escapes of [`tsv`].
 
 use std::borrow::Cow;
@@ -36,13 +37,14 @@ fn starts_with_sign(text: &str) -> bool {
     text.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}').starts_with(FORMULA_SIGNS)
 }
 
-/// `is_continued` says that an operator may follow `text` in its cell, so that a negative number starts a formula too.
+/// `is_continued` says that an operator may follow `text` in its cell, so that a negative number starts a
+/// formula too.
 fn looks_like_formula(text: &str, is_continued: bool) -> bool {
     text.starts_with(['\t', '\r']) || (starts_with_sign(text) && (is_continued || !is_negative_number(text)))
 }
 
-/// Returns whether `value` turns a number before it into a formula. With another separator, a row is one cell, and
-/// `-1,5+A1` is a formula where the comma is decimal.
+/// Returns whether `value` turns a number before it into a formula. With another separator, a row is one
+/// cell, and `-1,5+A1` is a formula where the comma is decimal.
 fn continues_number(value: &[u8]) -> bool {
     let after_number = value.iter().find(|byte| !byte.is_ascii_digit() && !b"eE% ".contains(byte));
     after_number.is_some_and(|byte| b"+-*/^&=<>".contains(byte))
@@ -87,7 +89,8 @@ impl Writer {
             .peekable();
         let is_formula = formulas.peek().is_some();
         self.changed += u64::from(is_formula || matches!(text, Cow::Owned(_)));
-        // Also quote the delimiters of other locales. An empty cell is quoted so that its row does not look blank.
+        // Also quote the delimiters of other locales. An empty cell is quoted so that its row does not look
+        // blank.
         let is_plain = !text.is_empty() && text.trim() == text;
         if is_plain && !is_formula && !text.contains([',', ';', '|', '"', '\t', '\n', '\r']) {
             return out.write_all(text.as_bytes());

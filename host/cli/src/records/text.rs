@@ -1,7 +1,7 @@
 //! Detects and normalizes the encoding and line endings of an input.
 //!
-//! 1. UTF-8, with or without a byte order mark, and raw bytes pass through. UTF-16 is converted to UTF-8. UTF-32 is
-//!    rejected.
+//! 1. UTF-8, with or without a byte order mark, and raw bytes pass through. UTF-16 is converted to UTF-8.
+//!    UTF-32 is rejected.
 //! 2. Lines end with LF or CR LF. An input without any LF may use CR, as classic Mac OS did.
 
 use std::io::{self, BufRead, BufReader, Read};
@@ -94,8 +94,8 @@ pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable
     Ok(Ok((Head { bytes, is_whole, had_mark }, text)))
 }
 
-/// Detects UTF-16 without a byte order mark: all ASCII characters, including line endings and tabs, have their zero
-/// byte on the same side, and no code unit is zero.
+/// Detects UTF-16 without a byte order mark: all ASCII characters, including line endings and tabs, have
+/// their zero byte on the same side, and no code unit is zero.
 fn find_utf16(head: &[u8]) -> Option<Order> {
     let (pairs, _) = head.as_chunks::<2>();
     let zeros = [0, 1].map(|side| pairs.iter().filter(|pair| pair[side] == 0).count());

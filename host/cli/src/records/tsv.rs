@@ -5,13 +5,13 @@
 //! side   = *(byte | escape)       byte: any but TAB, LF and backslash
 //! escape = "\t" | "\n" | "\r" | "\\" | "\x" hex hex
 //! ```
-//! The writer escapes control characters and every byte that is not part of valid UTF-8, so that its output is
-//! text that a terminal shows safely; the reader takes raw bytes too.
+//! The writer escapes control characters and every byte that is not part of valid UTF-8, so that its output
+//! is text that a terminal shows safely; the reader takes raw bytes too.
 //!
-//! Other programs write backslashes unescaped. The reader detects likely cases and asks for an explicit [`Escapes`]: an
-//! unknown escape, or an escape inside something that looks like a Windows path, such as `C:\temp`. The writer avoids
-//! this ambiguity by writing a TAB in such a position as `\x09`. A key and value that are both quoted are ambiguous
-//! too, so the writer encodes the first quote as `\x22`.
+//! Other programs write backslashes unescaped. The reader detects likely cases and asks for an explicit
+//! [`Escapes`]: an unknown escape, or an escape inside something that looks like a Windows path, such as
+//! `C:\temp`. The writer avoids this ambiguity by writing a TAB in such a position as `\x09`. A key and value
+//! that are both quoted are ambiguous too, so the writer encodes the first quote as `\x22`.
 
 use std::io::{self, BufRead, Write};
 
@@ -43,8 +43,8 @@ pub struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads from `input`. Without `escapes` a backslash starts an escape, and a doubtful one is an error: any, if there
-    /// was a byte order mark, which export never writes.
+    /// Reads from `input`. Without `escapes` a backslash starts an escape, and a doubtful one is an error:
+    /// any, if there was a byte order mark, which export never writes.
     pub fn new(input: R, escapes: Option<Escapes>, had_mark: bool) -> Self {
         let line = Vec::new();
         let key = Vec::new();
@@ -175,7 +175,8 @@ impl Header {
     }
 }
 
-/// Returns whether the first record has no digit although the keys, or the values, of all those after it are numbers.
+/// Returns whether the first record has no digit although the keys, or the values, of all those after it are
+/// numbers.
 pub(crate) fn first_record_stands_out(head: &Head) -> bool {
     let mut lines = head.lines().split(|b| *b == b'\n').filter(|line| !is_skipped(line));
     let is_number =
@@ -191,8 +192,8 @@ fn is_quoted(text: &[u8]) -> bool {
     matches!(text, [b'"', .., b'"'])
 }
 
-/// Finds a Windows path with a component that starts like an escape, such as `C:\temp` or `\\server\new`. If `any` is
-/// set, finds the first word that contains a backslash.
+/// Finds a Windows path with a component that starts like an escape, such as `C:\temp` or `\\server\new`. If
+/// `any` is set, finds the first word that contains a backslash.
 fn find_ambiguous(text: &[u8], any: bool) -> Option<&[u8]> {
     let mut from = 0;
     while let Some(at) = text.get(from..)?.iter().position(|b| *b == b'\\').map(|at| from + at) {
@@ -210,8 +211,8 @@ fn find_ambiguous(text: &[u8], any: bool) -> Option<&[u8]> {
     None
 }
 
-/// If `before`, the text preceding a backslash, ends in a drive letter or is a UNC prefix, returns the offset of that
-/// path. A letter that follows a backslash is an escape, not a drive.
+/// If `before`, the text preceding a backslash, ends in a drive letter or is a UNC prefix, returns the offset
+/// of that path. A letter that follows a backslash is an escape, not a drive.
 fn start_of_path(before: &[u8]) -> Option<usize> {
     match before {
         [rest @ .., drive, b':'] if drive.is_ascii_alphabetic() => {
@@ -320,7 +321,8 @@ impl RecordWriter for Writer {
     }
 }
 
-/// Writes a file for `import`: like [`Writer`], but a first record that resembles a header starts with an escape.
+/// Writes a file for `import`: like [`Writer`], but a first record that resembles a header starts with an
+/// escape.
 #[derive(Debug, Default)]
 pub(crate) struct Export {
     has_started: bool,

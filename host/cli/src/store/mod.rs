@@ -1,8 +1,8 @@
 //! The storage interface of the command line, and its error type.
 //!
 //! Most commands access a database only through these traits. `store/db` implements them for directories,
-//! `commands/cluster/client/store.rs` for clusters, and `store/testing.rs` for an in-memory map. All calls come from
-//! one thread. (`wal`, `serve` and `cluster` call the library directly.)
+//! `commands/cluster/client/store.rs` for clusters, and `store/testing.rs` for an in-memory map. All calls
+//! come from one thread. (`wal`, `serve` and `cluster` call the library directly.)
 
 use std::path::Path;
 use std::time::Duration;
@@ -116,8 +116,8 @@ impl std::error::Error for Failure {}
 pub enum Access {
     /// Like `Read`, but allowed while another process has the database open and may be changing it.
     Look,
-    /// Reads only: nothing in the directory changes. A missing database is an error, and so is a process that has
-    /// it open.
+    /// Reads only: nothing in the directory changes. A missing database is an error, and so is a process that
+    /// has it open.
     Read,
     /// Writes to an existing database.
     Write,
@@ -166,8 +166,8 @@ pub trait Backend {
         self.open(dir, access)
     }
 
-    /// Runs `ask` on the database in `dir`, even if another process has it open. Implementations retry if that process
-    /// changes the files meanwhile.
+    /// Runs `ask` on the database in `dir`, even if another process has it open. Implementations retry if
+    /// that process changes the files meanwhile.
     ///
     /// # Errors
     /// As [`Backend::open`], or the error of `ask`.
@@ -267,8 +267,8 @@ pub trait Store {
         keys.iter().try_for_each(|key| self.remove(key))
     }
 
-    /// Writes all pairs atomically and without a sync. For duplicate keys, the last pair wins. A pair that exceeds the
-    /// batch size limit must be passed alone.
+    /// Writes all pairs atomically and without a sync. For duplicate keys, the last pair wins. A pair that
+    /// exceeds the batch size limit must be passed alone.
     ///
     /// # Errors
     /// As [`Store::set`].
@@ -294,14 +294,15 @@ pub trait Store {
         keys.iter().try_fold(0, |count, key| Ok(count + u64::from(self.changed_since(key, mark)?)))
     }
 
-    /// Visits all live pairs whose keys start with `prefix`, in ascending or descending order, from one snapshot.
+    /// Visits all live pairs whose keys start with `prefix`, in ascending or descending order, from one
+    /// snapshot.
     ///
     /// # Errors
     /// Fails on corruption, an I/O error or an error from `visit`.
     fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()>;
 
-    /// Like [`Store::scan`], within the bounds of `range`. With `key_only`, the values may be empty, and the keys of
-    /// Redis collections are included.
+    /// Like [`Store::scan`], within the bounds of `range`. With `key_only`, the values may be empty, and the
+    /// keys of Redis collections are included.
     ///
     /// # Errors
     /// As [`Store::scan`].
@@ -351,7 +352,8 @@ pub trait Store {
     /// The database is closed.
     fn stats(&self) -> Result<Json>;
 
-    /// Returns the manifest: SSTables by level, the oldest needed WAL segment, and the active value-log segments.
+    /// Returns the manifest: SSTables by level, the oldest needed WAL segment, and the active value-log
+    /// segments.
     ///
     /// # Errors
     /// The database is closed.
@@ -377,7 +379,8 @@ pub trait Store {
         self.regions()
     }
 
-    /// Returns whether this is the database of a cluster node, whose records are in the cluster's internal encoding.
+    /// Returns whether this is the database of a cluster node, whose records are in the cluster's internal
+    /// encoding.
     fn is_cluster_node(&self) -> bool {
         false
     }

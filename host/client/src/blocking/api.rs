@@ -2,8 +2,8 @@
 //!
 //! 1. An entry's version and sequence number are both its commit timestamp.
 //! 2. A write is durable on a majority of replicas when it returns.
-//! 3. Reading a key that holds a Redis collection is an error. Iterators skip such keys, unless they return keys only.
-//!    Chunked strings are joined.
+//! 3. Reading a key that holds a Redis collection is an error. Iterators skip such keys, unless they return
+//!    keys only. Chunked strings are joined.
 //! 4. Transactions are serializable: see [`Cluster::begin_serializable`](crate::Cluster::begin_serializable).
 
 use nokv_db::core::formats::CfId;
@@ -137,7 +137,8 @@ impl CoreApi for Client {
         ClusterTransaction::run(self, body)
     }
 
-    /// Always returns an error: a cluster client has no statistics. Each store serves its own at its metrics address.
+    /// Always returns an error: a cluster client has no statistics. Each store serves its own at its metrics
+    /// address.
     fn stats(&self) -> Result<StatsSnapshot> {
         let what = "a client has no statistics: each node shows its own at its metrics address";
         Err(Error::InvalidArgument(what.to_owned()))

@@ -1,7 +1,7 @@
 //! The blocking client: each call blocks the calling thread.
 //!
-//! One background thread drives the connections. Any thread may make calls, including a worker of another async
-//! runtime.
+//! One background thread drives the connections. Any thread may make calls, including a worker of another
+//! async runtime.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -36,10 +36,11 @@ pub trait BlockingNet: Net {
     fn block_on<T>(&self, work: impl Future<Output = T>) -> T;
 }
 
-/// A blocking cluster client. Clones share their state and connections, which close when the last clone is dropped.
+/// A blocking cluster client. Clones share their state and connections, which close when the last clone is
+/// dropped.
 ///
-/// It implements [`nokv_db::CoreApi`], so the same code can run on an embedded database or on a cluster. For the full
-/// API, see [`Client::cluster`].
+/// It implements [`nokv_db::CoreApi`], so the same code can run on an embedded database or on a cluster. For
+/// the full API, see [`Client::cluster`].
 pub struct Client<N: Net = Wire> {
     cluster: Cluster<N>,
     closed: Arc<AtomicBool>,
@@ -78,8 +79,8 @@ impl Wake for ThreadWaker {
 }
 
 impl Client {
-    /// Creates a client from the `addresses` (`HOST:PORT`) of one or more stores, using [`Credentials::of_process`]. It
-    /// connects on the first operation.
+    /// Creates a client from the `addresses` (`HOST:PORT`) of one or more stores, using
+    /// [`Credentials::of_process`]. It connects on the first operation.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] if `addresses` is empty or the I/O thread cannot be started.
@@ -158,8 +159,8 @@ impl<N: BlockingNet> Client<N> {
 impl BlockingNet for Wire {
     fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         let waker = Waker::from(Arc::new(ThreadWaker(std::thread::current())));
-        // Disable Tokio's cooperative budget. If the caller is a task of another runtime, an exhausted budget would
-        // park this thread for ever.
+        // Disable Tokio's cooperative budget. If the caller is a task of another runtime, an exhausted budget
+        // would park this thread for ever.
         let work = tokio::task::unconstrained(work);
         let mut work = pin!(work);
         let mut context = Context::from_waker(&waker);

@@ -1,5 +1,6 @@
-//! The transaction of [`CoreApi`](nokv_db::CoreApi) on a cluster: a serializable [`Txn`] with the embedded database's
-//! iterator. The commit therefore checks the keys that an iterator has passed, not the whole pages that it fetched.
+//! The transaction of [`CoreApi`](nokv_db::CoreApi) on a cluster: a serializable [`Txn`] with the embedded
+//! database's iterator. The commit therefore checks the keys that an iterator has passed, not the whole pages
+//! that it fetched.
 
 use nokv_db::internal::{ScannedRange, TransactionState};
 use nokv_db::{BoxedIter, CfId, CoreTransaction, Error, ErrorKind, IterOptions, Result, Seq, Value};

@@ -28,21 +28,21 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Initialises a cluster from empty `stores`, by contacting the first one. The others join as soon as they are
-    /// reachable. `cuts` are the keys at which the key space is pre-split into regions.
+    /// Initialises a cluster from empty `stores`, by contacting the first one. The others join as soon as
+    /// they are reachable. `cuts` are the keys at which the key space is pre-split into regions.
     ///
-    /// Stores that list each other as peers form exactly one cluster, however often this is called. A majority of them
-    /// must respond.
+    /// Stores that list each other as peers form exactly one cluster, however often this is called. A
+    /// majority of them must respond.
     ///
     /// # Errors
-    /// [`ClusterError::OtherCluster`] if a store already belongs to a cluster; [`ClusterError::Unreachable`] if no
-    /// majority responds; [`ClusterError::Invalid`] for invalid arguments.
+    /// [`ClusterError::OtherCluster`] if a store already belongs to a cluster; [`ClusterError::Unreachable`]
+    /// if no majority responds; [`ClusterError::Invalid`] for invalid arguments.
     pub async fn init(&self, stores: Vec<StoreInfo>, cuts: Vec<Bytes>) -> Result<()> {
         self.init_with(stores, cuts, 0).await
     }
 
-    /// Like [`Cluster::init`], with a replication factor of 1, 3 or 5. 0 selects 5 if there are at least five stores,
-    /// otherwise 3.
+    /// Like [`Cluster::init`], with a replication factor of 1, 3 or 5. 0 selects 5 if there are at least five
+    /// stores, otherwise 3.
     ///
     /// # Errors
     /// See [`Cluster::init`].
@@ -64,8 +64,8 @@ impl<N: Net> Cluster<N> {
     /// Splits the region that contains `key`. Returns once a region starts at `key`.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] if the scheduler rejects the request. After [`ClusterError::Busy`], the change may
-    /// still complete.
+    /// [`ClusterError::Invalid`] if the scheduler rejects the request. After [`ClusterError::Busy`], the
+    /// change may still complete.
     pub async fn split_at(&self, key: Bytes) -> Result<()> {
         self.operate(Command::SplitAt(SplitAt { key })).await.map(drop)
     }
@@ -78,8 +78,8 @@ impl<N: Net> Cluster<N> {
         self.operate(Command::Merge(Merge { region })).await.map(drop)
     }
 
-    /// Moves a region's replica to another store. Returns once the new replica is a caught-up voter and the old one is
-    /// removed.
+    /// Moves a region's replica to another store. Returns once the new replica is a caught-up voter and the
+    /// old one is removed.
     ///
     /// # Errors
     /// See [`Cluster::split_at`].
@@ -96,8 +96,8 @@ impl<N: Net> Cluster<N> {
         self.operate(Command::MoveLeader(MoveLeader { region, to_store })).await.map(drop)
     }
 
-    /// Sets a store's administrative state. A leaving store is drained of its replicas; the replicas of a store marked
-    /// as gone are rebuilt on other stores.
+    /// Sets a store's administrative state. A leaving store is drained of its replicas; the replicas of a
+    /// store marked as gone are rebuilt on other stores.
     ///
     /// # Errors
     /// Fails if the scheduler rejects the change or is unavailable until the deadline.
@@ -105,10 +105,9 @@ impl<N: Net> Cluster<N> {
         self.operate(Command::SetStore(SetStore { store, state: state.into() })).await.map(drop)
     }
 
-    /// Changes a cluster setting: `replicas`, `gc-lifetime` (milliseconds), `split-size` (bytes), `split-load` (commands
-    /// per second), `snapshot-rate` (bytes per second) or `replace-after` (milliseconds).
-    /// `None` restores the default. [`Cluster::overview`] lists the
-    /// values that are set.
+    /// Changes a cluster setting: `replicas`, `gc-lifetime` (milliseconds), `split-size` (bytes),
+    /// `split-load` (commands per second), `snapshot-rate` (bytes per second) or `replace-after`
+    /// (milliseconds). `None` restores the default. [`Cluster::overview`] lists the values that are set.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] for an unknown name or a value out of range, and below cluster version 5.
@@ -140,8 +139,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Offers the id `id` (0 = none) to the store at `address`, and has it announce itself to `peers`. Returns the id
-    /// that the store has now, which differs if it had one before.
+    /// Offers the id `id` (0 = none) to the store at `address`, and has it announce itself to `peers`.
+    /// Returns the id that the store has now, which differs if it had one before.
     #[doc(hidden)]
     pub async fn enlist(&self, address: &str, id: u64, peers: Vec<StoreInfo>) -> Result<u64> {
         self.send_enlist(address, Enlist { id, peers, duplicate_id: 0 }).await

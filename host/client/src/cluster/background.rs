@@ -1,7 +1,7 @@
 //! Background tasks that outlive their operation: committing secondary keys and cleaning up stale locks.
 //!
-//! These tasks are best-effort, because any client that finds a leftover lock resolves it. At most [`BACKGROUND_MAX`]
-//! run at once.
+//! These tasks are best-effort, because any client that finds a leftover lock resolves it. At most
+//! [`BACKGROUND_MAX`] run at once.
 
 use futures_channel::oneshot;
 use parking_lot::Mutex;
@@ -30,7 +30,8 @@ impl<N: Net> Cluster<N> {
             }
             state.running += 1;
         }
-        // Create the guard outside the task, so that the count is decremented even if the task is never polled.
+        // Create the guard outside the task, so that the count is decremented even if the task is never
+        // polled.
         let guard = JobGuard(self.clone());
         self.inner.net.spawn(Box::pin(async move {
             let _guard = guard;
@@ -39,8 +40,8 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Waits, for at most one operation deadline, until earlier writes have resolved their secondary locks. A process
-    /// that exits without calling this may leave locks behind, which the next reader resolves.
+    /// Waits, for at most one operation deadline, until earlier writes have resolved their secondary locks. A
+    /// process that exits without calling this may leave locks behind, which the next reader resolves.
     pub async fn settle(&self) {
         let done = {
             let mut state = self.inner.background.0.lock();

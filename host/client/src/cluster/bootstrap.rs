@@ -1,5 +1,5 @@
-//! Cluster bootstrap. Stores that list each other as peers form exactly one cluster, even if several clients run `init`
-//! at once.
+//! Cluster bootstrap. Stores that list each other as peers form exactly one cluster, even if several clients
+//! run `init` at once.
 //!
 //! ```text
 //! discover   query the seed stores, then their peers, transitively
@@ -7,17 +7,17 @@
 //! vote       every responding store votes for one founder, the founder first
 //! init       the founder creates the cluster; the other stores join when it contacts them
 //! ```
-//! 1. A majority of the discovered stores must respond, and all that respond must vote for the founder. Any two
-//!    majorities overlap.
-//! 2. A store founds a cluster only while it votes for itself. After voting for another store, it never votes for
-//!    itself again.
-//! 3. A vote moves away from a candidate only after that candidate was seen voting for another store. An unreachable
-//!    candidate therefore blocks the bootstrap: it may already have founded the cluster.
-//! 4. Votes are durable. A new attempt completes an interrupted one, because it adopts the candidate with the lowest
-//!    id.
-//! 5. Stores without an id get the lowest unused ids in the order of their addresses. Attempts that discover the same
-//!    stores therefore choose the same ids. A store that only an unsuccessful attempt discovered may be left with the id
-//!    of a member, and gives it up when it joins.
+//! 1. A majority of the discovered stores must respond, and all that respond must vote for the founder. Any
+//!    two majorities overlap.
+//! 2. A store founds a cluster only while it votes for itself. After voting for another store, it never votes
+//!    for itself again.
+//! 3. A vote moves away from a candidate only after that candidate was seen voting for another store. An
+//!    unreachable candidate therefore blocks the bootstrap: it may already have founded the cluster.
+//! 4. Votes are durable. A new attempt completes an interrupted one, because it adopts the candidate with the
+//!    lowest id.
+//! 5. Stores without an id get the lowest unused ids in the order of their addresses. Attempts that discover
+//!    the same stores therefore choose the same ids. A store that only an unsuccessful attempt discovered may
+//!    be left with the id of a member, and gives it up when it joins.
 //!
 //! Stores of older releases neither vote nor list peers. They count as responding.
 
@@ -45,8 +45,8 @@ struct Voter {
     info: StoreInfo,
     /// The address at which the store was reached.
     address: String,
-    /// The id of the store that this store votes for as cluster founder, or 0 if it has not voted. `None` if this store
-    /// runs an older release without bootstrap votes.
+    /// The id of the store that this store votes for as cluster founder, or 0 if it has not voted. `None` if
+    /// this store runs an older release without bootstrap votes.
     vote: Option<u64>,
 }
 
@@ -54,8 +54,8 @@ struct Voter {
 struct Discovery {
     /// The responding stores, in discovery order.
     voters: Vec<Voter>,
-    /// The responding stores that have no id yet, by advertised address. Each has the address at which it was reached,
-    /// and the id under which other stores list it (0 = none).
+    /// The responding stores that have no id yet, by advertised address. Each has the address at which it was
+    /// reached, and the id under which other stores list it (0 = none).
     unnamed: BTreeMap<String, (String, u64)>,
     /// Listed peers that did not respond, by store id (0 = unknown) and address.
     missing: BTreeMap<(u64, String), ClusterError>,
@@ -66,7 +66,8 @@ impl Discovery {
         self.voters.iter().find(|voter| voter.info.id == id)
     }
 
-    /// Builds the error for an unreachable store that blocks the bootstrap: store `id`, or any missing store if `None`.
+    /// Builds the error for an unreachable store that blocks the bootstrap: store `id`, or any missing store
+    /// if `None`.
     fn waits_for(&self, id: Option<u64>, reason: &str) -> ClusterError {
         let mut missing = self.missing.iter();
         match missing.find(|((store, _), _)| id.is_none_or(|id| id == *store)) {
@@ -84,7 +85,8 @@ impl Discovery {
         }
     }
 
-    /// Returns the number of distinct stores, among the discovered peers with a known id, that did not respond.
+    /// Returns the number of distinct stores, among the discovered peers with a known id, that did not
+    /// respond.
     fn missing_count(&self) -> usize {
         self.missing.keys().map(|(id, _)| *id).filter(|id| *id != 0).collect::<BTreeSet<_>>().len()
     }
@@ -96,7 +98,8 @@ impl Discovery {
         self.missing.keys().find(|(id, address)| *id == 0 && !is_counted(address)).map(|(_, address)| address)
     }
 
-    /// Chooses an id for each store that has none. Returns it with the address at which the store was reached.
+    /// Chooses an id for each store that has none. Returns it with the address at which the store was
+    /// reached.
     fn choose_ids(&self) -> Vec<(&str, StoreInfo)> {
         let named = self.voters.iter().map(|voter| voter.info.id);
         let mut taken: BTreeSet<u64> =
@@ -113,8 +116,8 @@ impl Discovery {
 
     /// Fails unless enough stores have responded to bootstrap a cluster.
     fn check_quorum(&self) -> Result<()> {
-        // Fail if an unreachable store's id is unknown. Without the id, the new cluster cannot make that store join
-        // later, and the store might bootstrap a second cluster.
+        // Fail if an unreachable store's id is unknown. Without the id, the new cluster cannot make that
+        // store join later, and the store might bootstrap a second cluster.
         if let Some(address) = self.unidentified() {
             let why = "no answer; another node lists it in --peer or --join, so it must be running for init"
                 .to_owned();
@@ -149,8 +152,8 @@ impl Discovery {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Initialises a cluster from the stores at `addresses`, which must respond, and from their reachable peers.
-    /// Returns the ids of these stores. Peers that are down join when they start. For `replicas`, see
+    /// Initialises a cluster from the stores at `addresses`, which must respond, and from their reachable
+    /// peers. Returns the ids of these stores. Peers that are down join when they start. For `replicas`, see
     /// [`Cluster::init_with`].
     ///
     /// # Errors
@@ -176,11 +179,12 @@ impl<N: Net> Cluster<N> {
         replicas: u32,
     ) -> Result<()> {
         let members = |discovery: &Discovery, founder: &Voter| {
-            // Add the founder (the store that creates the cluster) to the initial stores even if the caller did not
-            // list it, because a concurrent `init` may have chosen it.
+            // Add the founder (the store that creates the cluster) to the initial stores even if the caller
+            // did not list it, because a concurrent `init` may have chosen it.
             let is_listed =
                 stores.iter().any(|store| store.id == founder.info.id || store.address == founder.address);
-            // The cluster starts at the lowest version of the listed stores. It must also admit the unlisted peers.
+            // The cluster starts at the lowest version of the listed stores. It must also admit the unlisted
+            // peers.
             let lowest = discovery.voters.iter().map(|voter| voter.info.level).min().unwrap_or(0);
             let with_version = |store: &StoreInfo| StoreInfo {
                 level: discovery.voter(store.id).map_or(store.level, |_| lowest),
@@ -191,8 +195,8 @@ impl<N: Net> Cluster<N> {
         self.form_with(&stores, 1, Init { cuts, replicas, ..Init::default() }, members).await.map(drop)
     }
 
-    /// Retries discovery, vote and init until a cluster exists, and returns its stores. The first `required` seeds must
-    /// respond.
+    /// Retries discovery, vote and init until a cluster exists, and returns its stores. The first `required`
+    /// seeds must respond.
     async fn form_with(
         &self,
         seeds: &[StoreInfo],
@@ -276,8 +280,9 @@ impl<N: Net> Cluster<N> {
     /// Makes all discovered stores vote for store `id`.
     async fn vote(&self, discovery: &Discovery, id: u64, backoff: &Backoff) -> Result<()> {
         let mut order: Vec<&Voter> = discovery.voters.iter().collect();
-        // ORDER: first the chosen founder (the store that will create the cluster) votes for itself. Next, other stores
-        // that voted for themselves switch to the founder. Only then do the remaining stores switch.
+        // ORDER: first the chosen founder (the store that will create the cluster) votes for itself. Next,
+        // other stores that voted for themselves switch to the founder. Only then do the remaining stores
+        // switch.
         order.sort_by_key(|voter| (voter.info.id != id, voter.vote != Some(voter.info.id), voter.info.id));
         for voter in order {
             let Some(previous) = voter.vote.filter(|vote| *vote != id) else { continue };
@@ -294,13 +299,15 @@ impl<N: Net> Cluster<N> {
         match self.ask(address, Command::Form(form), backoff).await {
             Ok(Answer::FormAnswer(answer)) => Ok(Some(answer)),
             Ok(_) => Err(protocol(address, "expected a bootstrap vote")),
-            // A store of an older release does not know the vote command, and rejects it with a cluster id mismatch.
+            // A store of an older release does not know the vote command, and rejects it with a cluster id
+            // mismatch.
             Err(ClusterError::OtherCluster { found: 0, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Queries the store at `address` for its vote and its peers. `id` is the expected store id, or 0 for any.
+    /// Queries the store at `address` for its vote and its peers. `id` is the expected store id, or 0 for
+    /// any.
     async fn inspect(&self, id: u64, address: &str, backoff: &Backoff) -> Result<(Voter, Vec<StoreInfo>)> {
         let Answer::StatusAnswer(status) =
             self.ask(address, Command::Status(Default::default()), backoff).await?
@@ -360,8 +367,8 @@ impl<N: Net> Cluster<N> {
                     }
                     Err(error @ ClusterError::OtherCluster { .. }) => return Err(error),
                     Err(error) if are_seeds && at < required => return Err(error),
-                    // An unreachable seed address that is not required is ignored, unless another store lists it as a
-                    // peer.
+                    // An unreachable seed address that is not required is ignored, unless another store lists
+                    // it as a peer.
                     Err(_) if are_seeds => {}
                     Err(error) => drop(discovery.missing.insert(target, error)),
                 }

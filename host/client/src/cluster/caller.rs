@@ -1,11 +1,12 @@
-//! Operations on behalf of a caller that can leave, or run out of memory: a client of a Redis gateway. Decision 42 has
-//! the argument.
+//! Operations on behalf of a caller that can leave, or run out of memory: a client of a Redis gateway.
+//! Decision 42 has the argument.
 //!
-//! 1. No attempt to commit is sent once the caller has left. If an earlier one may be on its way, the write is rolled back.
-//! 2. Each attempt expires [`ATTEMPT_MS`] after the newest timestamp that this client had while the caller still waited.
-//!    A client that is cut off gets no timestamps, so it cannot extend that.
-//! 3. An expired attempt is refused like one at a busy leader. Each refusal doubles the time of the next attempt, so
-//!    neither a slow link nor a wrong clock keeps a write from committing.
+//! 1. No attempt to commit is sent once the caller has left. If an earlier one may be on its way, the write
+//!    is rolled back.
+//! 2. Each attempt expires [`ATTEMPT_MS`] after the newest timestamp that this client had while the caller
+//!    still waited. A client that is cut off gets no timestamps, so it cannot extend that.
+//! 3. An expired attempt is refused like one at a busy leader. Each refusal doubles the time of the next
+//!    attempt, so neither a slow link nor a wrong clock keeps a write from committing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -48,8 +49,8 @@ pub(super) struct Caller<F: ?Sized = dyn Fn(u64) -> Presence + Send + Sync> {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns a clone for one write, which fails with [`ClusterError::RolledBack`] if its caller leaves before it
-    /// commits. `presence` gets the time of [`Net::now_ms`].
+    /// Returns a clone for one write, which fails with [`ClusterError::RolledBack`] if its caller leaves
+    /// before it commits. `presence` gets the time of [`Net::now_ms`].
     #[doc(hidden)]
     #[must_use]
     pub fn on_behalf_of(self, presence: impl Fn(u64) -> Presence + Send + Sync + 'static) -> Self {
@@ -82,8 +83,8 @@ impl<N: Net> Cluster<N> {
             .is_some_and(|caller| (caller.presence)(self.inner.net.now_ms()) == Presence::Left)
     }
 
-    /// As [`Cluster::try_request`], for a request that commits a write. `lost` has the write's primary key and start
-    /// timestamp if an earlier attempt may have been executed, or may still be.
+    /// As [`Cluster::try_request`], for a request that commits a write. `lost` has the write's primary key
+    /// and start timestamp if an earlier attempt may have been executed, or may still be.
     pub(super) async fn try_commit(
         &self,
         route: &Route,
@@ -109,7 +110,8 @@ impl<N: Net> Cluster<N> {
         result
     }
 
-    /// The expiry of an attempt that is sent now. [`Presence::Waiting`] as the error asks for a new timestamp.
+    /// The expiry of an attempt that is sent now. [`Presence::Waiting`] as the error asks for a new
+    /// timestamp.
     fn expiry(&self, caller: &Caller) -> std::result::Result<u64, Presence> {
         // ORDER: the timestamp is read first, so a pause at any later point uses up the attempt's time.
         let (timestamp, received_ms) = self.last_timestamp_and_arrival();

@@ -1,7 +1,8 @@
 //! Counts the followers that have this client's writes, for the Redis command `WAIT`.
 //!
-//! The client remembers the key ranges that it has written. Their leaders report how many followers have the log up to
-//! an index that was committed after those writes. The result is the lowest count, so it is never too high.
+//! The client remembers the key ranges that it has written. Their leaders report how many followers have the
+//! log up to an index that was committed after those writes. The result is the lowest count, so it is never
+//! too high.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +77,8 @@ pub struct WriteCopies<N: Net> {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns the writes that this client and its clones have finished. Without any, all data stands for them.
+    /// Returns the writes that this client and its clones have finished. Without any, all data stands for
+    /// them.
     #[doc(hidden)]
     pub fn write_copies(&self) -> WriteCopies<N> {
         let mut written = self.inner.written.lock();
@@ -127,7 +129,8 @@ impl<N: Net> Cluster<N> {
 }
 
 impl<N: Net> WriteCopies<N> {
-    /// Returns how many followers are known to have synced all of the writes. Asks again where fewer than `wanted` were.
+    /// Returns how many followers are known to have synced all of the writes. Asks again where fewer than
+    /// `wanted` were.
     ///
     /// # Errors
     /// Fails if a region is unavailable, or its leader's release cannot count.

@@ -1,4 +1,5 @@
-//! Reports to the scheduler which region boundaries contended units cross. Reports are hints, and may be lost.
+//! Reports to the scheduler which region boundaries contended units cross. Reports are hints, and may be
+//! lost.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +17,13 @@ const REPORT_MS: u64 = 1_000;
 /// The most pairs of regions that are reported in that time.
 const PAIRS_MAX: usize = 16;
 
-/// Unsent reports, by the regions of their lowest and highest key. While there are any, a task waits to send them.
+/// Unsent reports, by the regions of their lowest and highest key. While there are any, a task waits to send
+/// them.
 pub(super) type Crossings = BTreeMap<(u64, u64), Crossing>;
 
 impl<N: Net> Cluster<N> {
-    /// Notes that `units` contended units have used keys from `low` to `high`, inclusive. Returns at once. If units keep
-    /// crossing a boundary, the scheduler merges the regions or moves their leaders to one store.
+    /// Notes that `units` contended units have used keys from `low` to `high`, inclusive. Returns at once. If
+    /// units keep crossing a boundary, the scheduler merges the regions or moves their leaders to one store.
     #[doc(hidden)]
     pub fn report_crossing(&self, low: Bytes, high: Bytes, units: u32) {
         let region_of = |key: &[u8]| self.inner.region_cache.lock().find(key).map(|route| route.region.id);

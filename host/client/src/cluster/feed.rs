@@ -1,15 +1,16 @@
 //! The change feed: all committed changes in a key range, ordered by commit timestamp and then by key.
 //!
-//! The feed polls. Each polling round takes a new timestamp and reads every part (subrange) up to it, slowest parts
-//! first. A part lies within one region; it is split when a store's response covers only some of its keys. Parts whose
-//! regions are [unchanged](super::poll) are not read.
+//! The feed polls. Each polling round takes a new timestamp and reads every part (subrange) up to it, slowest
+//! parts first. A part lies within one region; it is split when a store's response covers only some of its
+//! keys. Parts whose regions are [unchanged](super::poll) are not read.
 //!
 //! 1. A change is emitted only after every part has been read up to its position.
-//! 2. After a part has been read at a timestamp, nothing can commit there at or below it. So no change appears before a
-//!    position that was already returned.
-//! 3. The feed is cancel-safe: after an error or a dropped future, the next call resumes at the same position.
-//! 4. Returned positions carry the cluster id. A position without one cannot resume across a restore, because it may
-//!    come from the cluster that was backed up.
+//! 2. After a part has been read at a timestamp, nothing can commit there at or below it. So no change
+//!    appears before a position that was already returned.
+//! 3. The feed is cancel-safe: after an error or a dropped future, the next call resumes at the same
+//!    position.
+//! 4. Returned positions carry the cluster id. A position without one cannot resume across a restore, because
+//!    it may come from the cluster that was backed up.
 
 use std::collections::BTreeMap;
 
@@ -28,11 +29,11 @@ use crate::space::{FIRST_KEY, RESTORE_MARK};
 
 /// Size limit in bytes of the first page that a polling round fetches from each subrange of the feed.
 const FIRST_PAGE_BYTES: usize = 64 << 10;
-/// Size limit in bytes of a page of changes, for each page after the first that a polling round fetches from a subrange
-/// of the change feed.
+/// Size limit in bytes of a page of changes, for each page after the first that a polling round fetches from
+/// a subrange of the change feed.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// Total size budget in bytes for pages of changes, divided evenly among the change feed's subranges. The first page of
-/// a subrange in each polling round has its own limit.
+/// Total size budget in bytes for pages of changes, divided evenly among the change feed's subranges. The
+/// first page of a subrange in each polling round has its own limit.
 const PAGES_BYTES: usize = 64 << 20;
 
 /// A subrange of the feed that is fetched with one request.
@@ -45,18 +46,20 @@ struct Part {
     hint: FeedHint,
     /// In this state of its region, the subrange has no further changes.
     mark: Option<RegionMark>,
-    /// True once a store has returned a page of changes for this subrange in the feed's current polling round.
+    /// True once a store has returned a page of changes for this subrange in the feed's current polling
+    /// round.
     has_answered: bool,
     with_attached: bool,
     /// The cluster id of the change feed's starting position; 0 if unknown.
     origin: u64,
-    /// How many times the request timeout for this subrange has been doubled in the feed's current polling round.
+    /// How many times the request timeout for this subrange has been doubled in the feed's current polling
+    /// round.
     timeout_doublings: u32,
 }
 
 impl Part {
-    /// Validates a store's page of changes for this subrange of the feed. Returns the position at which the subrange
-    /// continues, or `None` if the page does not match the request.
+    /// Validates a store's page of changes for this subrange of the feed. Returns the position at which the
+    /// subrange continues, or `None` if the page does not match the request.
     fn next_after(&self, list: &ChangeList, at: u64) -> Option<Position> {
         let next =
             list.next.clone().map(|FeedPosition { after, key, cluster }| Position { after, key, cluster })?;
@@ -79,24 +82,25 @@ pub struct Feed<N: Net> {
     at: u64,
     /// The contiguous subranges into which the change feed's key range is divided, in key order.
     parts: Vec<Part>,
-    /// Changes that were fetched but cannot be emitted until the feed's slower subranges have been read up to them.
+    /// Changes that were fetched but cannot be emitted until the feed's slower subranges have been read up to
+    /// them.
     buffered: BTreeMap<Position, Change>,
     pin: SnapshotPin<N>,
 }
 
 impl<N: Net> Cluster<N> {
-    /// Opens a change feed over `span.start..span.end`, starting at `from`. While the feed exists, it holds back
-    /// garbage collection at its position, like [`Cluster::pin_snapshot`].
+    /// Opens a change feed over `span.start..span.end`, starting at `from`. While the feed exists, it holds
+    /// back garbage collection at its position, like [`Cluster::pin_snapshot`].
     ///
-    /// A feed polls the nodes of its range, reads the regions that have changed, and buffers about 64 MiB. A new export is faster than
-    /// catching up on many GiB.
+    /// A feed polls the nodes of its range, reads the regions that have changed, and buffers about 64 MiB. A
+    /// new export is faster than catching up on many GiB.
     ///
     /// For a Redis collection or chunked string, `Span::with_attached` delivers the stored rows.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] if the position is in the future. [`ClusterError::HistoryGone`] if it belongs to
-    /// another cluster, or has no cluster id and precedes a restore. A position older than the GC safe point fails
-    /// later, in [`Feed::next`].
+    /// [`ClusterError::Invalid`] if the position is in the future. [`ClusterError::HistoryGone`] if it
+    /// belongs to another cluster, or has no cluster id and precedes a restore. A position older than the GC
+    /// safe point fails later, in [`Feed::next`].
     pub async fn changes_since(&self, span: &Span, from: Position) -> Result<Feed<N>> {
         let at = self.timestamps(1).await?;
         let origin = self.origin_of(&from).await?;
@@ -122,18 +126,18 @@ impl<N: Net> Cluster<N> {
         Ok(Feed { cluster: self.clone(), position: from, at, parts, buffered: BTreeMap::new(), pin })
     }
 
-    /// Rejects a change feed position that comes from another cluster. Returns this cluster's id if the position is
-    /// certainly valid here, or 0 if its origin is unknown.
+    /// Rejects a change feed position that comes from another cluster. Returns this cluster's id if the
+    /// position is certainly valid here, or 0 if its origin is unknown.
     async fn origin_of(&self, position: &Position) -> Result<u64> {
         let is_foreign = match position.cluster() {
             Some(cluster) => cluster != self.id(),
-            // The position at the very beginning of the change feed is valid in any cluster, because a consumer that
-            // starts there has no state yet.
+            // The position at the very beginning of the change feed is valid in any cluster, because a
+            // consumer that starts there has no state yet.
             None if *position == Position::after(0) => return Ok(self.id()),
             None => match self.stored(0, &[RESTORE_MARK]).await {
                 Ok(marks) => marks.iter().any(|mark| position.after < mark.version),
-                // An access token restricted to a key range cannot read the marker key that records a restore from
-                // backup. Accept the feed position anyway: the stores also check it against that marker.
+                // An access token restricted to a key range cannot read the marker key that records a restore
+                // from backup. Accept the feed position anyway: the stores also check it against that marker.
                 Err(ClusterError::Denied { .. }) => false,
                 Err(error) => return Err(error),
             },
@@ -141,14 +145,14 @@ impl<N: Net> Cluster<N> {
         if is_foreign { Err(ClusterError::HistoryGone(position.after)) } else { Ok(position.cluster) }
     }
 
-    /// Fetches one page of changes for `part`, a subrange of the change feed. Returns the changes, and the subrange
-    /// with its new end key and feed position.
+    /// Fetches one page of changes for `part`, a subrange of the change feed. Returns the changes, and the
+    /// subrange with its new end key and feed position.
     async fn changes_of(&self, part: &Part, at: u64, mut bytes: usize) -> Result<(Vec<Change>, Part)> {
         let mut backoff = self.backoff();
         let mut reader = Reader::at(at);
-        // Reuse the doubled request timeout that this subrange's earlier pages needed. Fetching any page scans all keys
-        // of the subrange. If every page started with the short timeout, it would time out and be halved again, and
-        // reading a backlog of changes would take quadratic time.
+        // Reuse the doubled request timeout that this subrange's earlier pages needed. Fetching any page
+        // scans all keys of the subrange. If every page started with the short timeout, it would time out and
+        // be halved again, and reading a backlog of changes would take quadratic time.
         let mut timeout_doublings = part.timeout_doublings;
         for _ in 0..timeout_doublings {
             backoff.double_timeout();
@@ -189,7 +193,8 @@ impl<N: Net> Cluster<N> {
                 Err(AttemptError::Fatal(error)) => return Err(error),
                 Err(AttemptError::Retry(retry)) => {
                     if retry.lost {
-                        // A slow store may always time out on this page size, so halve the page and double the timeout.
+                        // A slow store may always time out on this page size, so halve the page and double
+                        // the timeout.
                         bytes = FIRST_PAGE_BYTES.max(bytes / 2);
                         timeout_doublings += 1;
                         backoff.double_timeout();
@@ -219,22 +224,22 @@ impl<N: Net> Feed<N> {
         Position::behind(change).in_cluster(self.cluster.id())
     }
 
-    /// Returns whether all changes up to the last polled timestamp have been emitted. The next call to [`Feed::next`]
-    /// then polls again, so sleep before making it.
+    /// Returns whether all changes up to the last polled timestamp have been emitted. The next call to
+    /// [`Feed::next`] then polls again, so sleep before making it.
     pub const fn is_caught_up(&self) -> bool {
         self.position.after >= self.at
     }
 
-    /// Returns the next changes without waiting for new commits. The result is empty only if the feed [is caught
-    /// up](Feed::is_caught_up).
+    /// Returns the next changes without waiting for new commits. The result is empty only if the feed [is
+    /// caught up](Feed::is_caught_up).
     ///
     /// # Errors
-    /// [`ClusterError::HistoryGone`] if the changes have been garbage-collected. After any other error, the call can be
-    /// retried.
+    /// [`ClusterError::HistoryGone`] if the changes have been garbage-collected. After any other error, the
+    /// call can be retried.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
-        // Advance the feed's snapshot pin, which holds back GC, only when the consumer requests the next batch of
-        // changes. Until then, the consumer might fail to store the previous batch and reopen the feed at the earlier
-        // position.
+        // Advance the feed's snapshot pin, which holds back GC, only when the consumer requests the next
+        // batch of changes. Until then, the consumer might fail to store the previous batch and reopen the
+        // feed at the earlier position.
         self.pin = self.cluster.pin_snapshot(self.position.after);
         if self.is_caught_up() {
             self.at = self.cluster.timestamps(1).await?;
@@ -254,8 +259,8 @@ impl<N: Net> Feed<N> {
         }
     }
 
-    /// Merges adjacent subranges of the feed that the same replica served. Called between polling rounds, when all
-    /// subranges have the same position.
+    /// Merges adjacent subranges of the feed that the same replica served. Called between polling rounds,
+    /// when all subranges have the same position.
     fn join_parts(&mut self) {
         self.parts.dedup_by(|right, left| {
             let is_one = (left.hint.peer, left.hint.term) == (right.hint.peer, right.hint.term);
@@ -295,8 +300,8 @@ impl<N: Net> Feed<N> {
             }
         }
         let pages = run_all(reads).await.into_iter().collect::<Result<Vec<_>>>();
-        // Reset the timeouts after a failure: an attempt that lasts the whole deadline could never fail over from a
-        // hung store.
+        // Reset the timeouts after a failure: an attempt that lasts the whole deadline could never fail over
+        // from a hung store.
         let pages =
             pages.inspect_err(|_| self.parts.iter_mut().for_each(|part| part.timeout_doublings = 0))?;
         for (index, (changes, read)) in pages {

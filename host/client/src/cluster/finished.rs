@@ -1,4 +1,5 @@
-//! A bounded cache of finished transactions. A lock of such a transaction needs no timestamp and no status check.
+//! A bounded cache of finished transactions. A lock of such a transaction needs no timestamp and no status
+//! check.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,8 +17,8 @@ pub(super) struct Resolution {
     pub(super) primary: Bytes,
     /// The commit timestamp; `None` for a rollback.
     pub(super) commit: Option<u64>,
-    /// True if this client ran the transaction, and so is already resolving its locks. After a rollback they may
-    /// include the primary lock.
+    /// True if this client ran the transaction, and so is already resolving its locks. After a rollback they
+    /// may include the primary lock.
     pub(super) is_own: bool,
 }
 
@@ -74,8 +75,8 @@ impl FinishedTxns {
         (resolution.primary == lock.primary).then(|| resolution.clone())
     }
 
-    /// Records that locks on `keys` were met, and returns the transaction's total. Readers that meet the same lock one
-    /// after another count once.
+    /// Records that locks on `keys` were met, and returns the transaction's total. Readers that meet the same
+    /// lock one after another count once.
     pub(super) fn count_locks(&self, start: u64, keys: &[Bytes]) -> usize {
         let mut state = self.0.lock();
         let Some(entry) = state.by_start.get_mut(&start) else { return keys.len() };

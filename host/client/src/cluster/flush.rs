@@ -1,5 +1,5 @@
-//! The commit of a transaction that flushes Redis spaces. It is a two-phase commit with one range lock per region, so
-//! it is atomic, and its cost does not depend on the number of keys.
+//! The commit of a transaction that flushes Redis spaces. It is a two-phase commit with one range lock per
+//! region, so it is atomic, and its cost does not depend on the number of keys.
 //!
 //! ```text
 //! a. lock the primary key    one key for each set of spaces, so equal flushes take turns
@@ -34,8 +34,8 @@ use crate::space::front::SYSTEM;
 
 /// The name of a primary key is this and the set of spaces. It is only ever deleted.
 const PRIMARY: &[u8] = b"flush";
-/// One millisecond of timestamps. A one-phase commit that is not yet acknowledged may be ahead of the timestamp oracle,
-/// but by no more than the number of writes in flight.
+/// One millisecond of timestamps. A one-phase commit that is not yet acknowledged may be ahead of the
+/// timestamp oracle, but by no more than the number of writes in flight.
 const AHEAD_MAX: u64 = 1 << 18;
 
 impl<N: Net> Cluster<N> {
@@ -57,8 +57,9 @@ impl<N: Net> Cluster<N> {
         let backoff = &mut self.backoff();
         let decided = self.decide_flush(&pending, spaces, backoff).await;
         if only_flushes && matches!(&decided, Err(ClusterError::Conflict { key }) if *key == primary) {
-            // An equal flush has committed since this one began, and nothing is locked. This one takes effect right after
-            // it, when there is nothing to delete. The timestamp shows that the databases still have these spaces.
+            // An equal flush has committed since this one began, and nothing is locked. This one takes effect
+            // right after it, when there is nothing to delete. The timestamp shows that the databases still
+            // have these spaces.
             let other =
                 self.stored(0, std::slice::from_ref(&primary)).await?.pop().unwrap_or_default().version;
             if other > pending.start {
@@ -109,7 +110,8 @@ impl<N: Net> Cluster<N> {
                 Gathered::Locked(locks) => locks,
                 Gathered::Counting(route) => return Err(protocol(&route.address, "expected a timestamp")),
             };
-            // Of two flushes, the younger one yields. Any other transaction yields to a flush, or gets a conflict.
+            // Of two flushes, the younger one yields. Any other transaction yields to a flush, or gets a
+            // conflict.
             let alive = self.resolve_finished(locks, &gather.backoff).await?;
             let is_flush =
                 |lock: &Lock| SYSTEM.strip(&lock.primary).is_some_and(|name| name.starts_with(PRIMARY));
@@ -127,8 +129,9 @@ impl<N: Net> Cluster<N> {
         })
     }
 
-    /// Rewrites the records of the collections in `spaces` that other transactions are writing in pieces. Such a
-    /// transaction commits only if its record is unchanged. No new record can appear, because it comes with a piece.
+    /// Rewrites the records of the collections in `spaces` that other transactions are writing in pieces.
+    /// Such a transaction commits only if its record is unchanged. No new record can appear, because it comes
+    /// with a piece.
     async fn abort_builders(&self, flush: &PendingWrite, spaces: u32, backoff: &mut Backoff) -> Result<()> {
         loop {
             let begun_ms = self.inner.net.now_ms();
@@ -162,7 +165,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// A locked key in each region. A region that is missed here stays locked until another client resolves it.
+    /// A locked key in each region. A region that is missed here stays locked until another client resolves
+    /// it.
     async fn key_per_region(&self, spaces: u32, backoff: &Backoff) -> Vec<LockedKey> {
         let rows = Selection::rows(spaces);
         let routes = self.routes_of(rows, &mut backoff.clone()).await.unwrap_or_default();

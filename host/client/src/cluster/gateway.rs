@@ -1,10 +1,11 @@
-//! Operations for Redis gateways: coprocessor requests, which run on a region's leader, and the control region's
-//! message bus.
+//! Operations for Redis gateways: coprocessor requests, which run on a region's leader, and the control
+//! region's message bus.
 //!
-//! 1. A coprocessor request keeps its start timestamp and key across retries, so it takes effect at most once.
+//! 1. A coprocessor request keeps its start timestamp and key across retries, so it takes effect at most
+//!    once.
 //! 2. A coprocessor request is reported as declined only when no earlier attempt can still take effect.
-//! 3. An untimed read does not wait for a timestamp. Its reply is shown only if one that was requested beside it
-//!    confirms the shared-state version, and that no value has expired.
+//! 3. An untimed read does not wait for a timestamp. Its reply is shown only if one that was requested beside
+//!    it confirms the shared-state version, and that no value has expired.
 
 use futures_util::future::try_join;
 use nokv_percolator::unix_ms;
@@ -33,13 +34,13 @@ impl<N: Net> Cluster<N> {
         self.inner.region_cache.lock().find(key).map(|route| route.region)
     }
 
-    /// Runs a coprocessor request on the leader of the region that contains `key`, and returns its reply. `None` means
-    /// that the store declined the request and it had no effect. The request may use `timestamps` timestamps, beginning
-    /// at its start timestamp + 2.
+    /// Runs a coprocessor request on the leader of the region that contains `key`, and returns its reply.
+    /// `None` means that the store declined the request and it had no effect. The request may use
+    /// `timestamps` timestamps, beginning at its start timestamp + 2.
     ///
     /// # Errors
-    /// [`ClusterError::OutcomeUnknown`] if a writing request may have been applied. After any other error it had no
-    /// effect.
+    /// [`ClusterError::OutcomeUnknown`] if a writing request may have been applied. After any other error it
+    /// had no effect.
     pub async fn run_coprocessor(
         &self,
         key: Bytes,
@@ -51,11 +52,13 @@ impl<N: Net> Cluster<N> {
         self.execute_coprocessor(run, timestamps.saturating_add(2), false).await
     }
 
-    /// Like [`Cluster::run_coprocessor`], for a request that only reads, and uses the time only to tell whether values
-    /// have expired. In a region that is rarely written this takes one round trip instead of two.
+    /// Like [`Cluster::run_coprocessor`], for a request that only reads, and uses the time only to tell
+    /// whether values have expired. In a region that is rarely written this takes one round trip instead of
+    /// two.
     ///
     /// # Errors
-    /// Fails if the region or the TSO is unavailable until the deadline, or the shared-state version is outdated.
+    /// Fails if the region or the TSO is unavailable until the deadline, or the shared-state version is
+    /// outdated.
     #[doc(hidden)]
     pub async fn read_coprocessor(&self, key: Bytes, request: Bytes) -> Result<Option<Bytes>> {
         self.execute_coprocessor(Run { key, program: request, ..Run::default() }, 2, true).await
@@ -96,14 +99,15 @@ impl<N: Net> Cluster<N> {
                 Err(why)
             }
             Err(why) if run.repeated => Err(ClusterError::OutcomeUnknown { start, why: Box::new(why) }),
-            // Report a denial as a declined request. A coprocessor request needs access to all keys, but the caller can
-            // fall back to a transaction, which needs access only to the keys that it uses.
+            // Report a denial as a declined request. A coprocessor request needs access to all keys, but the
+            // caller can fall back to a transaction, which needs access only to the keys that it uses.
             Err(ClusterError::Denied { .. }) => Ok(None),
             result => result,
         }
     }
 
-    /// Obtains `count` timestamps, and runs the request in the same round trip if it can. Returns the first timestamp.
+    /// Obtains `count` timestamps, and runs the request in the same round trip if it can. Returns the first
+    /// timestamp.
     async fn first_attempt(
         &self,
         run: &mut Run,
@@ -171,8 +175,8 @@ impl<N: Net> Cluster<N> {
             let route = self.locate(&run.key, backoff).await?;
             match self.try_run(&route, run, time_token, run_at, backoff).await {
                 Ok(answer) => {
-                    // The store has executed the coprocessor request. If the request writes, report any later error as
-                    // an unknown outcome, since the write may have taken effect.
+                    // The store has executed the coprocessor request. If the request writes, report any later
+                    // error as an unknown outcome, since the write may have taken effect.
                     run.repeated = run.writes;
                     let Answer::Ran(ran) = answer else {
                         return Err(protocol(&route.address, "expected a coprocessor reply"));
@@ -186,7 +190,8 @@ impl<N: Net> Cluster<N> {
                 }
                 Err(AttemptError::Retry(mut retry)) => {
                     run.repeated |= retry.lost && run.writes;
-                    // A request that only reads can bring the fresh timestamp itself. That needs no write access.
+                    // A request that only reads can bring the fresh timestamp itself. That needs no write
+                    // access.
                     if !run.writes
                         && let Some(challenge) = retry.challenges.pop()
                     {
@@ -216,12 +221,12 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Waits until a lock that blocked a coprocessor request is gone. Resolves the lock if its transaction has
-    /// finished.
+    /// Waits until a lock that blocked a coprocessor request is gone. Resolves the lock if its transaction
+    /// has finished.
     ///
     /// # Errors
-    /// [`ClusterError::Locked`] if the transaction is still in progress at the deadline; other errors if a region is
-    /// unavailable.
+    /// [`ClusterError::Locked`] if the transaction is still in progress at the deadline; other errors if a
+    /// region is unavailable.
     pub async fn wait_for_lock(&self, lock: Lock) -> Result<()> {
         let mut backoff = self.backoff();
         while let Some(alive) = self.resolve_finished(vec![lock.clone()], &backoff).await?.pop() {
@@ -261,8 +266,8 @@ impl<N: Net> Cluster<N> {
     /// Publishes messages on the control region's message bus. A retry may deliver them twice.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`] if the store's release has no message bus; other errors if the control region is
-    /// unavailable.
+    /// [`ClusterError::Invalid`] if the store's release has no message bus; other errors if the control
+    /// region is unavailable.
     pub async fn post(&self, post: Post) -> Result<Heard> {
         self.call_message_bus(Command::Post(post)).await
     }

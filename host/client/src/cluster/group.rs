@@ -55,7 +55,8 @@ impl Item for Mutation {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Splits `items`, which must be sorted by key, into requests. `more` is an additional size per item, in bytes.
+    /// Splits `items`, which must be sorted by key, into requests. `more` is an additional size per item, in
+    /// bytes.
     pub(super) async fn group<T: Item>(
         &self,
         items: Vec<T>,

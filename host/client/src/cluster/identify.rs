@@ -55,7 +55,8 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Asks all `addresses` at once. Returns the status of the first store that answered for the chosen cluster.
+    /// Asks all `addresses` at once. Returns the status of the first store that answered for the chosen
+    /// cluster.
     async fn ask_all(
         &self,
         addresses: &[Arc<str>],

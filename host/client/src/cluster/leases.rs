@@ -1,5 +1,5 @@
-//! Advisory leases, which keep a transaction that validates key ranges from starving. Leaders hold them in memory and
-//! may lose them, so they never replace validation. Stores that do not know them are skipped.
+//! Advisory leases, which keep a transaction that validates key ranges from starving. Leaders hold them in
+//! memory and may lose them, so they never replace validation. Stores that do not know them are skipped.
 
 use std::collections::BTreeMap;
 
@@ -19,17 +19,17 @@ use crate::net::Net;
 const DEFERRAL_MS: u64 = 50;
 
 impl<N: Net> Cluster<N> {
-    /// Takes or renews the lease `id` on `spans` for `ms` milliseconds, at most one second. While it lasts, younger
-    /// writes and coprocessor writes into these ranges back off, each for at most about a second.
+    /// Takes or renews the lease `id` on `spans` for `ms` milliseconds, at most one second. While it lasts,
+    /// younger writes and coprocessor writes into these ranges back off, each for at most about a second.
     ///
-    /// `id` is a timestamp that the caller owns, and gives the lease its age: keep it across the attempts of one task.
-    /// The call waits for overlapping leases with a lower id. Then take a fresh snapshot, pass `id` to
-    /// [`Txn::use_lease`](super::Txn::use_lease), and call [`Cluster::release_ranges`] after the last attempt. A region
-    /// grants no lease of more than 64 ranges, or whose keys exceed 16 KiB.
+    /// `id` is a timestamp that the caller owns, and gives the lease its age: keep it across the attempts of
+    /// one task. The call waits for overlapping leases with a lower id. Then take a fresh snapshot, pass `id`
+    /// to [`Txn::use_lease`](super::Txn::use_lease), and call [`Cluster::release_ranges`] after the last
+    /// attempt. A region grants no lease of more than 64 ranges, or whose keys exceed 16 KiB.
     ///
     /// # Errors
-    /// Fails if the token may not write the ranges, or a region is unavailable or leased until the deadline. Some
-    /// ranges may have been leased.
+    /// Fails if the token may not write the ranges, or a region is unavailable or leased until the deadline.
+    /// Some ranges may have been leased.
     #[doc(hidden)]
     pub async fn lease_ranges(&self, spans: &[Span], id: u64, ms: u64) -> Result<()> {
         let mut backoff = self.backoff();
@@ -86,8 +86,8 @@ impl<N: Net> Cluster<N> {
         Ok(regions)
     }
 
-    /// Makes readers wait instead of pushing the transaction, for long enough to repeat a validation that took
-    /// `took_ms`. Otherwise frequent reads of its keys would invalidate every commit timestamp.
+    /// Makes readers wait instead of pushing the transaction, for long enough to repeat a validation that
+    /// took `took_ms`. Otherwise frequent reads of its keys would invalidate every commit timestamp.
     pub(super) async fn defer_pushes(
         &self,
         pending: &PendingWrite,

@@ -1,7 +1,8 @@
 //! Looks up a key's region on a region cache miss.
 //!
 //! Any replica of the control region can answer `Locate`. These requests are hedged:
-//! stores are asked in quick succession and the first valid response wins, so a store that is down adds little latency.
+//! stores are asked in quick succession and the first valid response wins, so a store that is down adds
+//! little latency.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +27,8 @@ use crate::options::HEDGE_MS;
 pub(super) const CONTROL: Bytes = Bytes::from_static(&[0]);
 
 impl<N: Net> Inner<N> {
-    /// Returns the addresses to ask for routing information: the control region's stores first, then all others.
+    /// Returns the addresses to ask for routing information: the control region's stores first, then all
+    /// others.
     pub(super) fn routing_stores(&self) -> Vec<Arc<str>> {
         let mut addresses = self.region_cache.lock().addresses(&CONTROL);
         for address in &self.addresses {
@@ -80,8 +82,8 @@ impl<N: Net> Cluster<N> {
             let id = region.id;
             let mut region_cache = self.inner.region_cache.lock();
             region_cache.learn_stores(&location.stores);
-            // Reject a region descriptor that is older than the one in the region cache. The next store to be asked may
-            // have a newer one.
+            // Reject a region descriptor that is older than the one in the region cache. The next store to be
+            // asked may have a newer one.
             if region_cache.learn(region, location.leader) {
                 Ok(())
             } else {
@@ -135,7 +137,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Converts a store's rejection of a routing request to an error, and caches the leader address in it, if any.
+    /// Converts a store's rejection of a routing request to an error, and caches the leader address in it, if
+    /// any.
     pub(super) fn refusal_error(&self, address: &str, why: Option<Why>) -> ClusterError {
         match why {
             Some(Why::NotLeader(hint)) => {

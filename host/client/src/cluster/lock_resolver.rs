@@ -8,8 +8,8 @@
 //! | rolled back, or committed above the read timestamp | ignores the lock, and resolves it in the background | resolves the lock |
 //! | committed at or below the read timestamp | commits the locked key, and reads again | commits the locked key |
 //!
-//! Each transaction costs at most one status check, and different transactions are resolved concurrently. The locks of
-//! a large transaction are resolved by region.
+//! Each transaction costs at most one status check, and different transactions are resolved concurrently. The
+//! locks of a large transaction are resolved by region.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -31,8 +31,8 @@ use crate::options::{BYPASSED_TXNS_MAX, DEADLOCK_WAIT_MS, LOCKS_RESOLVED_BY_KEY}
 pub(super) struct Reader {
     /// The read timestamp; 0 reads the latest values.
     pub(super) at: u64,
-    /// Start timestamps of the transactions whose locks the read ignores, because they can no longer commit at or below
-    /// the read timestamp.
+    /// Start timestamps of the transactions whose locks the read ignores, because they can no longer commit
+    /// at or below the read timestamp.
     bypassed: Vec<u64>,
     /// The start timestamp of the transaction that this read validates, if any. The read ignores its locks.
     validates: Option<u64>,
@@ -43,8 +43,8 @@ impl Reader {
         Self { at, bypassed: Vec::new(), validates: None }
     }
 
-    /// Creates a reader for the prewritten transaction `start`. It waits for older transactions instead of pushing
-    /// them, so that two validating transactions cannot push each other forever.
+    /// Creates a reader for the prewritten transaction `start`. It waits for older transactions instead of
+    /// pushing them, so that two validating transactions cannot push each other forever.
     pub(super) const fn validating(at: u64, start: u64) -> Self {
         Self { at, bypassed: Vec::new(), validates: Some(start) }
     }
@@ -66,11 +66,11 @@ impl Reader {
 pub(super) struct StatusQuery {
     /// The timestamp that decides whether the lock has expired. An old one only makes the lock appear alive.
     pub(super) now: u64,
-    /// The status check pushes the checked transaction's minimum commit timestamp above this timestamp; 0 means no
-    /// push.
+    /// The status check pushes the checked transaction's minimum commit timestamp above this timestamp; 0
+    /// means no push.
     pub(super) push: u64,
-    /// TTL in milliseconds of the lock that the caller found. With 0 (no lock found), a transaction without a primary
-    /// lock is rolled back immediately.
+    /// TTL in milliseconds of the lock that the caller found. With 0 (no lock found), a transaction without a
+    /// primary lock is rolled back immediately.
     pub(super) ttl_ms: u64,
 }
 
@@ -103,7 +103,8 @@ impl<N: Net> Cluster<N> {
             }
         }
         let blockers = self.blockers(locks);
-        // A snapshot read gets past a live lock by pushing it, so it can judge expiry by an earlier timestamp.
+        // A snapshot read gets past a live lock by pushing it, so it can judge expiry by an earlier
+        // timestamp.
         let mut now = self.last_timestamp();
         if !(1..=now).contains(&reader.at) && blockers.iter().any(|blocker| blocker.known.is_none()) {
             now = self.get_timestamps(1, 0, backoff).await?;
@@ -131,8 +132,8 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Waits until the transaction that holds `lock` has finished. It may be waiting for the caller's locks, so the
-    /// caller fails with a conflict after [`DEADLOCK_WAIT_MS`].
+    /// Waits until the transaction that holds `lock` has finished. It may be waiting for the caller's locks,
+    /// so the caller fails with a conflict after [`DEADLOCK_WAIT_MS`].
     async fn wait_for_older(&self, lock: &Lock, backoff: &Backoff) -> Result<()> {
         let net = &self.inner.net;
         let mut pauses = Backoff::new(net, DEADLOCK_WAIT_MS);
@@ -145,13 +146,15 @@ impl<N: Net> Cluster<N> {
     /// Resolves a lock if its transaction has finished or expired.
     ///
     /// # Errors
-    /// [`ClusterError::Locked`] if the transaction is still in progress; other errors if a region is unavailable.
+    /// [`ClusterError::Locked`] if the transaction is still in progress; other errors if a region is
+    /// unavailable.
     pub async fn resolve_lock(&self, lock: Lock) -> Result<()> {
         let alive = self.resolve_finished(vec![lock], &self.backoff()).await?.pop();
         alive.map_or(Ok(()), |lock| Err(locked(lock)))
     }
 
-    /// Resolves the locks of transactions that have finished or expired. Returns one lock of each other transaction.
+    /// Resolves the locks of transactions that have finished or expired. Returns one lock of each other
+    /// transaction.
     pub(super) async fn resolve_finished(&self, locks: Vec<Lock>, backoff: &Backoff) -> Result<Vec<Lock>> {
         let blockers = self.blockers(locks);
         let are_known = blockers.iter().all(|blocker| blocker.known.is_some());
@@ -215,8 +218,8 @@ impl<N: Net> Cluster<N> {
             let status = match self.send(primary, &command, backoff).await? {
                 Ok(Answer::TxnStatus(status)) => status.status,
                 Ok(_) => None,
-                // The transaction's status record was garbage-collected, which happens only after all its locks are
-                // resolved. No lock is left to roll back, so it is safe to report a rollback.
+                // The transaction's status record was garbage-collected, which happens only after all its
+                // locks are resolved. No lock is left to roll back, so it is safe to report a rollback.
                 Err(TxnRefusal::Forgotten(_)) if ttl_ms != 0 => Some(Status::RolledBack(true)),
                 Err(refused) => return Err(refused.into_error()),
             };
@@ -232,8 +235,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Commits or rolls back the sorted `keys` of a finished transaction. If many of its locks have been met, also
-    /// resolves its other locks in the regions of `keys`.
+    /// Commits or rolls back the sorted `keys` of a finished transaction. If many of its locks have been met,
+    /// also resolves its other locks in the regions of `keys`.
     async fn finish_locks(
         &self,
         resolution: &Resolution,
@@ -263,9 +266,9 @@ impl<N: Net> Cluster<N> {
         run_all(steps.collect()).await.into_iter().collect()
     }
 
-    /// Makes one attempt to list a finished transaction's locks in a region and to resolve them with one command.
-    /// Returns their keys, or `None` if the attempt fails, the store is too old or the token does not cover all keys.
-    /// The caller then resolves by key, which reports any lasting error.
+    /// Makes one attempt to list a finished transaction's locks in a region and to resolve them with one
+    /// command. Returns their keys, or `None` if the attempt fails, the store is too old or the token does
+    /// not cover all keys. The caller then resolves by key, which reports any lasting error.
     async fn finish_region(
         &self,
         resolution: &Resolution,
@@ -294,8 +297,8 @@ impl<N: Net> Cluster<N> {
         self.try_command(route, resolution.command(keys.clone()), 0, backoff).await.ok().map(|_| keys)
     }
 
-    /// Resolves locks in the background. If too many tasks are running, they are left for the next client that finds
-    /// them.
+    /// Resolves locks in the background. If too many tasks are running, they are left for the next client
+    /// that finds them.
     fn finish_locks_in_background(&self, resolution: Resolution, keys: Vec<Bytes>) {
         if resolution.is_own || keys.iter().all(|key| *key == resolution.primary) {
             return;

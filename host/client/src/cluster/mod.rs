@@ -1,6 +1,7 @@
 //! The asynchronous client core: routes keys to regions, retries transient failures and runs transactions.
 //!
-//! It runs on any [`Net`]; [`crate::Client`] is the blocking wrapper. All keys are cluster keys: see [`crate::space`].
+//! It runs on any [`Net`]; [`crate::Client`] is the blocking wrapper. All keys are cluster keys: see
+//! [`crate::space`].
 //!
 //! ```text
 //! read, scan, txn    point reads, range scans and transactions
@@ -30,8 +31,10 @@
 //! replica_read       follower reads
 //! region_cache       cached regions, leaders and store addresses
 //! ```
-//! 1. A timestamp is requested after the operation that needs it has begun, and is never reused for another operation.
-//! 2. A write keeps its start timestamp, which is its id, as long as an earlier attempt may have been applied.
+//! 1. A timestamp is requested after the operation that needs it has begun, and is never reused for another
+//!    operation.
+//! 2. A write keeps its start timestamp, which is its id, as long as an earlier attempt may have been
+//!    applied.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -174,17 +177,17 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Returns a clone whose operations give up at the time `deadline_ms` of [`Net::now_ms`], if that is before their
-    /// usual deadline. Background work, such as committing secondary keys, keeps the usual one.
+    /// Returns a clone whose operations give up at the time `deadline_ms` of [`Net::now_ms`], if that is
+    /// before their usual deadline. Background work, such as committing secondary keys, keeps the usual one.
     #[doc(hidden)]
     #[must_use]
     pub fn until(&self, deadline_ms: u64) -> Self {
         Self { until_ms: self.until_ms.min(deadline_ms), ..self.clone() }
     }
 
-    /// Returns a clone whose writes are accepted on full disks if `uses_reserve` is set. For writes that add no lasting
-    /// data. On exhausted disks, they must also delete something and have small values. Stores of earlier releases
-    /// ignore it.
+    /// Returns a clone whose writes are accepted on full disks if `uses_reserve` is set. For writes that add
+    /// no lasting data. On exhausted disks, they must also delete something and have small values. Stores of
+    /// earlier releases ignore it.
     #[doc(hidden)]
     #[must_use]
     pub fn on_reserve(&self, uses_reserve: bool) -> Self {
@@ -224,8 +227,8 @@ impl<N: Net> Cluster<N> {
         self.inner.region_cache.lock().regions()
     }
 
-    /// Allocates `count` consecutive timestamps and returns the first. They are greater than all timestamps issued
-    /// before this call.
+    /// Allocates `count` consecutive timestamps and returns the first. They are greater than all timestamps
+    /// issued before this call.
     ///
     /// # Errors
     /// [`ClusterError::NoTime`](crate::ClusterError::NoTime) if the timestamp oracle is unavailable.

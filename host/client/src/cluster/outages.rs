@@ -13,8 +13,8 @@ use crate::options::{REGIONS_MAX, STORES_MAX};
 const EVIDENCE_MS: u64 = 15_000;
 const CONTROL_REGION: u64 = 1;
 
-/// The stores that do not answer, and the regions that have no majority without them, each with the time at which that
-/// evidence lapses.
+/// The stores that do not answer, and the regions that have no majority without them, each with the time at
+/// which that evidence lapses.
 #[derive(Default)]
 pub(super) struct Outages {
     stores: BTreeMap<u64, u64>,

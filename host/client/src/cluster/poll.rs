@@ -1,7 +1,8 @@
-//! Finds the regions that have not changed since they were read, with one request to each store. Decision 47 has the
-//! safety argument.
+//! Finds the regions that have not changed since they were read, with one request to each store. Decision 47
+//! has the safety argument.
 //!
-//! A poll only saves work. Whatever it cannot confirm is read from the region's leader, which reports any lasting error.
+//! A poll only saves work. Whatever it cannot confirm is read from the region's leader, which reports any
+//! lasting error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +49,8 @@ fn holds(mark: &RegionMark, answers: &BTreeMap<u64, Arc<Replicas>>) -> bool {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns for each mark whether its answer also holds at `poll.at`. Their regions must overlap the poll's range.
+    /// Returns for each mark whether its answer also holds at `poll.at`. Their regions must overlap the
+    /// poll's range.
     pub(super) async fn unchanged(&self, poll: Poll, marks: &[&RegionMark]) -> Vec<bool> {
         let mut stores = self.stores_to_poll(marks);
         if stores.len() >= marks.len() {

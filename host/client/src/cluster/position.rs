@@ -23,8 +23,8 @@ const TAG: &[u8] = b"\0\0nokv";
 pub struct Position {
     /// All commits with a timestamp up to and including `after` precede the feed position.
     pub(super) after: u64,
-    /// The resume key within the commit at timestamp `after + 1`: that commit's changes to smaller keys also precede
-    /// the feed position.
+    /// The resume key within the commit at timestamp `after + 1`: that commit's changes to smaller keys also
+    /// precede the feed position.
     pub(super) key: Bytes,
     /// The cluster id; 0 if unknown.
     pub(super) cluster: u64,
@@ -47,7 +47,8 @@ impl Position {
         Self { after: change.commit.saturating_sub(1), key: change.key.clone(), cluster: 0 }
     }
 
-    /// Returns a copy of this feed position that is valid only in the cluster with this [id](super::Cluster::id).
+    /// Returns a copy of this feed position that is valid only in the cluster with this
+    /// [id](super::Cluster::id).
     #[must_use]
     pub fn in_cluster(self, cluster: u64) -> Self {
         Self { cluster, ..self }
@@ -58,8 +59,8 @@ impl Position {
         if self.cluster == 0 { None } else { Some(self.cluster) }
     }
 
-    /// Returns the commit timestamp up to which the change feed is complete: all changes committed at or below it
-    /// precede this position.
+    /// Returns the commit timestamp up to which the change feed is complete: all changes committed at or
+    /// below it precede this position.
     pub const fn timestamp(&self) -> u64 {
         self.after
     }

@@ -19,15 +19,16 @@ use crate::net::Net;
 pub enum Decision {
     /// The transaction is committed, by this call or an earlier one. Holds its commit timestamp.
     Committed(u64),
-    /// The transaction is not committed, because the requested commit timestamp is too low. Holds the minimum allowed.
+    /// The transaction is not committed, because the requested commit timestamp is too low. Holds the minimum
+    /// allowed.
     TooLow(u64),
     /// The primary key is not locked and not committed.
     Aborted,
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns a transaction's status without ever rolling it back. If it is in progress, its minimum commit timestamp
-    /// is raised above `push`.
+    /// Returns a transaction's status without ever rolling it back. If it is in progress, its minimum commit
+    /// timestamp is raised above `push`.
     ///
     /// # Errors
     /// Fails if the primary key's region is unavailable until the deadline.
@@ -41,8 +42,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Commits the primary key at `commit` or, with `at_least`, at the lowest permitted timestamp not below `commit`.
-    /// After a successful commit, all new timestamps are greater than the commit timestamp.
+    /// Commits the primary key at `commit` or, with `at_least`, at the lowest permitted timestamp not below
+    /// `commit`. After a successful commit, all new timestamps are greater than the commit timestamp.
     ///
     /// # Errors
     /// Fails if a region is unavailable until the deadline. The transaction may have committed nevertheless.
@@ -72,8 +73,8 @@ impl<N: Net> Cluster<N> {
         Ok(Decision::Committed(at))
     }
 
-    /// Unblocks a read at timestamp `at`. Returns true if the reader may ignore all locks of the transaction, or false
-    /// if this lock was resolved.
+    /// Unblocks a read at timestamp `at`. Returns true if the reader may ignore all locks of the transaction,
+    /// or false if this lock was resolved.
     ///
     /// # Errors
     /// Fails if a region is unavailable until the deadline.

@@ -1,13 +1,15 @@
 //! Validates the key ranges that a transaction has read, which protects it from phantoms.
 //!
-//! After the prewrites, each range is scanned at the transaction's snapshot and at its commit timestamp, and the results
-//! are compared. This needs only ordinary scans, so it works with stores of every release.
+//! After the prewrites, each range is scanned at the transaction's snapshot and at its commit timestamp, and
+//! the results are compared. This needs only ordinary scans, so it works with stores of every release.
 //!
 //! 1. The second scan is a read: nothing can commit in the range at or below the commit timestamp afterwards.
-//! 2. The transaction commits at exactly that timestamp. If a reader has pushed it higher, it validates again.
+//! 2. The transaction commits at exactly that timestamp. If a reader has pushed it higher, it validates
+//!    again.
 //! 3. A key that is created and deleted between the two timestamps is no conflict, and neither is expiry.
-//! 4. A serializable transaction also reads its checked keys at the commit timestamp. Their locks exclude writers only
-//!    until the commit; without the read, an older store could then commit a delayed write below that timestamp.
+//! 4. A serializable transaction also reads its checked keys at the commit timestamp. Their locks exclude
+//!    writers only until the commit; without the read, an older store could then commit a delayed write below
+//!    that timestamp.
 
 use std::collections::VecDeque;
 
@@ -48,8 +50,8 @@ impl RangeCheck {
         true
     }
 
-    /// Returns whether a stored pair is part of the range as the transaction saw it. Both scans judge expiry at
-    /// `read_at`.
+    /// Returns whether a stored pair is part of the range as the transaction saw it. Both scans judge expiry
+    /// at `read_at`.
     fn includes(&self, pair: &Pair) -> bool {
         let is_live = pair.value.as_ref().is_some_and(|value| is_visible(value, self.read_at));
         (is_live || self.span.with_expired)

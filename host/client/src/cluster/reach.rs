@@ -1,10 +1,10 @@
 //! Finds out whether a gateway misses data that other gateways reach.
 //!
-//! While it has peers, a gateway asks each store that it knows once a second whether it leads a region. It lists those
-//! that do on the message bus.
+//! While it has peers, a gateway asks each store that it knows once a second whether it leads a region. It
+//! lists those that do on the message bus.
 //!
-//! 1. A store is *missed* if it has not answered this gateway for [`MISSED_MS`], while another gateway has listed it. A
-//!    store that is down is listed by nobody.
+//! 1. A store is *missed* if it has not answered this gateway for [`MISSED_MS`], while another gateway has
+//!    listed it. A store that is down is listed by nobody.
 //! 2. A gateway is *behind* if such a peer also reaches more leaders. So the best-connected gateway never is.
 
 use std::collections::BTreeMap;
@@ -36,8 +36,8 @@ struct Probed {
 #[derive(Default)]
 pub(super) struct Probes {
     stores: Mutex<BTreeMap<u64, Probed>>,
-    /// The [`bit`]s of the stores that have answered a command since their last probe began. A probe that only queues
-    /// behind large requests is no failure.
+    /// The [`bit`]s of the stores that have answered a command since their last probe began. A probe that
+    /// only queues behind large requests is no failure.
     answered: AtomicU64,
 }
 
@@ -65,7 +65,8 @@ pub struct Reach {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Compares this gateway with its `peers`, and starts the probes that are due. Call it for each answer of the bus.
+    /// Compares this gateway with its `peers`, and starts the probes that are due. Call it for each answer of
+    /// the bus.
     #[doc(hidden)]
     pub fn compare_reach(&self, peers: &[Member]) -> Reach {
         let known = if peers.is_empty() { BTreeMap::new() } else { self.inner.region_cache.lock().stores() };

@@ -1,12 +1,12 @@
 //! Point reads of the latest value or of a snapshot.
 //!
-//! 1. Reading the latest value needs no timestamp. If the read takes several requests, or finds the lock of a live
-//!    transaction, it obtains a timestamp and continues as a snapshot read.
-//! 2. Snapshot reads are repeatable: a live transaction whose lock is found is pushed to commit above the read
-//!    timestamp.
+//! 1. Reading the latest value needs no timestamp. If the read takes several requests, or finds the lock of a
+//!    live transaction, it obtains a timestamp and continues as a snapshot read.
+//! 2. Snapshot reads are repeatable: a live transaction whose lock is found is pushed to commit above the
+//!    read timestamp.
 //! 3. Expiry is evaluated against the physical part of a timestamp, never against the local clock.
-//! 4. If the latest value has expired, it is read again at that timestamp. This prevents an in-flight TTL renewal from
-//!    committing in the past.
+//! 4. If the latest value has expired, it is read again at that timestamp. This prevents an in-flight TTL
+//!    renewal from committing in the past.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
@@ -28,14 +28,14 @@ type IndexedKey = (Bytes, usize);
 /// The results that a multi-key read has collected so far.
 struct Found {
     values: Vec<Value>,
-    /// The highest timestamp that a store's reply asked the client to wait for. The client advances the timestamp
-    /// oracle beyond it before returning the values.
+    /// The highest timestamp that a store's reply asked the client to wait for. The client advances the
+    /// timestamp oracle beyond it before returning the values.
     pass: u64,
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns the latest value of `key`. The read is not ordered against snapshots: an earlier snapshot may see a
-    /// concurrent write that this read misses.
+    /// Returns the latest value of `key`. The read is not ordered against snapshots: an earlier snapshot may
+    /// see a concurrent write that this read misses.
     ///
     /// # Errors
     /// Fails if the key is invalid, access is denied, or its region is unavailable until the deadline.
@@ -56,8 +56,8 @@ impl<N: Net> Cluster<N> {
         Ok(Box::pin(self.read(&[key], &mut reader, &mut backoff)).await?.pop().flatten())
     }
 
-    /// Makes one attempt to read the latest version of one key, without the bookkeeping of [`Cluster::find`]. Returns it
-    /// with the timestamp to wait for, or `None` if the read needs the general path.
+    /// Makes one attempt to read the latest version of one key, without the bookkeeping of [`Cluster::find`].
+    /// Returns it with the timestamp to wait for, or `None` if the read needs the general path.
     async fn find_one(
         &self,
         key: &Bytes,
@@ -100,14 +100,14 @@ impl<N: Net> Cluster<N> {
     /// transaction.
     ///
     /// # Errors
-    /// [`ClusterError::RolledBack`](crate::ClusterError::RolledBack) if `at` is below the GC safe point. See also
-    /// [`Cluster::get`].
+    /// [`ClusterError::RolledBack`](crate::ClusterError::RolledBack) if `at` is below the GC safe point. See
+    /// also [`Cluster::get`].
     pub async fn get_many_at(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
         self.read(keys, &mut Reader::at(at), &mut self.backoff()).await
     }
 
-    /// Returns the stored versions of `keys` at timestamp `at` (0: latest), including tombstones and expired values. A
-    /// key without any version is returned with version 0.
+    /// Returns the stored versions of `keys` at timestamp `at` (0: latest), including tombstones and expired
+    /// values. A key without any version is returned with version 0.
     ///
     /// # Errors
     /// See [`Cluster::get_many_at`].
@@ -140,7 +140,8 @@ impl<N: Net> Cluster<N> {
     async fn find(&self, keys: &[Bytes], reader: &mut Reader, backoff: &mut Backoff) -> Result<Found> {
         let mut found = Found { values: vec![Value::default(); keys.len()], pass: 0 };
         if self.under.is_some() {
-            // The latest values may have been written under a higher shared-state version. Those of a snapshot cannot.
+            // The latest values may have been written under a higher shared-state version. Those of a
+            // snapshot cannot.
             self.ensure_timestamp(reader, backoff).await?;
             self.check_shared_version()?;
         }
@@ -155,8 +156,8 @@ impl<N: Net> Cluster<N> {
             let at_before = reader.at;
             remaining = self.read_groups(groups, &mut found, reader, backoff).await?;
             if at_before == 0 && reader.at != 0 && !remaining.is_empty() {
-                // The read has just obtained a timestamp and become a snapshot read. Values fetched before that may be
-                // from a different snapshot, so read all keys again.
+                // The read has just obtained a timestamp and become a snapshot read. Values fetched before
+                // that may be from a different snapshot, so read all keys again.
                 remaining = all();
             }
         }
@@ -222,7 +223,8 @@ impl<N: Net> Cluster<N> {
             let keys = items.iter().map(|(key, _)| key.clone()).collect();
             let get = Command::Get(Get { keys, at: reader.at, pushed: reader.bypassed() });
             let answer = match self.try_command(&route, get, 0, backoff).await {
-                // To limit the response size, a store may return values for only the first few requested keys.
+                // To limit the response size, a store may return values for only the first few requested
+                // keys.
                 Ok(Answer::Values(values)) if (1..=items.len()).contains(&values.values.len()) => Ok(values),
                 Ok(_) => {
                     Err(AttemptError::Fatal(protocol(&route.address, "the values do not match the request")))

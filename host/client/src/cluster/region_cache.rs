@@ -3,8 +3,8 @@
 //! One mutex protects the cache, and is never held across an `await`.
 //!
 //! 1. Cached regions do not overlap.
-//! 2. Stale entries are harmless. Every request carries a region id and version; a store rejects a mismatch and returns
-//!    newer descriptors.
+//! 2. Stale entries are harmless. Every request carries a region id and version; a store rejects a mismatch
+//!    and returns newer descriptors.
 //! 3. The cache is bounded by [`REGIONS_MAX`] and [`STORES_MAX`].
 
 use std::collections::BTreeMap;
@@ -67,7 +67,8 @@ pub(crate) struct RegionCache {
     stores: BTreeMap<u64, Arc<str>>,
     /// The availability zone of each store, by store id.
     zones: BTreeMap<u64, String>,
-    /// For each store id, the monotonic time in milliseconds until which the store is excluded from follower reads.
+    /// For each store id, the monotonic time in milliseconds until which the store is excluded from follower
+    /// reads.
     excluded_until: BTreeMap<u64, u64>,
 }
 
@@ -86,8 +87,8 @@ impl RegionCache {
         })
     }
 
-    /// Returns all known store addresses: the leader of the region of `key`, then its other replicas, then the
-    /// remaining stores.
+    /// Returns all known store addresses: the leader of the region of `key`, then its other replicas, then
+    /// the remaining stores.
     pub(crate) fn addresses(&self, key: &[u8]) -> Vec<Arc<str>> {
         let region = self.find(key);
         let peers = region.iter().flat_map(|route| route.region.peers.iter().map(|peer| peer.store));
@@ -144,8 +145,8 @@ impl RegionCache {
         }
     }
 
-    /// Caches a region descriptor, replacing overlapping entries. `leader` is the leader's peer id, or 0 if unknown.
-    /// Returns false if the descriptor is invalid or older than the cached one.
+    /// Caches a region descriptor, replacing overlapping entries. `leader` is the leader's peer id, or 0 if
+    /// unknown. Returns false if the descriptor is invalid or older than the cached one.
     pub(crate) fn learn(&mut self, region: Region, leader: u64) -> bool {
         if !region.end.is_empty() && region.end <= region.start {
             return false;
@@ -209,7 +210,8 @@ impl RegionCache {
         }
     }
 
-    /// Applies the leader hint of a `NotLeader` error. Returns false if it names no other store with a known address.
+    /// Applies the leader hint of a `NotLeader` error. Returns false if it names no other store with a known
+    /// address.
     pub(crate) fn update_leader(&mut self, route: &Route, hint: &NotLeader) -> bool {
         self.learn_stores(hint.store.as_slice());
         let Some(leader) = hint.leader.filter(|leader| leader.store != route.store) else { return false };
@@ -221,8 +223,9 @@ impl RegionCache {
         true
     }
 
-    /// Like [`RegionCache::switch_peer`], for a store that has not answered. Its other regions switch too, because each
-    /// would otherwise wait for a timeout of its own. If the store still leads them, their next peer redirects to it.
+    /// Like [`RegionCache::switch_peer`], for a store that has not answered. Its other regions switch too,
+    /// because each would otherwise wait for a timeout of its own. If the store still leads them, their next
+    /// peer redirects to it.
     pub(crate) fn leave_store(&mut self, route: &Route) {
         let is_first = self.cached(route).is_some_and(|cached| cached.store == route.store);
         self.switch_peer(route);
@@ -233,8 +236,8 @@ impl RegionCache {
         }
     }
 
-    /// Switches to the region's next peer after a failure. Once all peers have failed, invalidates the region, because
-    /// its membership may have changed.
+    /// Switches to the region's next peer after a failure. Once all peers have failed, invalidates the
+    /// region, because its membership may have changed.
     pub(crate) fn switch_peer(&mut self, route: &Route) {
         let Self { regions, stores, .. } = self;
         let cached =

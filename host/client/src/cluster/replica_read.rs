@@ -21,8 +21,8 @@ impl<N: Net> Cluster<N> {
             && matches!(request.command, Some(Command::Get(_) | Command::Scan(_)))
     }
 
-    /// Tries to serve a read from a non-leader replica, as [`ReadFrom`] allows. Returns `None` if the request should go
-    /// to the leader.
+    /// Tries to serve a read from a non-leader replica, as [`ReadFrom`] allows. Returns `None` if the request
+    /// should go to the leader.
     pub(super) async fn try_replica(
         &self,
         route: &Route,

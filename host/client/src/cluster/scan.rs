@@ -1,7 +1,7 @@
 //! Paginated range scans of a snapshot.
 //!
-//! 1. All pages of a scan use one timestamp. Unless the caller supplies one, it is obtained for the first page, so the
-//!    scan sees every write acknowledged before it began.
+//! 1. All pages of a scan use one timestamp. Unless the caller supplies one, it is obtained for the first
+//!    page, so the scan sees every write acknowledged before it began.
 //! 2. A page never crosses a region boundary. It may be empty even though more pages follow.
 
 use nokv_proto::Bytes;
@@ -32,10 +32,11 @@ pub struct Span {
     pub keys_only: bool,
     /// Include expired pairs.
     pub with_expired: bool,
-    /// Include the rows co-located with Redis keys (collection elements and expiry index entries). Implied if `end` is
-    /// empty.
+    /// Include the rows co-located with Redis keys (collection elements and expiry index entries). Implied if
+    /// `end` is empty.
     pub with_attached: bool,
-    /// Values committed at or below this timestamp may be returned empty. Incremental readers already have them.
+    /// Values committed at or below this timestamp may be returned empty. Incremental readers already have
+    /// them.
     pub values_above: u64,
 }
 
@@ -84,8 +85,8 @@ impl Span {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns the first page of `span` at timestamp `at` (0: a new timestamp). The page has at most `limit` pairs;
-    /// with 0, as many as fit in one response.
+    /// Returns the first page of `span` at timestamp `at` (0: a new timestamp). The page has at most `limit`
+    /// pairs; with 0, as many as fit in one response.
     ///
     /// # Errors
     /// See [`Cluster::get_many_at`].
@@ -144,8 +145,9 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Returns the route to the region that holds the last keys of `span`. The exclusive end key has no immediate
-    /// predecessor to look up, so the search starts slightly below it and walks forward region by region.
+    /// Returns the route to the region that holds the last keys of `span`. The exclusive end key has no
+    /// immediate predecessor to look up, so the search starts slightly below it and walks forward region by
+    /// region.
     async fn locate_last(&self, span: &Span, backoff: &mut Backoff) -> Result<Route> {
         let mut key = just_below(&span.end).max(span.start.clone());
         loop {
@@ -171,8 +173,8 @@ fn just_below(end: &[u8]) -> Bytes {
     key.into()
 }
 
-/// Validates a response and returns the key up to which it covers `part`, in scan direction; `None` if it does not
-/// match the request.
+/// Validates a response and returns the key up to which it covers `part`, in scan direction; `None` if it
+/// does not match the request.
 fn boundary(part: &Span, pairs: &Pairs) -> Option<Bytes> {
     let inside = |key: &Bytes| *key >= part.start && (part.end.is_empty() || *key < part.end);
     let in_order = pairs.pairs.is_sorted_by(|a, b| if part.reverse { a.key > b.key } else { a.key < b.key });

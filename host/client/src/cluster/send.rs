@@ -2,7 +2,8 @@
 //!
 //! Commands must be idempotent for a given start timestamp, because a retry may execute them twice.
 //!
-//! 1. [`AttemptError::Retry`] may have updated the region cache: look up the keys' regions again before retrying.
+//! 1. [`AttemptError::Retry`] may have updated the region cache: look up the keys' regions again before
+//!    retrying.
 //! 2. [`Retry::lost`] is set if the command may have been executed, or may still be.
 
 use std::sync::atomic::Ordering;
@@ -49,12 +50,12 @@ pub(super) struct Retry {
     pub(super) time_limit: Option<u64>,
 }
 
-/// A new leader's request for a fresh timestamp. It needs one to initialise `max_read_ts`, because it does not know at
-/// which timestamps earlier leaders served reads, and to learn the shared-state version.
+/// A new leader's request for a fresh timestamp. It needs one to initialise `max_read_ts`, because it does
+/// not know at which timestamps earlier leaders served reads, and to learn the shared-state version.
 #[derive(Debug)]
 pub(super) struct TimestampChallenge {
-    /// A token that the client returns with the fresh timestamp, to prove that it obtained the timestamp after the
-    /// leader asked for one.
+    /// A token that the client returns with the fresh timestamp, to prove that it obtained the timestamp
+    /// after the leader asked for one.
     pub(super) token: u64,
     /// A key in the leader's region, used for routing.
     pub(super) key: Bytes,
@@ -73,7 +74,8 @@ pub(super) enum TxnRefusal {
     Committed(u64),
     /// The requested commit timestamp is too low. Holds the transaction's minimum commit timestamp.
     CommitTooLow(u64),
-    /// The transaction with this start timestamp is so old that its status record may have been garbage-collected.
+    /// The transaction with this start timestamp is so old that its status record may have been
+    /// garbage-collected.
     Forgotten(u64),
 }
 
@@ -114,8 +116,8 @@ impl Retry {
         }
     }
 
-    /// Addresses the answer to a new leader's challenge to `key`, because the client's access token may not cover the
-    /// region's start key.
+    /// Addresses the answer to a new leader's challenge to `key`, because the client's access token may not
+    /// cover the region's start key.
     pub(super) fn challenged_at(mut self, key: &Bytes) -> Self {
         for challenge in &mut self.challenges {
             challenge.key = key.clone();
@@ -123,7 +125,8 @@ impl Retry {
         self
     }
 
-    /// Merges the retry instructions of two concurrent failures: the longer delay, and the challenges of both.
+    /// Merges the retry instructions of two concurrent failures: the longer delay, and the challenges of
+    /// both.
     pub(super) fn max_delay(self, other: Option<Self>) -> Self {
         let Some(other) = other else { return self };
         let (mut longer, shorter) =
@@ -201,8 +204,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Sends one request to `address`, with the attempt timeout. The flag in the error is true if the request may have
-    /// arrived.
+    /// Sends one request to `address`, with the attempt timeout. The flag in the error is true if the request
+    /// may have arrived.
     pub(super) async fn call(
         &self,
         address: &str,
@@ -269,7 +272,8 @@ impl<N: Net> Cluster<N> {
                 let expected = self.inner.id.load(Ordering::Relaxed);
                 Retry::soon(ClusterError::OtherCluster { address: address(), expected, found })
             }
-            // The store may have replicated the command before it failed, and the other replicas may still commit it.
+            // The store may have replicated the command before it failed, and the other replicas may still
+            // commit it.
             Some(Why::Failed(why)) => {
                 region_cache.switch_peer(route);
                 Retry { lost: true, ..Retry::soon(ClusterError::Failed { address: address(), why }) }
@@ -302,17 +306,17 @@ impl<N: Net> Cluster<N> {
         retry.wait(&self.inner.net, backoff).await
     }
 
-    /// Sends a new leader the fresh timestamp that it asked for, in a no-op write. The command being retried usually
-    /// cannot carry a fresh timestamp, because its own timestamp identifies a snapshot or a write that was already
-    /// sent.
+    /// Sends a new leader the fresh timestamp that it asked for, in a no-op write. The command being retried
+    /// usually cannot carry a fresh timestamp, because its own timestamp identifies a snapshot or a write
+    /// that was already sent.
     async fn answer_challenge(&self, challenge: &TimestampChallenge, backoff: &Backoff) -> Result<()> {
         let start = self.get_timestamps(2, 0, backoff).await?;
         let nothing =
             Mutation { kind: MutationKind::Check.into(), key: challenge.key.clone(), ..Mutation::default() };
         let write = Command::Write(Write { start, mutations: vec![nothing], blind: true });
         let route = self.locate(&challenge.key, &mut backoff.clone()).await?;
-        // Ignore the result. If this no-op write is lost, the leader asks for a timestamp again when the original
-        // command is retried.
+        // Ignore the result. If this no-op write is lost, the leader asks for a timestamp again when the
+        // original command is retried.
         let _ = self.try_command(&route, write, challenge.token, backoff).await;
         Ok(())
     }
@@ -336,8 +340,8 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-/// The time for the values of a write to reach the leader and then its followers, at 32 Mbit/s. An earlier retry would
-/// send them again while they are on their way.
+/// The time for the values of a write to reach the leader and then its followers, at 32 Mbit/s. An earlier
+/// retry would send them again while they are on their way.
 fn transfer_ms(request: &Request) -> u64 {
     const BYTES_PER_MS: usize = 4000;
     let mutations = match &request.command {
@@ -348,7 +352,8 @@ fn transfer_ms(request: &Request) -> u64 {
     (2 * mutations.iter().map(|mutation| mutation.value.len()).sum::<usize>() / BYTES_PER_MS) as u64
 }
 
-/// Runs all futures, at most [`CONCURRENT_REQUESTS_MAX`] at a time. Returns their results in completion order.
+/// Runs all futures, at most [`CONCURRENT_REQUESTS_MAX`] at a time. Returns their results in completion
+/// order.
 pub(super) fn run_all<T, F: Future<Output = T>>(tries: Vec<F>) -> impl Future<Output = Vec<T>> {
     run_at_most(CONCURRENT_REQUESTS_MAX, tries)
 }

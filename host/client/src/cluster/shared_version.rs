@@ -1,10 +1,10 @@
 //! The shared-state version: one number that tells a gateway whether the state that it caches is current.
 //!
-//! The control region stores the version and returns it with every timestamp. Every request reports the highest version
-//! that the client has received, so a timestamp never reaches a region ahead of its version.
+//! The control region stores the version and returns it with every timestamp. Every request reports the
+//! highest version that the client has received, so a timestamp never reaches a region ahead of its version.
 //!
-//! 1. The client itself fails a write as stale only while no attempt of it can have committed. Otherwise the leader
-//!    decides, because it has the stored outcome.
+//! 1. The client itself fails a write as stale only while no attempt of it can have committed. Otherwise the
+//!    leader decides, because it has the stored outcome.
 
 use std::sync::atomic::Ordering;
 
@@ -20,18 +20,19 @@ use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
 impl<N: Net> Cluster<N> {
-    /// Returns the highest shared-state version that this client has seen. After it has obtained a timestamp, this is
-    /// at least the version at the time of issue.
+    /// Returns the highest shared-state version that this client has seen. After it has obtained a timestamp,
+    /// this is at least the version at the time of issue.
     #[doc(hidden)]
     pub fn shared_version(&self) -> u64 {
         self.inner.shared_version.load(Ordering::Acquire)
     }
 
-    /// Raises the shared-state version to at least `version`. Returns false, without effect, below cluster version 5.
+    /// Raises the shared-state version to at least `version`. Returns false, without effect, below cluster
+    /// version 5.
     ///
     /// # Errors
-    /// Fails if the token may not write all keys, or the control region is unavailable until the deadline. In the
-    /// second case the version may have been raised.
+    /// Fails if the token may not write all keys, or the control region is unavailable until the deadline. In
+    /// the second case the version may have been raised.
     #[doc(hidden)]
     pub async fn announce(&self, version: u64) -> Result<bool> {
         let answer = self.send(&CONTROL, &Command::Announce(Announce { version }), &mut self.backoff()).await;
@@ -46,13 +47,14 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Returns a clone whose reads, coprocessor requests and writes depend on the shared state at `version`. They fail
-    /// with [`ClusterError::StaleState`], and have no effect, once this client or a region's leader has seen a higher
-    /// version. Its reads always use a timestamp.
+    /// Returns a clone whose reads, coprocessor requests and writes depend on the shared state at `version`.
+    /// They fail with [`ClusterError::StaleState`], and have no effect, once this client or a region's leader
+    /// has seen a higher version. Its reads always use a timestamp.
     ///
-    /// Once a read under an [announced](Cluster::announce) version has seen a region, no write under a lower version
-    /// commits there. For a version that is not announced, this holds only until the region's leader changes. It
-    /// requires that the tokens of both clients may write all keys: other tokens cannot raise a region's version.
+    /// Once a read under an [announced](Cluster::announce) version has seen a region, no write under a lower
+    /// version commits there. For a version that is not announced, this holds only until the region's leader
+    /// changes. It requires that the tokens of both clients may write all keys: other tokens cannot raise a
+    /// region's version.
     #[doc(hidden)]
     #[must_use]
     pub fn under(&self, version: u64) -> Self {

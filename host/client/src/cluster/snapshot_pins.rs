@@ -1,7 +1,8 @@
 //! Snapshot pins, which keep the GC safe point from passing a snapshot that is in use.
 //!
-//! The client periodically reports its oldest pin to the control region, so creating a pin sends no request. The pins
-//! of a crashed client expire. If a report is lost, a later read may fail, but never returns wrong data.
+//! The client periodically reports its oldest pin to the control region, so creating a pin sends no request.
+//! The pins of a crashed client expire. If a report is lost, a later read may fail, but never returns wrong
+//! data.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -17,7 +18,8 @@ use super::send::TxnRefusal;
 use crate::error::Result;
 use crate::net::Net;
 
-/// Interval in milliseconds at which the background task checks whether the oldest snapshot pin must be reported.
+/// Interval in milliseconds at which the background task checks whether the oldest snapshot pin must be
+/// reported.
 const POLL_MS: u64 = 500;
 
 #[derive(Default)]
@@ -49,8 +51,9 @@ impl<N: Net> Drop for SnapshotPin<N> {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Keeps snapshots at timestamp `at` and later readable, until `at` is one day old. Transactions and iterators pin
-    /// their snapshots automatically. A pin cannot bring back versions that were already garbage-collected.
+    /// Keeps snapshots at timestamp `at` and later readable, until `at` is one day old. Transactions and
+    /// iterators pin their snapshots automatically. A pin cannot bring back versions that were already
+    /// garbage-collected.
     pub fn pin_snapshot(&self, at: u64) -> SnapshotPin<N> {
         let is_reporting = {
             let mut state = self.inner.pins.0.lock();
@@ -64,8 +67,8 @@ impl<N: Net> Cluster<N> {
         SnapshotPin { cluster: self.clone(), at }
     }
 
-    /// Reports that the backup follower with the id `follower`, which is not 0, has stored all changes up to timestamp
-    /// `at`. The cluster warns once `at` is older than `lag_ms_max`.
+    /// Reports that the backup follower with the id `follower`, which is not 0, has stored all changes up to
+    /// timestamp `at`. The cluster warns once `at` is older than `lag_ms_max`.
     ///
     /// # Errors
     /// Fails if the token may not read all keys, or the control region is unavailable until the deadline.
@@ -102,8 +105,8 @@ impl<N: Net> Cluster<N> {
             let hold = Command::Hold(v1::Hold { at, ..v1::Hold::default() });
             let answer = self.send(&CONTROL, &hold, &mut self.backoff()).await;
             if let Ok(Ok(Answer::Held(held))) = answer {
-                // If the control region rejected the reported snapshot pin as too old, report the next oldest pin at
-                // once.
+                // If the control region rejected the reported snapshot pin as too old, report the next oldest
+                // pin at once.
                 let wait_ms = if at < held.lowest { 0 } else { held.again_ms };
                 reported = at;
                 due_ms = net.now_ms().saturating_add(wait_ms);

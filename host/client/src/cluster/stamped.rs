@@ -1,7 +1,9 @@
 //! Lets a region's leader take the timestamps of a request, if its store leads the control region too.
 //!
-//! 1. Only a first attempt does so. After any failure, the caller asks the TSO and sends the command as usual.
-//! 2. A write needs an id before it is sent. That is a spare timestamp of an earlier request, which orders nothing.
+//! 1. Only a first attempt does so. After any failure, the caller asks the TSO and sends the command as
+//!    usual.
+//! 2. A write needs an id before it is sent. That is a spare timestamp of an earlier request, which orders
+//!    nothing.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -114,8 +116,8 @@ impl<N: Net> Cluster<N> {
         self.route_of_read(keys).is_some()
     }
 
-    /// Allocates `count` timestamps, and returns the first. Also returns the [stored](Cluster::stored) versions of `keys` at
-    /// the last one, if that takes no further round trip.
+    /// Allocates `count` timestamps, and returns the first. Also returns the [stored](Cluster::stored)
+    /// versions of `keys` at the last one, if that takes no further round trip.
     ///
     /// # Errors
     /// As [`Cluster::timestamps`].

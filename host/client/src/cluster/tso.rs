@@ -2,8 +2,8 @@
 //!
 //! An operation may request a timestamp only after it has begun.
 //!
-//! 1. A request serves only callers that arrived before it was sent. An older timestamp could miss a write acknowledged
-//!    in between.
+//! 1. A request serves only callers that arrived before it was sent. An older timestamp could miss a write
+//!    acknowledged in between.
 //! 2. Timestamps are never cached: those of callers that stopped waiting are discarded.
 //! 3. Timestamps strictly increase. A response that would go backwards is rejected.
 
@@ -25,10 +25,11 @@ use crate::error::{ClusterError, Result};
 use crate::net::{Job, Net, within};
 use crate::options::TSO_BATCH_MAX;
 
-/// The offset from cluster time to the wall-clock time of most nodes (wall time minus cluster time), in milliseconds.
+/// The offset from cluster time to the wall-clock time of most nodes (wall time minus cluster time), in
+/// milliseconds.
 ///
-/// Cluster time is the physical part of a timestamp. It measures elapsed time, and does not jump when wall clocks are
-/// adjusted.
+/// Cluster time is the physical part of a timestamp. It measures elapsed time, and does not jump when wall
+/// clocks are adjusted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClockOffset(pub i64);
 
@@ -56,7 +57,8 @@ struct State {
     last: u64,
     /// The time of [`Net::now_ms`] at which it arrived.
     arrival_ms: u64,
-    /// Wall time minus cluster time (the physical part of timestamps) in milliseconds, from the latest TSO response.
+    /// Wall time minus cluster time (the physical part of timestamps) in milliseconds, from the latest TSO
+    /// response.
     clock_offset_ms: i64,
     /// The latest TSO error since the last successful TSO request. It is returned to callers that time out.
     last_error: Option<ClusterError>,
@@ -71,13 +73,14 @@ struct Waiter {
 /// The result of one TSO request.
 enum TsoReply {
     Range(TimeRange),
-    /// The TSO refused to issue timestamps above the requested lower bound, because that bound is too far in the
-    /// future. Holds the highest bound that the TSO accepts.
+    /// The TSO refused to issue timestamps above the requested lower bound, because that bound is too far in
+    /// the future. Holds the highest bound that the TSO accepts.
     Limit(u64),
 }
 
 impl<N: Net> Cluster<N> {
-    /// Allocates `count` consecutive timestamps greater than `above` and than all earlier ones, and returns the first.
+    /// Allocates `count` consecutive timestamps greater than `above` and than all earlier ones, and returns
+    /// the first.
     pub(super) async fn get_timestamps(&self, count: u32, above: u64, backoff: &Backoff) -> Result<u64> {
         if !(1..=TSO_BATCH_MAX).contains(&count) {
             return Err(ClusterError::Invalid(format!(
@@ -87,7 +90,8 @@ impl<N: Net> Cluster<N> {
         self.ask_tso(count, above, backoff).await
     }
 
-    /// Joins the next TSO request. With a `count` of 0, it only waits until all future timestamps exceed `above`.
+    /// Joins the next TSO request. With a `count` of 0, it only waits until all future timestamps exceed
+    /// `above`.
     async fn ask_tso(&self, count: u32, above: u64, backoff: &Backoff) -> Result<u64> {
         let (sender, receiver) = oneshot::channel();
         let is_first = {
@@ -112,8 +116,9 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Calls `poll`, and then sends one TSO request for all that it has asked for, unless one is in flight. That request
-    /// reaches the transport before this returns, so it can share a message with the other requests of `poll`.
+    /// Calls `poll`, and then sends one TSO request for all that it has asked for, unless one is in flight.
+    /// That request reaches the transport before this returns, so it can share a message with the other
+    /// requests of `poll`.
     #[doc(hidden)]
     pub fn sharing_timestamps<T>(&self, poll: impl FnOnce() -> T) -> T {
         let is_first = !mem::replace(&mut self.inner.tso.0.lock().in_flight, true);
@@ -133,8 +138,9 @@ impl<N: Net> Cluster<N> {
         Box::pin(async move { cluster.run_tso_batches().await })
     }
 
-    /// Returns the offset between wall time and cluster time, as of the latest timestamp that this client received.
-    /// Expiry times in [`Value`](crate::Value) and [`Mutation`](crate::Mutation) are in cluster time.
+    /// Returns the offset between wall time and cluster time, as of the latest timestamp that this client
+    /// received. Expiry times in [`Value`](crate::Value) and [`Mutation`](crate::Mutation) are in cluster
+    /// time.
     pub fn clock_offset(&self) -> ClockOffset {
         ClockOffset(self.inner.tso.0.lock().clock_offset_ms)
     }
@@ -164,8 +170,8 @@ impl<N: Net> Cluster<N> {
         is_valid
     }
 
-    /// Ensures that all future timestamps are greater than `passed`. Must be called before a commit at that timestamp
-    /// is exposed, because a leader can choose a commit timestamp that the TSO has not issued yet.
+    /// Ensures that all future timestamps are greater than `passed`. Must be called before a commit at that
+    /// timestamp is exposed, because a leader can choose a commit timestamp that the TSO has not issued yet.
     pub(super) async fn advance_tso(&self, passed: u64, backoff: &Backoff) -> Result<()> {
         if passed <= self.last_timestamp() {
             return Ok(());
@@ -203,8 +209,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Requests timestamps from the TSO for a batch of waiting callers. Retries for at most `try_ms` milliseconds, so
-    /// that the batch can then be rebuilt to include new callers.
+    /// Requests timestamps from the TSO for a batch of waiting callers. Retries for at most `try_ms`
+    /// milliseconds, so that the batch can then be rebuilt to include new callers.
     async fn request_batch(&self, batch: &[Waiter]) -> Result<TsoReply> {
         let net = &self.inner.net;
         let count = batch.iter().map(|waiter| waiter.count).sum();
@@ -233,7 +239,8 @@ impl<N: Net> Cluster<N> {
     }
 }
 
-/// Returns whether the timestamp range is non-empty, does not overflow, and starts above the timestamp `last`.
+/// Returns whether the timestamp range is non-empty, does not overflow, and starts above the timestamp
+/// `last`.
 fn is_above(range: &TimeRange, last: u64) -> bool {
     range.count > 0 && range.first > last && range.first.checked_add(u64::from(range.count)).is_some()
 }
@@ -246,8 +253,8 @@ impl TsoClient {
         state.in_flight
     }
 
-    /// Dequeues the next batch of callers waiting for timestamps. If there are none, clears `in_flight` so that the
-    /// next caller starts a new task to send TSO requests.
+    /// Dequeues the next batch of callers waiting for timestamps. If there are none, clears `in_flight` so
+    /// that the next caller starts a new task to send TSO requests.
     fn take_waiting(&self) -> Vec<Waiter> {
         let mut state = self.0.lock();
         state.waiting.retain(|waiter| !waiter.sender.is_canceled());
@@ -286,8 +293,8 @@ impl TsoClient {
         state.waiting.splice(..0, unserved);
     }
 
-    /// Fails the callers that asked for a timestamp above a bound greater than `limit`, the highest bound that the TSO
-    /// accepts. Requeues the others, so that one bad caller does not block the whole batch.
+    /// Fails the callers that asked for a timestamp above a bound greater than `limit`, the highest bound
+    /// that the TSO accepts. Requeues the others, so that one bad caller does not block the whole batch.
     fn refuse_above(&self, batch: Vec<Waiter>, limit: u64) {
         let (refused, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(|waiter| waiter.above > limit);
         for waiter in refused {

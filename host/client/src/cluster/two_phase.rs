@@ -5,9 +5,10 @@
 //! b. commit        commit the primary key: this is the commit point
 //! c. secondaries   commit the other keys in the background; until then, readers check the primary
 //! ```
-//! 1. The commit timestamp is requested after the last prewrite has succeeded. Key ranges are validated at it.
-//! 2. After a failed prewrite, nothing ever commits with this start timestamp, and the locks are rolled back in the
-//!    background.
+//! 1. The commit timestamp is requested after the last prewrite has succeeded. Key ranges are validated at
+//!    it.
+//! 2. After a failed prewrite, nothing ever commits with this start timestamp, and the locks are rolled back
+//!    in the background.
 //! 3. If two transactions wait for each other's locks, the younger one aborts.
 
 use nokv_proto::v1::request::Command;
@@ -53,8 +54,8 @@ impl Item for LockedKey {
     }
 }
 
-/// How many of these requests may be in flight. Those of a small transaction leave together, so that each node gets
-/// them in one message, and replicates them with one batch and one sync.
+/// How many of these requests may be in flight. Those of a small transaction leave together, so that each
+/// node gets them in one message, and replicates them with one batch and one sync.
 fn width_for<T: Item>(groups: &[Group<T>]) -> usize {
     let bytes: usize = groups.iter().flat_map(|group| &group.items).map(Item::bytes).sum();
     if bytes <= REQUEST_BYTES { SMALL_REQUESTS_MAX } else { CONCURRENT_REQUESTS_MAX }
@@ -96,7 +97,8 @@ impl<N: Net> Cluster<N> {
         self.finish_two_phase(pending, decided, backoff).await
     }
 
-    /// Resolves the remaining locks, given the result of [`Cluster::commit_primary_batch`] or an earlier error.
+    /// Resolves the remaining locks, given the result of [`Cluster::commit_primary_batch`] or an earlier
+    /// error.
     pub(super) async fn finish_two_phase(
         &self,
         pending: &PendingWrite,
@@ -138,8 +140,8 @@ impl<N: Net> Cluster<N> {
         age_ms.saturating_add(validation_ms).saturating_add(self.inner.options.lock_ms)
     }
 
-    /// Locks the keys of `mutations`, which are among those of `pending`. Returns one written key of each prewrite, as
-    /// many as a status record keeps. An empty key stands for the rest.
+    /// Locks the keys of `mutations`, which are among those of `pending`. Returns one written key of each
+    /// prewrite, as many as a status record keeps. An empty key stands for the rest.
     pub(super) async fn prewrite(
         &self,
         pending: &PendingWrite,
@@ -221,8 +223,8 @@ impl<N: Net> Cluster<N> {
         run_at_most(width, tries.collect()).await
     }
 
-    /// Commits the primary key together with other keys in its region, at or above `commit`. Returns the commit
-    /// timestamp and the keys that are still locked.
+    /// Commits the primary key together with other keys in its region, at or above `commit`. Returns the
+    /// commit timestamp and the keys that are still locked.
     pub(super) async fn commit_primary_batch(
         &self,
         pending: &PendingWrite,
@@ -232,8 +234,8 @@ impl<N: Net> Cluster<N> {
     ) -> Result<(u64, Vec<LockedKey>)> {
         let mut attempt = Attempt { commit, lost: false, prewritten };
         match self.retry_primary_batch(pending, &mut attempt, backoff).await {
-            // After a lost commit response, only a rollback proves that the transaction did not commit. The leader also
-            // rolls back a stale transaction. Report any other error as an unknown outcome.
+            // After a lost commit response, only a rollback proves that the transaction did not commit. The
+            // leader also rolls back a stale transaction. Report any other error as an unknown outcome.
             Err(why) if attempt.lost && why != ClusterError::RolledBack && !why.is_stale_state() => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
@@ -329,9 +331,9 @@ impl<N: Net> Cluster<N> {
         Ok(Step::Committed(at, rest))
     }
 
-    /// Commits or rolls back `keys`, in all regions in parallel: a rollback need not start at the primary key, because
-    /// only this client could commit it. Runs in the background unless too many tasks are running. Locks that remain
-    /// after a failure are resolved by the clients that find them.
+    /// Commits or rolls back `keys`, in all regions in parallel: a rollback need not start at the primary
+    /// key, because only this client could commit it. Runs in the background unless too many tasks are
+    /// running. Locks that remain after a failure are resolved by the clients that find them.
     pub(super) async fn finish(&self, resolution: Resolution, keys: Vec<LockedKey>, backoff: &Backoff) {
         if keys.is_empty() {
             return;
@@ -369,8 +371,8 @@ impl<N: Net> Cluster<N> {
                         retry = Some(other.max_delay(retry));
                         keys.extend(group);
                     }
-                    // The transaction's status differs from what this client assumed. Leave the remaining locks to
-                    // other clients' status checks.
+                    // The transaction's status differs from what this client assumed. Leave the remaining
+                    // locks to other clients' status checks.
                     Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
                     Err(AttemptError::Fatal(error)) => return Err(error),
                     Ok(_) => {}

@@ -1,13 +1,14 @@
 //! Optimistic transactions, with snapshot isolation or serializable.
 //!
 //! 1. A transaction sees all writes acknowledged before [`Cluster::begin`] was called, and no later commits.
-//! 2. Of two concurrent transactions that write the same key, the second to commit fails. Keys that were only read are
-//!    not validated unless requested: see [`Txn::check`], [`Txn::check_reads`] and [`Txn::check_range`].
+//! 2. Of two concurrent transactions that write the same key, the second to commit fails. Keys that were only
+//!    read are not validated unless requested: see [`Txn::check`], [`Txn::check_reads`] and
+//!    [`Txn::check_range`].
 //! 3. Writes are buffered until the commit, so dropping a transaction writes nothing.
-//! 4. If a transaction reads a value with a TTL and writes or checks that key, it must commit before the value expires.
-//!    Other clients may already have seen the key as expired.
-//! 5. A serializable transaction checks every key and every range that it reads, and must commit before any value that it
-//!    read expires. See [`Cluster::begin_serializable`].
+//! 4. If a transaction reads a value with a TTL and writes or checks that key, it must commit before the
+//!    value expires. Other clients may already have seen the key as expired.
+//! 5. A serializable transaction checks every key and every range that it reads, and must commit before any
+//!    value that it read expires. See [`Cluster::begin_serializable`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -24,11 +25,12 @@ use super::{Cluster, Page, SnapshotPin, Span};
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
-/// Maximum number of keys whose expiry a transaction tracks individually. The expiry of any further key becomes a
-/// commit deadline, even if the key is only read.
+/// Maximum number of keys whose expiry a transaction tracks individually. The expiry of any further key
+/// becomes a commit deadline, even if the key is only read.
 const EXPIRING_MAX: usize = 65_536;
 
-/// Maximum number of separate ranges that a serializable transaction scans. The commit scans each of them twice.
+/// Maximum number of separate ranges that a serializable transaction scans. The commit scans each of them
+/// twice.
 const SCANNED_RANGES_MAX: usize = 4096;
 
 /// An optimistic transaction. Start one with [`Cluster::begin`] or [`Cluster::begin_serializable`].
@@ -62,11 +64,12 @@ impl<N: Net> Cluster<N> {
         Ok(self.txn_at(self.timestamps(2).await?, begun_ms))
     }
 
-    /// Begins a serializable transaction. Its commit fails if a key or a scanned page that it read has changed, also by a
-    /// new key, or if a value that it read has expired. The guarantee is the same with stores of every release.
+    /// Begins a serializable transaction. Its commit fails if a key or a scanned page that it read has
+    /// changed, also by a new key, or if a value that it read has expired. The guarantee is the same with
+    /// stores of every release.
     ///
-    /// The commit has two phases and one more round of reads, unless the transaction writes every key that it read,
-    /// scans nothing, and reads no value that expires.
+    /// The commit has two phases and one more round of reads, unless the transaction writes every key that it
+    /// read, scans nothing, and reads no value that expires.
     ///
     /// # Errors
     /// See [`Cluster::begin`].
@@ -74,8 +77,8 @@ impl<N: Net> Cluster<N> {
         Ok(Txn { checks_reads: true, is_serializable: true, ..self.begin().await? })
     }
 
-    /// Like [`Cluster::begin`], with a start timestamp that the caller has allocated. The transaction owns `start` and
-    /// `start` + 1. `begun_ms` is the time of [`Net::now_ms`] before they were requested.
+    /// Like [`Cluster::begin`], with a start timestamp that the caller has allocated. The transaction owns
+    /// `start` and `start` + 1. `begun_ms` is the time of [`Net::now_ms`] before they were requested.
     #[doc(hidden)]
     pub fn txn_at(&self, start: u64, begun_ms: u64) -> Txn<N> {
         Txn {
@@ -113,17 +116,17 @@ impl<N: Net> Txn<N> {
         self.checks.insert(key);
     }
 
-    /// Makes the commit fail with a conflict if another transaction has changed `span` since this one began, also by
-    /// adding a key. With [`Span::keys_only`], a new value counts only if it changes the key's expiry time or meta byte.
-    /// Co-located rows count only with [`Span::with_attached`].
+    /// Makes the commit fail with a conflict if another transaction has changed `span` since this one began,
+    /// also by adding a key. With [`Span::keys_only`], a new value counts only if it changes the key's expiry
+    /// time or meta byte. Co-located rows count only with [`Span::with_attached`].
     ///
     /// The commit then always has two phases, and scans the keys of the range twice while it holds its locks.
     pub fn check_range(&mut self, span: Span) {
         self.check_range_at(span, self.start());
     }
 
-    /// Like [`Txn::check_range`], for a range that the caller read at the timestamp `read_at`. That must have been
-    /// issued before the commit begins, and must not be below the start timestamp.
+    /// Like [`Txn::check_range`], for a range that the caller read at the timestamp `read_at`. That must have
+    /// been issued before the commit begins, and must not be below the start timestamp.
     #[doc(hidden)]
     pub fn check_range_at(&mut self, span: Span, read_at: u64) {
         let check = RangeCheck { span, read_at };
@@ -139,20 +142,22 @@ impl<N: Net> Txn<N> {
         self.lease = id;
     }
 
-    /// Makes the commit delete all rows of the Redis `spaces`, which has a bit for each. The transaction's other writes
-    /// apply on top of that. Below cluster version 8 the commit fails with [`ClusterError::Invalid`].
+    /// Makes the commit delete all rows of the Redis `spaces`, which has a bit for each. The transaction's
+    /// other writes apply on top of that. Below cluster version 8 the commit fails with
+    /// [`ClusterError::Invalid`].
     #[doc(hidden)]
     pub const fn flush_spaces(&mut self, spaces: u32) {
         self.flushed |= spaces;
     }
 
-    /// Makes the commit fail unless its timestamp is before `deadline_ms`, in cluster time. Use it for the expiry of a
-    /// value that was read outside the transaction.
+    /// Makes the commit fail unless its timestamp is before `deadline_ms`, in cluster time. Use it for the
+    /// expiry of a value that was read outside the transaction.
     pub fn commit_before(&mut self, deadline_ms: u64) {
         self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(deadline_ms.max(1)));
     }
 
-    /// Checks the range that a page of `span` has covered. A page that continues an earlier one extends its range.
+    /// Checks the range that a page of `span` has covered. A page that continues an earlier one extends its
+    /// range.
     fn check_page(&mut self, span: &Span, start: &Bytes, end: &Bytes) -> Result<()> {
         let start = start.clone();
         let end = end.clone();
@@ -216,13 +221,13 @@ impl<N: Net> Txn<N> {
         Ok(keys.iter().map(own_or_read).collect())
     }
 
-    /// Returns the first page of `span`, merged with the transaction's buffered writes. `limit` applies only to the
-    /// pairs read from the cluster, so the page may be larger. A serializable transaction checks the range up to
-    /// [`Page::rest`].
+    /// Returns the first page of `span`, merged with the transaction's buffered writes. `limit` applies only
+    /// to the pairs read from the cluster, so the page may be larger. A serializable transaction checks the
+    /// range up to [`Page::rest`].
     ///
     /// # Errors
-    /// See [`Cluster::get_many_at`]. [`ClusterError::Invalid`] if a serializable transaction scans more than 4,096
-    /// separate ranges.
+    /// See [`Cluster::get_many_at`]. [`ClusterError::Invalid`] if a serializable transaction scans more than
+    /// 4,096 separate ranges.
     pub async fn scan(&mut self, span: &Span, limit: u32) -> Result<Page> {
         let mut page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
         for pair in &page.pairs {
@@ -286,13 +291,13 @@ impl<N: Net> Txn<N> {
         }
     }
 
-    /// Commits the transaction and returns the commit timestamp. A read-only transaction sends nothing and returns its
-    /// start timestamp.
+    /// Commits the transaction and returns the commit timestamp. A read-only transaction sends nothing and
+    /// returns its start timestamp.
     ///
     /// # Errors
     /// [`ClusterError::OutcomeUnknown`] if the transaction may have committed.
-    /// After an error whose [next step](crate::NextStep) is `TryAgain` or `BeginAgain`, nothing was written: begin a
-    /// new transaction and repeat the reads.
+    /// After an error whose [next step](crate::NextStep) is `TryAgain` or `BeginAgain`, nothing was written:
+    /// begin a new transaction and repeat the reads.
     pub async fn commit(self) -> Result<u64> {
         let Self {
             cluster,

@@ -2,12 +2,12 @@
 //!
 //! [`Cluster::write`] uses it for blind writes, and [`super::Txn`] for writes that depend on a snapshot.
 //!
-//! 1. A write is identified by its start timestamp, and its status is recorded under the primary key. Resending it
-//!    after a lost response is therefore idempotent.
-//! 2. A blind write may restart with a new start timestamp, but only once the primary key confirms that the old one can
-//!    never commit.
-//! 3. After a lost one-phase response, the client checks the status before it switches to two-phase commit, because the
-//!    write may already have committed.
+//! 1. A write is identified by its start timestamp, and its status is recorded under the primary key.
+//!    Resending it after a lost response is therefore idempotent.
+//! 2. A blind write may restart with a new start timestamp, but only once the primary key confirms that the
+//!    old one can never commit.
+//! 3. After a lost one-phase response, the client checks the status before it switches to two-phase commit,
+//!    because the write may already have committed.
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::request::Command;
@@ -33,15 +33,16 @@ pub(super) struct Conditions {
     pub(super) deadline_ms: u64,
     /// Ranges that must not change before the commit. They require two-phase commit.
     pub(super) ranges: Vec<RangeCheck>,
-    /// The client itself reads the checked keys at the commit timestamp and enforces the deadline. Stores below cluster
-    /// version 4 do neither. Requires two-phase commit.
+    /// The client itself reads the checked keys at the commit timestamp and enforces the deadline. Stores
+    /// below cluster version 4 do neither. Requires two-phase commit.
     pub(super) reads_checks: bool,
     /// The id of the range lease that the transaction owns; 0 = none.
     pub(super) lease: u64,
 }
 
 impl Conditions {
-    /// Returns whether the client validates the transaction after its prewrites, for one exact commit timestamp.
+    /// Returns whether the client validates the transaction after its prewrites, for one exact commit
+    /// timestamp.
     pub(super) const fn need_validation(&self) -> bool {
         self.reads_checks || !self.ranges.is_empty()
     }
@@ -51,7 +52,8 @@ impl Conditions {
 #[derive(Debug, Clone)]
 pub(super) struct PendingWrite {
     pub(super) start: u64,
-    /// The monotonic time ([`Net::now_ms`]) at which the start timestamp was requested. Lock TTLs count from this time.
+    /// The monotonic time ([`Net::now_ms`]) at which the start timestamp was requested. Lock TTLs count from
+    /// this time.
     pub(super) begun_ms: u64,
     /// The write's mutations, without duplicate keys. Never empty. They are sorted by key, but see
     /// [`PendingWrite::lead_with`].
@@ -140,8 +142,8 @@ impl PendingWrite {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Applies `mutations` atomically and returns the commit timestamp. This is a blind write: concurrent writes to the
-    /// same keys cause no conflict. Of several mutations of one key, the last one wins.
+    /// Applies `mutations` atomically and returns the commit timestamp. This is a blind write: concurrent
+    /// writes to the same keys cause no conflict. Of several mutations of one key, the last one wins.
     ///
     /// # Errors
     /// [`ClusterError::OutcomeUnknown`] if the write may have been applied. After any other error, such as
@@ -172,7 +174,8 @@ impl<N: Net> Cluster<N> {
         self.execute_write(PendingWrite { uses_reserve: self.uses_reserve, ..pending }, &mut backoff).await
     }
 
-    /// Commits the mutations of a transaction. `begun_ms` is the time before its `start` timestamp was requested.
+    /// Commits the mutations of a transaction. `begun_ms` is the time before its `start` timestamp was
+    /// requested.
     pub(super) async fn commit_txn(
         &self,
         start: u64,
@@ -206,8 +209,8 @@ impl<N: Net> Cluster<N> {
     /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
         match self.retry_write(&mut pending, backoff).await {
-            // After a lost response, only a conflict, a rollback or a stale version proves that the write did not
-            // commit. Report any other error as an unknown outcome.
+            // After a lost response, only a conflict, a rollback or a stale version proves that the write did
+            // not commit. Report any other error as an unknown outcome.
             Err(why) if pending.lost && why.next_step() != NextStep::BeginAgain => {
                 Err(ClusterError::OutcomeUnknown { start: pending.start, why: Box::new(why) })
             }
@@ -257,8 +260,8 @@ impl<N: Net> Cluster<N> {
         let lost = pending.lost.then(|| (pending.primary(), start));
         match self.try_commit(route, pending.request(write, self.under), lost, backoff).await {
             Ok(Answer::Written(written)) => {
-                // The write has committed, but may be acknowledged only after the TSO has passed its timestamp. If that
-                // fails, the outcome is unknown.
+                // The write has committed, but may be acknowledged only after the TSO has passed its
+                // timestamp. If that fails, the outcome is unknown.
                 pending.lost = true;
                 self.advance_tso(written.pass, backoff).await?;
                 Ok(Step::Committed(written.commit))
@@ -290,15 +293,16 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Finishes a write that an earlier attempt already committed: advances the TSO past the commit timestamp, then
-    /// reports success.
+    /// Finishes a write that an earlier attempt already committed: advances the TSO past the commit
+    /// timestamp, then reports success.
     async fn committed(&self, pending: &mut PendingWrite, commit: u64, backoff: &Backoff) -> Result<Step> {
         pending.lost = true;
         self.advance_tso(commit, backoff).await?;
         Ok(Step::Committed(commit))
     }
 
-    /// Checks whether a write with a lost response has committed. If not, the check rolls it back so that it never can.
+    /// Checks whether a write with a lost response has committed. If not, the check rolls it back so that it
+    /// never can.
     async fn check_lost_write(&self, pending: &mut PendingWrite, backoff: &mut Backoff) -> Result<Step> {
         let now = self.get_timestamps(1, 0, backoff).await?;
         let query = StatusQuery { now, push: 0, ttl_ms: 0 };

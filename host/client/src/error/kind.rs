@@ -1,5 +1,5 @@
-//! Maps a [`ClusterError`] to the embedded database's [`ErrorKind`] and [`Error`]. The conversion keeps the kind, except
-//! for full disks.
+//! Maps a [`ClusterError`] to the embedded database's [`ErrorKind`] and [`Error`]. The conversion keeps the
+//! kind, except for full disks.
 #![deny(clippy::wildcard_enum_match_arm, reason = "a new variant must choose its kind")]
 
 use nokv_db::{Error, ErrorKind};

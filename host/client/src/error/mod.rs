@@ -9,8 +9,8 @@ mod kind;
 /// Result of the cluster's operations.
 pub type Result<T> = std::result::Result<T, ClusterError>;
 
-/// The error of a cluster operation. The client retries transient failures (a store restart, an election, a region
-/// split) until the deadline, and then returns the last one.
+/// The error of a cluster operation. The client retries transient failures (a store restart, an election, a
+/// region split) until the deadline, and then returns the last one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
@@ -25,8 +25,8 @@ pub enum ClusterError {
     /// A region has no available leader. A majority of its replicas must be up.
     #[error("region {0} has no available leader: a majority of its replicas must be up")]
     NoLeader(u64),
-    /// The timestamp oracle (TSO) did not answer in time, for the reason that this holds. Reads of the latest value
-    /// still work.
+    /// The timestamp oracle (TSO) did not answer in time, for the reason that this holds. Reads of the latest
+    /// value still work.
     #[error("the timestamp oracle is unavailable: {0}")]
     NoTime(Box<ClusterError>),
     /// The stores are running but no cluster has been initialised. Create one with `init`.
@@ -72,20 +72,21 @@ pub enum ClusterError {
         /// The start timestamp of the transaction that holds the lock.
         start: u64,
     },
-    /// Write conflict: another transaction wrote a key after this one began. Restart the transaction and repeat its
-    /// reads.
+    /// Write conflict: another transaction wrote a key after this one began. Restart the transaction and
+    /// repeat its reads.
     #[error("key \"{}\" was written since the transaction began", .key.escape_ascii())]
     Conflict {
         /// The conflicting key.
         key: Bytes,
     },
-    /// The transaction was rolled back because its locks expired or its primary lock was missing, or its snapshot is
-    /// older than the GC safe point. Restart the transaction.
+    /// The transaction was rolled back because its locks expired or its primary lock was missing, or its
+    /// snapshot is older than the GC safe point. Restart the transaction.
     #[error(
         "the transaction was rolled back, or its snapshot is too old (a cluster that is short of disk space shortens its GC lifetime)"
     )]
     RolledBack,
-    /// The response to a commit was lost, so the write may or may not have been applied. Read the keys to find out.
+    /// The response to a commit was lost, so the write may or may not have been applied. Read the keys to
+    /// find out.
     #[error("the outcome of write {start} is unknown: {why}")]
     OutcomeUnknown {
         /// The write's start timestamp.
@@ -93,8 +94,8 @@ pub enum ClusterError {
         /// The last error before the client gave up.
         why: Box<ClusterError>,
     },
-    /// A change feed cannot resume at this position: it is older than the GC safe point, belongs to another cluster, or
-    /// precedes a restore. Start again from a snapshot.
+    /// A change feed cannot resume at this position: it is older than the GC safe point, belongs to another
+    /// cluster, or precedes a restore. Start again from a snapshot.
     #[error("the cluster no longer has all changes since timestamp {0}")]
     HistoryGone(u64),
     /// The request exceeds this size limit, in bytes. Split it into smaller ones.
@@ -103,7 +104,8 @@ pub enum ClusterError {
     /// The request or one of its arguments is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// A store's response does not match the request. Check that the store and client versions are compatible.
+    /// A store's response does not match the request. Check that the store and client versions are
+    /// compatible.
     #[error("unexpected response from {address}: {what}")]
     Protocol {
         /// The store's address.
@@ -111,8 +113,8 @@ pub enum ClusterError {
         /// A description of the unexpected response.
         what: &'static str,
     },
-    /// The operation depends on an outdated version of the state that gateways share, and had no effect. Holds the
-    /// newer version. Reload that state, then restart the transaction.
+    /// The operation depends on an outdated version of the state that gateways share, and had no effect.
+    /// Holds the newer version. Reload that state, then restart the transaction.
     #[error("the shared state has changed: version {0} is in use")]
     StaleState(u64),
     /// The caller's deadline had passed before the write was sent. Nothing was written.
@@ -123,7 +125,8 @@ pub enum ClusterError {
     Closed,
 }
 
-/// Whether the peer accepted the connection but does not speak HTTP/2. `tonic` reports that only in its message.
+/// Whether the peer accepted the connection but does not speak HTTP/2. `tonic` reports that only in its
+/// message.
 pub fn is_wrong_protocol(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Unreachable { why, .. } if why.contains("h2 protocol error"))
 }

@@ -1,8 +1,8 @@
 //! The production [`Net`]: gRPC connections, the system clock and a Tokio runtime.
 //!
-//! All requests to a store are multiplexed over one stream, which is opened on first use and reopened after it ends. The
-//! requests that are ready together leave in one write. Inside a node, the stream to the node's own store bypasses the
-//! network: see [`LocalStore`].
+//! All requests to a store are multiplexed over one stream, which is opened on first use and reopened after
+//! it ends. The requests that are ready together leave in one write. Inside a node, the stream to the node's
+//! own store bypasses the network: see [`LocalStore`].
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -73,7 +73,8 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Creates a transport on `runtime`, which must have I/O and timers enabled. It uses [`Credentials::of_process`].
+    /// Creates a transport on `runtime`, which must have I/O and timers enabled. It uses
+    /// [`Credentials::of_process`].
     pub fn new(runtime: Handle) -> Self {
         Self::with_credentials(runtime, Credentials::of_process())
     }
@@ -216,7 +217,8 @@ impl Net for Wire {
 
     async fn sleep(&self, ms: u64) {
         if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
-            // A thread that is exiting cannot enter the runtime. If that has stopped, the next call reports it.
+            // A thread that is exiting cannot enter the runtime. If that has stopped, the next call reports
+            // it.
             return drop(
                 self.runtime.spawn(async move { tokio::time::sleep(Duration::from_millis(ms)).await }).await,
             );

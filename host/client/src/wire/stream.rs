@@ -1,7 +1,7 @@
 //! The requests of one [`super::Wire`] to one store, from their submission until their response.
 //!
-//! A caller takes the lock once for a request. The transport takes it once for a batch of requests or responses, and one
-//! timer serves all deadlines.
+//! A caller takes the lock once for a request. The transport takes it once for a batch of requests or
+//! responses, and one timer serves all deadlines.
 //!
 //! 1. A request whose caller gives up leaves the queue, so the queue is no longer than the number of callers.
 //! 2. After [`Stream::close`], every caller has an answer and no request is accepted.
@@ -149,7 +149,8 @@ impl Stream {
     }
 }
 
-/// The transport's end of a [`Stream`]. It yields all queued requests without a pause, so that they share one write.
+/// The transport's end of a [`Stream`]. It yields all queued requests without a pause, so that they share one
+/// write.
 pub(super) struct Requests {
     stream: Arc<Stream>,
     taken: VecDeque<Request>,
@@ -174,8 +175,8 @@ impl tokio_stream::Stream for Requests {
                 *was_idle = true;
                 return Poll::Pending;
             }
-            // Tokio runs a woken task ahead of the other ready tasks, which would send the first request alone. Go to
-            // the back of the run queue once, so that those tasks can add their requests.
+            // Tokio runs a woken task ahead of the other ready tasks, which would send the first request
+            // alone. Go to the back of the run queue once, so that those tasks can add their requests.
             if std::mem::take(was_idle) {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;

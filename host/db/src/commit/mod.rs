@@ -1,21 +1,23 @@
-//! Group commit. One writer at a time, the leader, appends its own batch and the queued batches to the WAL. Each writer
-//! then inserts its own batch into the memtable.
+//! Group commit. One writer at a time, the leader, appends its own batch and the queued batches to the WAL.
+//! Each writer then inserts its own batch into the memtable.
 //!
-//! A writer that finds no leader becomes the leader. Otherwise it queues its batch and sleeps until it receives the
-//! result or is promoted to leader. A logged batch has a *ticket*: its sequence numbers and its memtable.
+//! A writer that finds no leader becomes the leader. Otherwise it queues its batch and sleeps until it
+//! receives the result or is promoted to leader. A logged batch has a *ticket*: its sequence numbers and its
+//! memtable.
 //!
 //! 1. `has_leader` is true while there is a leader, including during the handover to the next one.
-//! 2. The leader delivers every follower's ticket or error before it waits for anything. The engine cannot drain until
-//!    each ticketed batch has been inserted by its own writer.
+//! 2. The leader delivers every follower's ticket or error before it waits for anything. The engine cannot
+//!    drain until each ticketed batch has been inserted by its own writer.
 //! 3. A follower that the engine rejects as busy returns to the head of the queue.
-//! 4. A leader without followers may wait briefly for some (`write_batch_wait`). It holds no lock meanwhile, and stops
-//!    waiting when the database closes.
-//! 5. The leader keeps the leadership while the engine is too busy for the leader's own batch, so a batch with
-//!    preconditions cannot starve.
+//! 4. A leader without followers may wait briefly for some (`write_batch_wait`). It holds no lock meanwhile,
+//!    and stops waiting when the database closes.
+//! 5. The leader keeps the leadership while the engine is too busy for the leader's own batch, so a batch
+//!    with preconditions cannot starve.
 //! 6. A batch that needs a WAL record to itself never joins a group: its writer waits to become the leader.
-//! 7. A `no_wait` writer never waits for background work. It gets `Busy` as soon as the leader, which may be that
-//!    writer, would have to wait.
-//! 8. After a panic, there may be no leader and a ticket may never be published. Every waiting writer gets an error.
+//! 7. A `no_wait` writer never waits for background work. It gets `Busy` as soon as the leader, which may be
+//!    that writer, would have to wait.
+//! 8. After a panic, there may be no leader and a ticket may never be published. Every waiting writer gets an
+//!    error.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -43,18 +45,20 @@ use stall::{slow_down, wait_for_space};
 /// The durability and the deadline of one write.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct WriteOptions {
-    /// `Some(true)`: sync the WAL before returning, so this write and all earlier logged writes survive a power
-    /// failure. `Some(false)`: the write survives a process crash (`kill -9`). `None`: use `Options::sync_writes`.
+    /// `Some(true)`: sync the WAL before returning, so this write and all earlier logged writes survive a
+    /// power failure. `Some(false)`: the write survives a process crash (`kill -9`). `None`: use
+    /// `Options::sync_writes`.
     pub sync: Option<bool>,
-    /// Skips the WAL. A crash may lose the batch, as a whole, unless it has been flushed. Cannot be combined with
-    /// `sync: Some(true)`.
+    /// Skips the WAL. A crash may lose the batch, as a whole, unless it has been flushed. Cannot be combined
+    /// with `sync: Some(true)`.
     pub disable_wal: bool,
-    /// If the write cannot start by this time, it fails with [`Error::DeadlineExceeded`] and writes nothing. Ignored
-    /// without background threads, because writers then do the background work instead of waiting.
+    /// If the write cannot start by this time, it fails with [`Error::DeadlineExceeded`] and writes nothing.
+    /// Ignored without background threads, because writers then do the background work instead of waiting.
     pub deadline: Option<Instant>,
 }
 
-/// The leader's message to a queued writer: a promotion to leader, or the result of logging the writer's batch.
+/// The leader's message to a queued writer: a promotion to leader, or the result of logging the writer's
+/// batch.
 enum Reply<I> {
     Lead,
     Outcome(Result<Ticket<I>>),
@@ -63,14 +67,16 @@ enum Reply<I> {
 struct Request<I> {
     batch: WriteBatch,
     disable_wal: bool,
-    /// True if the batch needs its own WAL record. Its writer must then become the group-commit leader and log it.
+    /// True if the batch needs its own WAL record. Its writer must then become the group-commit leader and
+    /// log it.
     is_alone: bool,
     params: CommitParams,
     mailbox: Mailbox<Reply<I>>,
 }
 
 impl<I> Request<I> {
-    /// Waits for the leader's reply and records the time spent asleep. Returns `None` if `until` passes first.
+    /// Waits for the leader's reply and records the time spent asleep. Returns `None` if `until` passes
+    /// first.
     fn wait(&self, until: Option<Instant>, clock: &dyn Clock, counters: &WriteCounters) -> Option<Reply<I>> {
         // Spin first: the leader usually logs a group in under a microsecond, which is faster than sleeping.
         if self.mailbox.spin_for_message() {
@@ -233,8 +239,8 @@ impl<I: MemIndex> CommitQueue<I> {
         self.options.check(count, bytes).inspect_err(|_| self.counters.refused())
     }
 
-    /// Commits `batch` and returns its last sequence number. On return the batch is visible, and durable if a sync was
-    /// requested.
+    /// Commits `batch` and returns its last sequence number. On return the batch is visible, and durable if a
+    /// sync was requested.
     pub(crate) fn commit<V: Vfs>(
         &self,
         target: &WaitContext<'_, V, I>,
@@ -249,8 +255,8 @@ impl<I: MemIndex> CommitQueue<I> {
             let debt = (params.is_paced && !target.is_inline).then_some(&self.debt);
             slow_down(target, batch.bytes() + batch.value_bytes_max(), options.deadline, debt)?;
         } else if target.engine.stall() == Stall::Stop
-            // Fail early: logging would also fail, but only after the batch's large values had become garbage in the
-            // value log.
+            // Fail early: logging would also fail, but only after the batch's large values had become garbage
+            // in the value log.
             || (batch.value_bytes_max() >= target.engine.value_threshold_min() && target.engine.is_paused())
         {
             return Err(WOULD_WAIT);
@@ -281,8 +287,8 @@ impl<I: MemIndex> CommitQueue<I> {
         self.finish(target, &request.batch, &ticket, params.sync)
     }
 
-    /// Like [`CommitQueue::commit`], but logs the batch in its own WAL record together with `sections`. Also returns
-    /// the position of that record.
+    /// Like [`CommitQueue::commit`], but logs the batch in its own WAL record together with `sections`. Also
+    /// returns the position of that record.
     pub(crate) fn commit_with_sections<V: Vfs>(
         &self,
         target: &WaitContext<'_, V, I>,
@@ -316,8 +322,8 @@ impl<I: MemIndex> CommitQueue<I> {
         Ok((self.finish(target, batch, &ticket, params.sync)?, at))
     }
 
-    /// Writes the batch's large values to the value log and replaces them with pointers. Waits while space for them is
-    /// being reclaimed.
+    /// Writes the batch's large values to the value log and replaces them with pointers. Waits while space
+    /// for them is being reclaimed.
     #[inline]
     fn prepare<'b, 'e, V: Vfs>(
         &self,
@@ -350,8 +356,8 @@ impl<I: MemIndex> CommitQueue<I> {
         }
     }
 
-    /// Queues a write request, or leads a commit group if the previous leader has finished in the meantime. Returns the
-    /// request's ticket (its sequence numbers and memtable).
+    /// Queues a write request, or leads a commit group if the previous leader has finished in the meantime.
+    /// Returns the request's ticket (its sequence numbers and memtable).
     fn follow<V: Vfs>(
         &self,
         target: &WaitContext<'_, V, I>,
@@ -365,8 +371,8 @@ impl<I: MemIndex> CommitQueue<I> {
         self.lead(target, &request.batch, options, request.params, followers)
     }
 
-    /// Waits until a leader has logged the request (returns its ticket) or this writer becomes the leader (returns
-    /// `None`).
+    /// Waits until a leader has logged the request (returns its ticket) or this writer becomes the leader
+    /// (returns `None`).
     fn take_turn(&self, request: &Arc<Request<I>>, deadline: Option<Instant>) -> Result<Option<Ticket<I>>> {
         {
             let mut state = self.state.lock();
@@ -399,8 +405,8 @@ impl<I: MemIndex> CommitQueue<I> {
                         state.waiting.remove(at);
                         return Err(Error::DeadlineExceeded);
                     }
-                    // The request is no longer queued: a leader has taken it into a commit group or promoted its
-                    // writer. Poll, because the leader may still put it back in the queue.
+                    // The request is no longer queued: a leader has taken it into a commit group or promoted
+                    // its writer. Poll, because the leader may still put it back in the queue.
                     until = Some(now() + Duration::from_millis(1));
                 }
             }
@@ -414,8 +420,8 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut scale = scale;
         let mut bytes = own.bytes();
         while let Some(next) = state.waiting.front() {
-            // A commit group uses the largest size-limit multiplier of its writes, so one write to a hot key raises the
-            // batch and byte limits of the whole group.
+            // A commit group uses the largest size-limit multiplier of its writes, so one write to a hot key
+            // raises the batch and byte limits of the whole group.
             scale = scale.max(next.params.scale);
             let (batches_max, bytes_max) = self.options.limits(scale);
             if next.is_alone || followers.len() + 1 >= batches_max || bytes >= bytes_max {
@@ -471,13 +477,14 @@ impl<I: MemIndex> CommitQueue<I> {
         params: CommitParams,
         mut followers: Followers<I>,
     ) -> Result<Ticket<I>> {
-        // Without background threads the database is assumed to have a single writer, so waiting for followers is
-        // pointless.
+        // Without background threads the database is assumed to have a single writer, so waiting for
+        // followers is pointless.
         if followers.0.is_empty() && !self.options.wait.is_zero() && !params.no_wait && !target.is_inline {
             followers = self.wait_for_others(target, own, options, params.scale);
         }
         let mut counts = LeaderCounts::default();
-        // Read the event counter (epoch) before calling the engine, so that `wait_change` cannot miss a later event.
+        // Read the event counter (epoch) before calling the engine, so that `wait_change` cannot miss a later
+        // event.
         let epoch = target.signals.epoch();
         let log_alone = |counts: &mut LeaderCounts| {
             let mut own = Member { batch: own, disable_wal: options.disable_wal, outcome: None };
@@ -537,8 +544,8 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut put_back = Vec::new();
         for (request, member) in followers.0.iter().zip(members) {
             match member.outcome {
-                // Requeue `no_wait` requests too: the engine may be busy only with other writers, not with background
-                // work.
+                // Requeue `no_wait` requests too: the engine may be busy only with other writers, not with
+                // background work.
                 Some(Err(Error::Busy(_))) | None => put_back.push(request),
                 Some(outcome) => request.mailbox.send(Reply::Outcome(outcome)),
             }

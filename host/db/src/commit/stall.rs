@@ -11,8 +11,8 @@ use crate::sync::now;
 use crate::waiting::WaitContext;
 
 impl<I: MemIndex> CommitQueue<I> {
-    /// Calls `again` to retry the WAL append of the group-commit leader's batch for as long as the engine returns
-    /// `Busy`. Between attempts, waits for the engine to make progress.
+    /// Calls `again` to retry the WAL append of the group-commit leader's batch for as long as the engine
+    /// returns `Busy`. Between attempts, waits for the engine to make progress.
     #[inline]
     pub(super) fn retry_while_busy<V: Vfs, T>(
         &self,
@@ -39,7 +39,8 @@ impl<I: MemIndex> CommitQueue<I> {
         logged
     }
 
-    /// Blocks the group-commit leader, whose batch the engine rejected with `Busy`, until a retry may succeed.
+    /// Blocks the group-commit leader, whose batch the engine rejected with `Busy`, until a retry may
+    /// succeed.
     #[cold]
     fn wait_while_busy<V: Vfs>(
         &self,
@@ -49,8 +50,8 @@ impl<I: MemIndex> CommitQueue<I> {
         epoch: u64,
     ) -> Result<()> {
         if !target.engine.is_drained() {
-            // Wait for the logged batches to reach the memtable. The wait is short, because their writers insert them
-            // without needing to be the group-commit leader.
+            // Wait for the logged batches to reach the memtable. The wait is short, because their writers
+            // insert them without needing to be the group-commit leader.
             target.signals.wait_published(|| target.engine.is_drained() || target.engine.has_panicked());
             return Ok(());
         }
@@ -61,7 +62,8 @@ impl<I: MemIndex> CommitQueue<I> {
         target.wait_for_work(epoch, deadline)
     }
 
-    /// Marks the leader as stalled on background work, and fails queued and future `no_wait` requests with `Busy`.
+    /// Marks the leader as stalled on background work, and fails queued and future `no_wait` requests with
+    /// `Busy`.
     fn reject_no_wait_requests(&self) {
         let mut state = self.state.lock();
         state.is_stalled = true;
@@ -126,8 +128,8 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
         match stall {
             Stall::None => return Ok(()),
             Stall::Slow { .. } if target.is_inline => {
-                // Without background threads, run one flush or compaction step instead of sleeping. Ignore its error,
-                // which surfaces in the call that needs the step's result.
+                // Without background threads, run one flush or compaction step instead of sleeping. Ignore
+                // its error, which surfaces in the call that needs the step's result.
                 let _ = target.run_step(Lane::Backlog);
                 return Ok(());
             }

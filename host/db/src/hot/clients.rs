@@ -1,7 +1,7 @@
 //! A node's hot-key tracker. A node stores a client's key in several rows, so its leaders do the counting.
 //!
-//! The cluster always reports its busiest keys. Without `hot_ring_enabled` they come from small rings that serve nothing
-//! else: the statistics would also name keys that are rarely used.
+//! The cluster always reports its busiest keys. Without `hot_ring_enabled` they come from small rings that
+//! serve nothing else: the statistics would also name keys that are rarely used.
 
 use std::sync::Arc;
 
@@ -87,7 +87,8 @@ impl ClientKeys {
         }
     }
 
-    /// Counts the writes of one request. Returns false and counts none if a key has reached `write_hot_key_limit`.
+    /// Counts the writes of one request. Returns false and counts none if a key has reached
+    /// `write_hot_key_limit`.
     pub fn admit_writes<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) -> bool {
         let Some(ring) = &self.0.write else { return true };
         let now = self.0.now(ring);

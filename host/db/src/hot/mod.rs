@@ -7,8 +7,8 @@
 //! | value log | each value written to the value log | routing values to hot buckets |
 //!
 //! Called by [`Db`]. A ring that no option needs is not allocated, and then costs one branch per operation.
-//! 1. A batch is admitted or throttled as a whole, before any of it is written. Throttling undoes the counts of the
-//!    batch's earlier keys.
+//! 1. A batch is admitted or throttled as a whole, before any of it is written. Throttling undoes the counts
+//!    of the batch's earlier keys.
 //! 2. All times come from the database's clock.
 //! 3. A node counts through [`ClientKeys`] instead.
 
@@ -45,7 +45,8 @@ pub(crate) struct RotatingOptions {
 }
 
 impl RotatingOptions {
-    /// Whether the hot-key tracker's access counts decrease over time, through a sliding window, decay or rotation.
+    /// Whether the hot-key tracker's access counts decrease over time, through a sliding window, decay or
+    /// rotation.
     pub(crate) const fn forgets(&self) -> bool {
         self.ring.window_slots > 0 || self.ring.decay_interval_ns > 0 || self.rotation_ns > 0
     }
@@ -151,8 +152,8 @@ impl HotRings {
         }
     }
 
-    /// Counts a batch's keys before it is written, and throttles it if one is too hot. Returns the multiplier for its
-    /// commit group's size limits.
+    /// Counts a batch's keys before it is written, and throttles it if one is too hot. Returns the multiplier
+    /// for its commit group's size limits.
     #[inline]
     pub(crate) fn admit(&self, batch: &WriteBatch) -> Result<u32> {
         match &self.write {
@@ -245,7 +246,8 @@ impl Heat for HotRings {
         interval
     }
 
-    /// Periodic maintenance: rotates and decays the hot-key counters, and prefetches the hottest keys' blocks.
+    /// Periodic maintenance: rotates and decays the hot-key counters, and prefetches the hottest keys'
+    /// blocks.
     fn step(&self, warm: &dyn Fn(KeyRef<'_>) -> Result<()>) {
         let now = self.clock.monotonic_ns();
         let unix_s = self.clock.unix_ms() / 1000;
@@ -276,14 +278,15 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.hot.report()
     }
 
-    /// The current multiplier of `write_batch_max_count` and `write_batch_max_bytes` for a write to `key` in the
-    /// default column family: `hot_write_batch_multiplier` if the key is hot, otherwise 1.
+    /// The current multiplier of `write_batch_max_count` and `write_batch_max_bytes` for a write to `key` in
+    /// the default column family: `hot_write_batch_multiplier` if the key is hot, otherwise 1.
     pub fn write_scale(&self, key: &[u8]) -> u32 {
         self.inner.hot.scale_of(KeyRef::new(CfId::DEFAULT, key))
     }
 
     /// Runs hot-key maintenance now: applies the rotation and decay that are due by the database's clock, and
-    /// prefetches the hottest keys' blocks into the cache. With background threads this happens automatically.
+    /// prefetches the hottest keys' blocks into the cache. With background threads this happens
+    /// automatically.
     pub fn hot_step(&self) {
         self.inner.hot.step(&|key| self.inner.engine.warm(key));
     }

@@ -1,6 +1,7 @@
 //! Validates the range of each option and the constraints between options.
 //!
-//! Each error message starts with the option's name. An option without a check here accepts every value of its type.
+//! Each error message starts with the option's name. An option without a check here accepts every value of
+//! its type.
 
 use std::time::Duration;
 

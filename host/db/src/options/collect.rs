@@ -6,8 +6,9 @@ use nokv_core::vlog::GcOptions;
 use super::Options;
 
 impl Options {
-    /// Returns the compaction picker's settings for ingest sets (a level's overlapping, unmerged SSTables) and for the
-    /// weight of value-log bytes. An option that is 0 is replaced by the value that its documentation gives.
+    /// Returns the compaction picker's settings for ingest sets (a level's overlapping, unmerged SSTables)
+    /// and for the weight of value-log bytes. An option that is 0 is replaced by the value that its
+    /// documentation gives.
     pub(super) fn to_ingest_pick(&self) -> PickOptions {
         let default = PickOptions::default();
         let batch = self.ingest_compact_batch_size;

@@ -63,8 +63,8 @@ impl Options {
             filter_cache_bytes: self.bloom_cache_bytes,
             open_files_max: self.open_files_max,
             pick: PickOptions {
-                // Trigger level-0 compaction no later than the write slowdown, or writes would be delayed with no
-                // compaction to help.
+                // Trigger level-0 compaction no later than the write slowdown, or writes would be delayed
+                // with no compaction to help.
                 l0_tables: self.level0_compaction_tables.min(self.level0_slowdown_tables()).max(1),
                 base_bytes: self.level_base_bytes,
                 multiplier: self.level_multiplier,
@@ -115,7 +115,8 @@ impl Options {
 
     pub(crate) fn compactor_threads(&self) -> usize {
         match self.num_compactors {
-            // Without background threads, behaviour must be deterministic and so cannot depend on the CPU count.
+            // Without background threads, behaviour must be deterministic and so cannot depend on the CPU
+            // count.
             0 if !self.background_threads => 1,
             0 => std::thread::available_parallelism().map_or(1, |n| n.get() / 2).clamp(1, 4),
             n => n,

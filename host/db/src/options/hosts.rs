@@ -1,5 +1,5 @@
-//! What a Redis server and a node do with each option. This table yields their options, their warnings and the manual's
-//! list. An option without a row is applied.
+//! What a Redis server and a node do with each option. This table yields their options, their warnings and
+//! the manual's list. An option without a row is applied.
 
 use std::time::Duration;
 
@@ -99,7 +99,8 @@ impl std::fmt::Display for Treatment {
 }
 
 impl Host {
-    /// Overrides what this host depends on. Returns a warning for each option that is set and not simply applied.
+    /// Overrides what this host depends on. Returns a warning for each option that is set and not simply
+    /// applied.
     pub fn adapt(self, options: &mut Options) -> Vec<String> {
         let warning = |(name, treatments): &(&str, [Treatment; 2])| {
             let field = OptionField::find(name)?;

@@ -1,5 +1,5 @@
-//! Translates [`Options`] into the settings of the hot-key trackers, and validates the constraints between those
-//! options.
+//! Translates [`Options`] into the settings of the hot-key trackers, and validates the constraints between
+//! those options.
 
 use std::time::Duration;
 

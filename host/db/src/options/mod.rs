@@ -1,8 +1,8 @@
-//! Database options. One table of fields generates the struct, its defaults, its TOML form, the command line's listing
-//! and the manual's configuration page.
+//! Database options. One table of fields generates the struct, its defaults, its TOML form, the command
+//! line's listing and the manual's configuration page.
 //!
-//! Any option may change between opens. The unit is in the type ([`Duration`]) or the name (`_bytes`). Where the
-//! original NoKV uses a negative number for "off" or "default", 0 is used here.
+//! Any option may change between opens. The unit is in the type ([`Duration`]) or the name (`_bytes`). Where
+//! the original NoKV uses a negative number for "off" or "default", 0 is used here.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -96,18 +96,19 @@ macro_rules! options {
             pub clock: Option<Arc<dyn Clock>>,
             /// Receives notifications of background events.
             pub listener: Option<Arc<dyn EventListener>>,
-            /// Whether to start background threads. If false, a call that would wait for background work runs that work
-            /// itself, and [`crate::Db::run_background_work`] runs all pending work.
+            /// Whether to start background threads. If false, a call that would wait for background work runs
+            /// that work itself, and [`crate::Db::run_background_work`] runs all pending work.
             ///
-            /// With a single thread, a manual `clock` and a `seed`, the same calls then produce byte-identical files.
-            /// This is for simulations and for hosts with their own scheduler. Nothing sleeps in this mode, so
-            /// `background_bytes_per_second`, `write_batch_wait` and write deadlines have no effect.
+            /// With a single thread, a manual `clock` and a `seed`, the same calls then produce
+            /// byte-identical files. This is for simulations and for hosts with their own scheduler. Nothing
+            /// sleeps in this mode, so `background_bytes_per_second`, `write_batch_wait` and write deadlines
+            /// have no effect.
             pub background_threads: bool,
-            /// The seed for generated ids, such as that of a new database; `None` uses system entropy. Databases whose
-            /// files may be mixed, as copies or in one cluster, need different seeds.
+            /// The seed for generated ids, such as that of a new database; `None` uses system entropy.
+            /// Databases whose files may be mixed, as copies or in one cluster, need different seeds.
             pub seed: Option<u64>,
-            /// Keeps compactions from dropping expired entries until [`crate::Db::keep_expired_from`] allows it. For
-            /// hosts that implement expiry themselves.
+            /// Keeps compactions from dropping expired entries until [`crate::Db::keep_expired_from`] allows
+            /// it. For hosts that implement expiry themselves.
             #[doc(hidden)]
             pub keep_expired: bool,
         }
@@ -172,10 +173,11 @@ options! {
     sealed_mem_tables_max: usize = 3, "";
     /// Maximum WAL segment size in bytes: at least 256 KiB, below 4 GiB.
     wal_segment_bytes: u64 = 64 << 20, "";
-    /// Sync the WAL before each write returns, so that it survives a power failure. `WriteOptions::sync` overrides
-    /// this.
+    /// Sync the WAL before each write returns, so that it survives a power failure. `WriteOptions::sync`
+    /// overrides this.
     sync_writes: bool = false, "SyncWrites";
-    /// Sync every manifest edit. If off, an edit is synced at the latest before a file deletion that depends on it.
+    /// Sync every manifest edit. If off, an edit is synced at the latest before a file deletion that depends
+    /// on it.
     manifest_sync: bool = true, "ManifestSync";
     /// Manifest size in bytes that triggers a rewrite; 0 = never.
     manifest_rewrite_threshold_bytes: u64 = 4 << 20, "ManifestRewriteThreshold";
@@ -183,8 +185,8 @@ options! {
     ["Writes"]
     /// Maximum operations per batch; more fail with `BatchTooLarge`. 0 = no limit.
     max_batch_count: u64 = 0, "MaxBatchCount";
-    /// Maximum encoded batch size in bytes; larger batches fail with `BatchTooLarge`. 0 = the memtable size, which
-    /// only transactions may exceed.
+    /// Maximum encoded batch size in bytes; larger batches fail with `BatchTooLarge`. 0 = the memtable size,
+    /// which only transactions may exceed.
     max_batch_bytes: u64 = 0, "MaxBatchSize";
     /// Maximum batches that group commit combines into one WAL record. At least 1.
     write_batch_max_count: usize = 64, "WriteBatchMaxCount";
@@ -196,8 +198,8 @@ options! {
     detect_conflicts: bool = true, "DetectConflicts";
 
     ["Value log"]
-    /// Values of at least this many bytes go to the value log. Values above an eighth of a WAL segment always do; 0 =
-    /// only those.
+    /// Values of at least this many bytes go to the value log. Values above an eighth of a WAL segment always
+    /// do; 0 = only those.
     value_threshold_bytes: usize = 4 << 10, "ValueThreshold";
     /// Maximum value-log segment size in bytes; segments grow with the data. More than 8 GiB has no effect.
     value_log_segment_bytes: u64 = 256 << 20, "ValueLogFileSize";
@@ -264,8 +266,8 @@ options! {
     level_base_bytes: u64 = 128 << 20, "";
     /// Ratio between the target sizes of adjacent levels.
     level_multiplier: u64 = 10, "";
-    /// Maximum level-0 SSTables moved at once into an ingest set, a level's buffer of overlapping, unmerged SSTables; 0
-    /// = default.
+    /// Maximum level-0 SSTables moved at once into an ingest set, a level's buffer of overlapping, unmerged
+    /// SSTables; 0 = default.
     ingest_compact_batch_size: usize = 4, "IngestCompactBatchSize";
     /// Compaction score at which an ingest set that cannot be drained is compacted in place; 0 = default.
     ingest_backlog_merge_score: f64 = 2.0, "IngestBacklogMergeScore";
@@ -279,8 +281,8 @@ options! {
     background_bytes_per_second: u64 = 0, "";
 
     ["Hot keys"]
-    /// Count reads and writes per key in hot-key trackers (hot rings). Costs a clock read and a shared counter update
-    /// per operation.
+    /// Count reads and writes per key in hot-key trackers (hot rings). Costs a clock read and a shared
+    /// counter update per operation.
     hot_ring_enabled: bool = false, "HotRingEnabled";
     /// Each tracker has 2^bits hash buckets: at most 24; 0 = default.
     hot_ring_bits: u8 = 12, "HotRingBits";
@@ -290,7 +292,8 @@ options! {
     hot_ring_rotation_interval: Duration = Duration::from_secs(1800), "HotRingRotationInterval";
     /// Maximum keys per tracker; 0 = no limit.
     hot_ring_node_cap: u64 = 1 << 16, "HotRingNodeCap";
-    /// A full tracker still admits one in 2^bits new keys, chosen by hash; 0 = only keys hotter than its coldest.
+    /// A full tracker still admits one in 2^bits new keys, chosen by hash; 0 = only keys hotter than its
+    /// coldest.
     hot_ring_node_sample_bits: u8 = 0, "HotRingNodeSampleBits";
     /// How often all counts decay; zero = never.
     hot_ring_decay_interval: Duration = Duration::ZERO, "HotRingDecayInterval";
@@ -300,7 +303,8 @@ options! {
     hot_ring_window_slots: usize = 8, "HotRingWindowSlots";
     /// Duration of one window slot; zero = default.
     hot_ring_window_slot_duration: Duration = Duration::from_millis(250), "HotRingWindowSlotDuration";
-    /// Maximum writes to one key within the window; more fail with `HotKeyWriteThrottle`. Needs `hot_ring_enabled`. 0 = no limit.
+    /// Maximum writes to one key within the window; more fail with `HotKeyWriteThrottle`. Needs
+    /// `hot_ring_enabled`. 0 = no limit.
     write_hot_key_limit: u32 = 0, "WriteHotKeyLimit";
     /// Writes to one key within the window above which its writers get larger group commits; 0 = never.
     hot_write_burst_threshold: u32 = 8, "HotWriteBurstThreshold";

@@ -1,4 +1,5 @@
-//! Generates the manual's `docs/configuration.md` from the option table, so that the page cannot go out of date.
+//! Generates the manual's `docs/configuration.md` from the option table, so that the page cannot go out of
+//! date.
 
 use std::fmt::Write;
 
@@ -52,8 +53,8 @@ pub fn page() -> String {
         let doc: Vec<&str> = field.doc.iter().map(|line| line.trim()).collect();
         let doc = doc.join(" ").replace('|', "\\|");
         let default = match field.name {
-            // These defaults depend on Cargo features. Describe them in words, so that the generated configuration page
-            // is the same in every build.
+            // These defaults depend on Cargo features. Describe them in words, so that the generated
+            // configuration page is the same in every build.
             "mem_table_engine" => "`\"art\"`, or `\"skiplist\"` if that is not compiled in".to_string(),
             "compression" => "`\"lz4\"`, or `\"none\"` if that is not compiled in".to_string(),
             _ => format!("`{}`", field.default_value()),

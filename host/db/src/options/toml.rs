@@ -1,10 +1,10 @@
 //! Options as a TOML file: flat, one key for each option of [`OPTION_FIELDS`].
 //!
-//! The clock, the listener, the file system, background threads and the seed are set in code only. Environment variables
-//! are not used.
+//! The clock, the listener, the file system, background threads and the seed are set in code only.
+//! Environment variables are not used.
 //!
-//! 1. Parsing is strict: an unknown or repeated key, a wrong type or unit, or a value out of range is an error that names
-//!    the key, the file and the line.
+//! 1. Parsing is strict: an unknown or repeated key, a wrong type or unit, or a value out of range is an
+//!    error that names the key, the file and the line.
 //! 2. [`Options::from_toml_str`] reads back what [`Options::to_toml`] writes.
 
 use std::collections::BTreeMap;
@@ -101,8 +101,8 @@ pub fn unknown_option(message: &str) -> Option<&str> {
 impl Options {
     /// Reads options from a TOML file. Options that the file omits keep their defaults.
     ///
-    /// Sizes are integers or strings with a unit (`"64MiB"`); durations are strings with a unit (`"30s"`, `"250ms"`).
-    /// The clock, the listener and the file system can only be set in code.
+    /// Sizes are integers or strings with a unit (`"64MiB"`); durations are strings with a unit (`"30s"`,
+    /// `"250ms"`). The clock, the listener and the file system can only be set in code.
     ///
     /// ```
     /// # use nokv_db as nokv;
@@ -115,8 +115,8 @@ impl Options {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Io`] if the file cannot be read; [`Error::InvalidArgument`], with the key, file and line, for invalid
-    /// content.
+    /// [`Error::Io`] if the file cannot be read; [`Error::InvalidArgument`], with the key, file and line, for
+    /// invalid content.
     pub fn from_toml_file(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref();
         let name = path.display().to_string();
@@ -176,9 +176,9 @@ impl Options {
         Ok(options)
     }
 
-    /// Renders every option with its documentation as TOML that [`Options::from_toml_str`] accepts. The clock, the
-    /// listener and the file system are omitted. Non-UTF-8 bytes in `work_dir`, which [`Options::validate`] rejects,
-    /// are replaced.
+    /// Renders every option with its documentation as TOML that [`Options::from_toml_str`] accepts. The
+    /// clock, the listener and the file system are omitted. Non-UTF-8 bytes in `work_dir`, which
+    /// [`Options::validate`] rejects, are replaced.
     pub fn to_toml(&self) -> String {
         let mut out = String::from(
             "# Options of a NoKV database. An option that is missing here has its default value.\n\
@@ -205,8 +205,8 @@ fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = out.write_fmt(text);
 }
 
-/// Returns a suffix for a configuration error message. It lists the default value of each option that the message
-/// mentions but the options file does not set.
+/// Returns a suffix for a configuration error message. It lists the default value of each option that the
+/// message mentions but the options file does not set.
 fn defaults_among<'a>(words: impl Iterator<Item = &'a str>, lines: &BTreeMap<&str, usize>) -> String {
     let mut absent: Vec<String> = Vec::new();
     for field in words.filter_map(OptionField::find).filter(|field| !lines.contains_key(field.name)) {
@@ -221,8 +221,8 @@ fn defaults_among<'a>(words: impl Iterator<Item = &'a str>, lines: &BTreeMap<&st
     }
 }
 
-/// The TOML parser's error message, followed by the offending text if that is a single line and belongs to an option.
-/// The file of a node also has other keys, whose values may be passwords.
+/// The TOML parser's error message, followed by the offending text if that is a single line and belongs to an
+/// option. The file of a node also has other keys, whose values may be passwords.
 fn syntax_error(text: &str, error: &toml::de::Error) -> String {
     let message = error.message();
     let at = error.span().and_then(|span| text.get(span)).map(str::trim).filter(|at| !at.is_empty());

@@ -79,8 +79,8 @@ type Parsed<T> = Result<T, String>;
 
 /// A Rust type that an option can have.
 pub(crate) trait Setting: Sized {
-    /// The kind of an option of this Rust type. [`OptionKind::named`] may still turn a count into a byte size, based on
-    /// the option's name.
+    /// The kind of an option of this Rust type. [`OptionKind::named`] may still turn a count into a byte
+    /// size, based on the option's name.
     const KIND: OptionKind;
 
     /// Parses a TOML value. The error text says what the value must be.

@@ -1,7 +1,7 @@
 //! Builds a [`StatsSnapshot`], with one function per section.
 //!
-//! Called through [`Db::stats`] from any thread. It never waits for background work or a sync, and waits for a writer
-//! only while that writer creates a WAL or value-log segment.
+//! Called through [`Db::stats`] from any thread. It never waits for background work or a sync, and waits for
+//! a writer only while that writer creates a WAL or value-log segment.
 
 use nokv_core::engine::{
     CompactionStats, EngineStats, FlushStages as Stages, IngestStats, LevelStats, StageValues, Stall,
@@ -112,12 +112,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         };
         ValueLogStatsSnapshot {
             segments: signed(e.segments.len() as u64),
-            // This counts only value-log segments that await deletion. SSTables that await deletion are counted in the
-            // `engine.pins` statistics.
+            // This counts only value-log segments that await deletion. SSTables that await deletion are
+            // counted in the `engine.pins` statistics.
             pending_deletes: signed(e.retired_segments),
             discard_queue: signed(gc.discard_queue),
-            // Value-log segments are sorted oldest first, so collecting them into a map keeps each bucket's newest
-            // segment, even if that segment no longer accepts appends.
+            // Value-log segments are sorted oldest first, so collecting them into a map keeps each bucket's
+            // newest segment, even if that segment no longer accepts appends.
             heads: e.segments.iter().map(head).collect(),
             gc: ValueLogGcSnapshot {
                 gc_runs: gc.gc_runs,
@@ -203,11 +203,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 }
 
 impl StatsSnapshot {
-    /// Computes statistics from the files of the database in `dir`. Writes nothing and takes no lock, so another
-    /// process may have the database open.
+    /// Computes statistics from the files of the database in `dir`. Writes nothing and takes no lock, so
+    /// another process may have the database open.
     ///
-    /// The result has sizes, entries, levels and segments, and `engine.recovery` shows what the next open will replay.
-    /// Counters, latencies and memory usage are 0. Thresholds come from `options`, whose `work_dir` is ignored.
+    /// The result has sizes, entries, levels and segments, and `engine.recovery` shows what the next open
+    /// will replay. Counters, latencies and memory usage are 0. Thresholds come from `options`, whose
+    /// `work_dir` is ignored.
     ///
     /// # Errors
     /// The errors of opening the database read-only.
@@ -225,8 +226,8 @@ impl StatsSnapshot {
         Ok(stats)
     }
 
-    /// Clears the statistics that describe the running process, such as memory usage. Used when a database was opened
-    /// only to inspect its files.
+    /// Clears the statistics that describe the running process, such as memory usage. Used when a database
+    /// was opened only to inspect its files.
     #[doc(hidden)]
     pub fn of_files(mut self) -> Self {
         self.engine.offline = true;
@@ -321,7 +322,8 @@ fn flush(e: &EngineStats) -> FlushStatsSnapshot {
     }
 }
 
-/// Returns the timings of a flush's value-log sync and manifest update, which are reported under `engine.flush`.
+/// Returns the timings of a flush's value-log sync and manifest update, which are reported under
+/// `engine.flush`.
 pub(super) fn more_flush_stages(e: &EngineStats) -> super::FlushStages {
     let (value_sync_ms, last_value_sync_ms, max_value_sync_ms) = stage(&e.flush.value_sync);
     let (install_ms, last_install_ms, max_install_ms) = stage(&e.flush.install);

@@ -1,7 +1,7 @@
 //! The `engine` object of a [`super::StatsSnapshot`]: statistics that the original NoKV does not have.
 //!
-//! The doc comment of each field is its definition. Sizes are in bytes, and times are in the unit that the name ends
-//! in.
+//! The doc comment of each field is its definition. Sizes are in bytes, and times are in the unit that the
+//! name ends in.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use super::snapshot::RingSnapshot;
 #[derive(Debug, Clone, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct EngineSnapshot {
-    /// Whether these statistics were computed from the database files alone, in which case all counters are 0.
+    /// Whether these statistics were computed from the database files alone, in which case all counters
+    /// are 0.
     pub offline: bool,
     /// Event counters since the database was opened, by name:
     ///
@@ -34,8 +35,10 @@ pub struct EngineSnapshot {
     /// - `compactions`: compactions, including failed ones.
     /// - `compaction_read_bytes`: SSTable bytes read by compactions and value-log GC.
     /// - `compaction_written_bytes`: SSTable bytes written by compactions and value-log GC.
-    /// - `dropped_entries`: overwritten, expired and deleted entries that compactions and value-log GC dropped.
-    /// - `skipped_keys`: keys that iterators skipped because they were deleted, expired or newer than the snapshot.
+    /// - `dropped_entries`: overwritten, expired and deleted entries that compactions and value-log GC
+    ///   dropped.
+    /// - `skipped_keys`: keys that iterators skipped because they were deleted, expired or newer than the
+    ///   snapshot.
     /// - `gc_runs`: completed value-log GC runs.
     /// - `gc_segments`: value-log segments freed by GC.
     /// - `iterators_reused`: iterators that reused the buffers of an earlier one.
@@ -103,15 +106,15 @@ pub struct MemtableSnapshot {
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct FlushStages {
-    /// Mean time in milliseconds that a flush takes to sync the value log, before its SSTable may point into it (flush
-    /// stage 2).
+    /// Mean time in milliseconds that a flush takes to sync the value log, before its SSTable may point into
+    /// it (flush stage 2).
     pub value_sync_ms: f64,
     /// Value-log sync time of the last flush, in milliseconds.
     pub last_value_sync_ms: f64,
     /// Longest value-log sync time of any flush, in milliseconds.
     pub max_value_sync_ms: f64,
-    /// Mean time in milliseconds that a flush takes to record its SSTable in the manifest, including the wait for other
-    /// manifest edits (flush stage 4).
+    /// Mean time in milliseconds that a flush takes to record its SSTable in the manifest, including the wait
+    /// for other manifest edits (flush stage 4).
     pub install_ms: f64,
     /// Manifest update time of the last flush, in milliseconds.
     pub last_install_ms: f64,
@@ -119,8 +122,8 @@ pub struct FlushStages {
     pub max_install_ms: f64,
 }
 
-/// A breakdown of one level's SSTable bytes. Live, dead and expired bytes add up to the size of the level including its
-/// ingest set.
+/// A breakdown of one level's SSTable bytes. Live, dead and expired bytes add up to the size of the level
+/// including its ingest set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct LevelBytes {
@@ -132,15 +135,16 @@ pub struct LevelBytes {
     pub live_bytes: u64,
     /// Bytes of tombstones (deletes and purges), estimated from their share of the entries.
     pub dead_bytes: u64,
-    /// Estimated bytes of expired entries. If an SSTable has any expiry time, the estimate assumes that all its entries
-    /// have one, spread evenly between the earliest and the latest.
+    /// Estimated bytes of expired entries. If an SSTable has any expiry time, the estimate assumes that all
+    /// its entries have one, spread evenly between the earliest and the latest.
     pub expired_bytes: u64,
-    /// Bytes of SSTables that have left this level but are still held by readers. Not part of the level's size.
+    /// Bytes of SSTables that have left this level but are still held by readers. Not part of the level's
+    /// size.
     pub pinned_bytes: u64,
 }
 
-/// A breakdown of one value-log segment. Live, dead, expired and pinned bytes add up to the file size without its
-/// header. Only the split between live and expired bytes is an estimate.
+/// A breakdown of one value-log segment. Live, dead, expired and pinned bytes add up to the file size without
+/// its header. Only the split between live and expired bytes is an estimate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct SegmentBytes {
@@ -154,7 +158,8 @@ pub struct SegmentBytes {
     pub size_bytes: u64,
     /// Bytes of unexpired records that SSTables or memtables point to.
     pub live_bytes: u64,
-    /// Bytes of records that nothing points to. An overwritten value becomes dead when a compaction drops its pointer.
+    /// Bytes of records that nothing points to. An overwritten value becomes dead when a compaction drops its
+    /// pointer.
     pub dead_bytes: u64,
     /// Estimated bytes of records that are still referenced but have expired.
     pub expired_bytes: u64,
@@ -174,18 +179,18 @@ pub struct SpaceSnapshot {
     pub value_log_live_bytes: u64,
     /// Bytes of headers and records in all WAL segments; whole file sizes if the database is read-only.
     pub wal_bytes: u64,
-    /// Estimated size of the SSTables and value log after a full compaction: the SSTables that overlap no deeper one,
-    /// without tombstones and expired entries, plus the values that they point to.
+    /// Estimated size of the SSTables and value log after a full compaction: the SSTables that overlap no
+    /// deeper one, without tombstones and expired entries, plus the values that they point to.
     pub live_bytes: u64,
-    /// Bytes written to the WAL, value log and SSTables per byte of user batches, since the database was opened. Values
-    /// moved by value-log GC are not counted. 0 before the first write.
+    /// Bytes written to the WAL, value log and SSTables per byte of user batches, since the database was
+    /// opened. Values moved by value-log GC are not counted. 0 before the first write.
     pub write_amplification: f64,
     /// Size of the SSTable and value-log files divided by `live_bytes`; 0 for an empty database.
     pub space_amplification: f64,
 }
 
-/// The write stall state. Growth rates compare the current statistics with the oldest of up to 16 earlier samples,
-/// taken at least a second apart. The rates are 0 the first time statistics are read.
+/// The write stall state. Growth rates compare the current statistics with the oldest of up to 16 earlier
+/// samples, taken at least a second apart. The rates are 0 the first time statistics are read.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct StallSnapshot {
@@ -203,8 +208,8 @@ pub struct StallSnapshot {
     pub level0_slowdown_tables: u64,
     /// Writes stop when level 0 has this many SSTables.
     pub level0_stop_tables: u64,
-    /// Seconds until level 0 or unflushed memtables delay writes, at the current growth rate. 0 if neither is growing
-    /// or the threshold has already been reached.
+    /// Seconds until level 0 or unflushed memtables delay writes, at the current growth rate. 0 if neither is
+    /// growing or the threshold has already been reached.
     pub seconds_to_slowdown: f64,
     /// Seconds until writes stop, estimated like `seconds_to_slowdown`.
     pub seconds_to_stop: f64,
@@ -220,7 +225,8 @@ pub struct MemorySnapshot {
     pub budget_bytes: u64,
     /// Usage and limit of each consumer:
     ///
-    /// - `memtables`: active and immutable memtables, and flushed ones that readers hold. The limit is `mem_table_bytes
+    /// - `memtables`: active and immutable memtables, and flushed ones that readers hold. The limit is
+    ///   `mem_table_bytes
     ///   * (sealed_mem_tables_max + 1)`.
     /// - `block_cache`: cached blocks, limited by `block_cache_bytes`.
     /// - `filters`: Bloom filters of open SSTables, limited by `bloom_cache_bytes`.
@@ -242,8 +248,8 @@ pub struct MemoryUse {
     pub budget_bytes: u64,
 }
 
-/// Block cache usage and open SSTable files. Lookups are counted since the database was opened; compactions bypass the
-/// cache and are not counted.
+/// Block cache usage and open SSTable files. Lookups are counted since the database was opened; compactions
+/// bypass the cache and are not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct CacheDetail {
@@ -265,8 +271,8 @@ pub struct CacheDetail {
     pub open_files: u64,
 }
 
-/// The latency distribution of one operation since the database was opened. A percentile is the upper bound of a
-/// histogram bucket: never too low, and at most 12.5% too high.
+/// The latency distribution of one operation since the database was opened. A percentile is the upper bound
+/// of a histogram bucket: never too low, and at most 12.5% too high.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct LatencySnapshot {
@@ -314,9 +320,9 @@ pub struct PinSnapshot {
     pub seq: u64,
     /// How long the snapshot or iterator has been open, in milliseconds.
     pub age_ms: u64,
-    /// Bytes that the reader retains. For an iterator: the obsolete SSTables, memtables and value-log segments that it
-    /// holds, possibly shared with other readers. For a snapshot: an upper bound on the overwritten entries kept for
-    /// it.
+    /// Bytes that the reader retains. For an iterator: the obsolete SSTables, memtables and value-log
+    /// segments that it holds, possibly shared with other readers. For a snapshot: an upper bound on the
+    /// overwritten entries kept for it.
     pub bytes: u64,
 }
 
@@ -344,7 +350,8 @@ pub struct RecoverySnapshot {
     pub duration_ms: u64,
 }
 
-/// The hot-key tracker that routes large values to hot value-log buckets. Its fields are omitted when it is disabled.
+/// The hot-key tracker that routes large values to hot value-log buckets. Its fields are omitted when it is
+/// disabled.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct ValueLogHotSnapshot {

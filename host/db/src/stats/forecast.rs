@@ -1,7 +1,8 @@
-//! Forecasts write stalls from the growth rates between recent statistics snapshots. Used by [`super::section`].
+//! Forecasts write stalls from the growth rates between recent statistics snapshots. Used by
+//! [`super::section`].
 //!
-//! The last 16 samples are kept, at least a second apart, so that several observers do not shorten the measurement
-//! window.
+//! The last 16 samples are kept, at least a second apart, so that several observers do not shorten the
+//! measurement window.
 
 use std::collections::VecDeque;
 
@@ -30,8 +31,8 @@ pub(super) struct Rates {
 pub(super) struct Loads(VecDeque<Load>);
 
 impl Loads {
-    /// Returns the growth rates between the oldest stored sample and the new sample `now`. Also stores `now` if the
-    /// last stored sample is at least a second old.
+    /// Returns the growth rates between the oldest stored sample and the new sample `now`. Also stores `now`
+    /// if the last stored sample is at least a second old.
     pub(super) fn rates(&mut self, now: Load) -> Rates {
         let rates = self.0.front().map_or_else(Rates::default, |then| {
             let seconds = now.at_ns.saturating_sub(then.at_ns) as f64 / 1e9;
@@ -55,8 +56,8 @@ impl Loads {
     }
 }
 
-/// Returns the seconds until a quantity grows from its current value `now` to the threshold `mark`; `None` if it is not
-/// growing or has already reached the threshold.
+/// Returns the seconds until a quantity grows from its current value `now` to the threshold `mark`; `None` if
+/// it is not growing or has already reached the threshold.
 pub(super) fn seconds_until(now: u64, mark: u64, per_second: f64) -> Option<f64> {
     (now < mark && per_second > 0.0).then(|| (mark - now) as f64 / per_second)
 }

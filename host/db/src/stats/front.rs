@@ -111,7 +111,8 @@ pub struct RedisWait {
 pub struct LatencyHistogram {
     /// The kind of operation.
     pub name: String,
-    /// For each non-empty bucket in ascending order: its upper bound in nanoseconds, and the count up to that bound.
+    /// For each non-empty bucket in ascending order: its upper bound in nanoseconds, and the count up to that
+    /// bound.
     pub cumulative: Vec<(u64, u64)>,
     /// The sum of the durations, in nanoseconds.
     pub sum_ns: u64,

@@ -12,14 +12,15 @@ use crate::Db;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize))]
 pub struct Health {
-    /// Whether the database accepts writes. False while a full disk refuses new data, although deletes may still work.
+    /// Whether the database accepts writes. False while a full disk refuses new data, although deletes may
+    /// still work.
     pub writable: bool,
     /// The failure that made the database read-only, if any.
     pub cause: Option<String>,
     /// A transient error that is currently blocking background work, such as a full disk.
     pub hindrance: Option<String>,
-    /// Value-log segments that GC refuses to collect because their recorded live bytes disagree with a sample. Each
-    /// entry names the segment and gives both figures.
+    /// Value-log segments that GC refuses to collect because their recorded live bytes disagree with a
+    /// sample. Each entry names the segment and gives both figures.
     pub value_log_refusals: Vec<String>,
     /// The sequence number and the age in milliseconds of each open snapshot.
     pub snapshots: Vec<(u64, u64)>,

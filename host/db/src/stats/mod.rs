@@ -1,7 +1,8 @@
-//! Statistics and health of a database. The doc comments of [`StatsSnapshot`] and its parts define every number.
+//! Statistics and health of a database. The doc comments of [`StatsSnapshot`] and its parts define every
+//! number.
 //!
-//! A snapshot is computed on request, from any thread. Counters are sharded by thread, so operations do not contend on
-//! a shared cache line; see `nokv_core::engine::stats`.
+//! A snapshot is computed on request, from any thread. Counters are sharded by thread, so operations do not
+//! contend on a shared cache line; see `nokv_core::engine::stats`.
 
 use std::sync::Arc;
 
@@ -46,14 +47,15 @@ pub trait RegionMetrics: Send + Sync {
     /// The current number of regions in each state. Called for each statistics snapshot.
     fn counts(&self) -> RegionStatsSnapshot;
 
-    /// The number of Raft group ids in the WAL under which the store logs its own records rather than a replica's. The
-    /// `raft.group_count` statistic excludes them.
+    /// The number of Raft group ids in the WAL under which the store logs its own records rather than a
+    /// replica's. The `raft.group_count` statistic excludes them.
     fn own_log_groups(&self) -> u64 {
         0
     }
 }
 
-/// The source of the `redis.*` statistics. The Redis server registers it with [`StatsCollector::set_redis_metrics`].
+/// The source of the `redis.*` statistics. The Redis server registers it with
+/// [`StatsCollector::set_redis_metrics`].
 pub trait RedisMetrics: Send + Sync {
     /// The Redis server's current counters. Called for each statistics snapshot.
     fn counts(&self) -> RedisSnapshot;
@@ -88,7 +90,8 @@ pub trait RedisMetrics: Send + Sync {
     }
 }
 
-/// Statistics state outside the engine: the registered metric sources, and the samples for the write stall forecast.
+/// Statistics state outside the engine: the registered metric sources, and the samples for the write stall
+/// forecast.
 #[derive(Default)]
 pub(super) struct HostStats {
     regions: RwLock<Option<Arc<dyn RegionMetrics>>>,

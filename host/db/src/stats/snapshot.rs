@@ -1,10 +1,11 @@
-//! The statistics snapshot that [`crate::Db::stats`] returns and that is served as JSON. The doc comment of each field
-//! is its definition.
+//! The statistics snapshot that [`crate::Db::stats`] returns and that is served as JSON. The doc comment of
+//! each field is its definition.
 //!
-//! 1. JSON field names are exactly those of the original NoKV (the Go implementation). Additions are under `engine`.
+//! 1. JSON field names are exactly those of the original NoKV (the Go implementation). Additions are under
+//!    `engine`.
 //! 2. A field is omitted only where the original omits it when empty. No number is NaN or infinite.
-//! 3. Deserialisation treats missing fields as 0 and ignores unknown ones, so a tool can read an older or newer
-//!    process.
+//! 3. Deserialisation treats missing fields as 0 and ignores unknown ones, so a tool can read an older or
+//!    newer process.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +22,14 @@ fn is_zero(number: &f64) -> bool {
 
 /// A snapshot of a database's statistics.
 ///
-/// Counters, totals, means and maxima cover the time since the database was opened, and are 0 before the first event.
-/// Other fields describe the current state. Sources are read one after another, so under load two numbers may be a few
-/// operations apart.
+/// Counters, totals, means and maxima cover the time since the database was opened, and are 0 before the
+/// first event. Other fields describe the current state. Sources are read one after another, so under load
+/// two numbers may be a few operations apart.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct StatsSnapshot {
-    /// Entries in SSTables and memtables, including all versions, tombstones, and overwritten and expired entries. This
-    /// is not a key count.
+    /// Entries in SSTables and memtables, including all versions, tombstones, and overwritten and expired
+    /// entries. This is not a key count.
     pub entries: i64,
     /// The memtable flush queue and flush timings.
     pub flush: FlushStatsSnapshot,
@@ -71,8 +72,8 @@ impl StatsSnapshot {
     }
 }
 
-/// The memtable flush queue, and the timings of a flush's wait (stage 1), SSTable build (stage 3) and WAL removal
-/// (stage 5). [`super::FlushStages`] has the other stages.
+/// The memtable flush queue, and the timings of a flush's wait (stage 1), SSTable build (stage 3) and WAL
+/// removal (stage 5). [`super::FlushStages`] has the other stages.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct FlushStatsSnapshot {
@@ -82,22 +83,22 @@ pub struct FlushStatsSnapshot {
     pub queue_length: i64,
     /// Memtables being flushed: 0 or 1.
     pub active: i64,
-    /// Mean time in milliseconds from sealing a memtable to the start of its flush, spent waiting for earlier flushes
-    /// or for a batch that is still being inserted (flush stage 1).
+    /// Mean time in milliseconds from sealing a memtable to the start of its flush, spent waiting for earlier
+    /// flushes or for a batch that is still being inserted (flush stage 1).
     pub wait_ms: f64,
     /// How long the last flush waited to start, in milliseconds.
     pub last_wait_ms: f64,
     /// The longest that any flush waited to start, in milliseconds.
     pub max_wait_ms: f64,
-    /// Mean time in milliseconds that a flush takes to write its SSTable and to sync the file and its directory entry
-    /// (flush stage 3).
+    /// Mean time in milliseconds that a flush takes to write its SSTable and to sync the file and its
+    /// directory entry (flush stage 3).
     pub build_ms: f64,
     /// SSTable build time of the last flush, in milliseconds.
     pub last_build_ms: f64,
     /// Longest SSTable build time of any flush, in milliseconds.
     pub max_build_ms: f64,
-    /// Mean time in milliseconds to remove obsolete WAL segments after a flush (flush stage 5); 0 if the WAL watchdog
-    /// removes them instead.
+    /// Mean time in milliseconds to remove obsolete WAL segments after a flush (flush stage 5); 0 if the WAL
+    /// watchdog removes them instead.
     pub release_ms: f64,
     /// Time spent removing obsolete WAL segments after the last flush, in milliseconds.
     pub last_release_ms: f64,
@@ -107,15 +108,15 @@ pub struct FlushStatsSnapshot {
     pub completed: i64,
 }
 
-/// Compaction statistics for all levels. A level's *ingest set* holds overlapping SSTables that were moved to the level
-/// but are not yet merged into its sorted run.
+/// Compaction statistics for all levels. A level's *ingest set* holds overlapping SSTables that were moved to
+/// the level but are not yet merged into its sorted run.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct CompactionStatsSnapshot {
     /// Levels and ingest sets with a compaction score of at least 1.
     pub backlog: i64,
-    /// The highest compaction score; a compaction is due at 1 or more. Inputs of running compactions are excluded,
-    /// except while the manifest is being updated.
+    /// The highest compaction score; a compaction is due at 1 or more. Inputs of running compactions are
+    /// excluded, except while the manifest is being updated.
     pub max_score: f64,
     /// Duration of the last compaction, in milliseconds.
     pub last_duration_ms: f64,
@@ -135,14 +136,15 @@ pub struct CompactionStatsSnapshot {
     pub merge_ms: f64,
     /// Ingest-set SSTables consumed by the `ingest_runs` compactions.
     pub ingest_tables: i64,
-    /// SSTables consumed by compactions within ingest sets (the levels' buffers of overlapping, unmerged SSTables).
+    /// SSTables consumed by compactions within ingest sets (the levels' buffers of overlapping, unmerged
+    /// SSTables).
     #[cfg_attr(not(nokv_lite), serde(rename = "ingest_merge_tables"))]
     pub merge_tables: i64,
     /// The configured `Options::compaction_value_weight`.
     pub value_weight: f64,
-    /// A suggested `compaction_value_weight` that would compact the level with the highest value density (share of
-    /// value-log bytes) sooner. The last level and inputs of running compactions are ignored. 0, and omitted from JSON,
-    /// unless a density exceeds `compaction_value_alert_threshold`.
+    /// A suggested `compaction_value_weight` that would compact the level with the highest value density
+    /// (share of value-log bytes) sooner. The last level and inputs of running compactions are ignored. 0,
+    /// and omitted from JSON, unless a density exceeds `compaction_value_alert_threshold`.
     #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "is_zero"))]
     pub value_weight_suggested: f64,
 }
@@ -155,8 +157,8 @@ pub struct ValueLogStatsSnapshot {
     pub segments: i64,
     /// Segments that GC has collected but that readers, such as an open iterator, still hold.
     pub pending_deletes: i64,
-    /// Value-log segments, including active ones, whose share of garbage is at least `value_log_gc_discard_ratio`.
-    /// Segments that GC sampled and decided not to collect are excluded.
+    /// Value-log segments, including active ones, whose share of garbage is at least
+    /// `value_log_gc_discard_ratio`. Segments that GC sampled and decided not to collect are excluded.
     pub discard_queue: i64,
     /// The newest segment of each non-empty bucket, by bucket number.
     #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "BTreeMap::is_empty"))]
@@ -165,8 +167,8 @@ pub struct ValueLogStatsSnapshot {
     pub gc: ValueLogGcSnapshot,
 }
 
-/// The newest segment of a value-log bucket. Values are appended to it, but after the database is reopened they go to a
-/// new segment.
+/// The newest segment of a value-log bucket. Values are appended to it, but after the database is reopened
+/// they go to a new segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct ValueLogHead {
@@ -195,9 +197,11 @@ pub struct ValueLogGcSnapshot {
     pub gc_active: i64,
     /// GC jobs that are waiting to start.
     pub gc_scheduled: u64,
-    /// Automatic GC passes that ran fewer jobs because compaction was behind (the `value_log_gc_reduce_*` options).
+    /// Automatic GC passes that ran fewer jobs because compaction was behind (the `value_log_gc_reduce_*`
+    /// options).
     pub gc_throttled: u64,
-    /// Automatic GC passes that were skipped because compaction was behind (the `value_log_gc_skip_*` options).
+    /// Automatic GC passes that were skipped because compaction was behind (the `value_log_gc_skip_*`
+    /// options).
     pub gc_skipped: u64,
     /// Calls of `run_value_log_gc` that were rejected because GC was already running.
     pub gc_rejected: u64,
@@ -259,13 +263,15 @@ pub struct RecordCounts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct RaftStatsSnapshot {
-    /// Raft groups that have records in the WAL, or have registered a WAL position from which records must be kept.
+    /// Raft groups that have records in the WAL, or have registered a WAL position from which records must be
+    /// kept.
     pub group_count: i64,
     /// Groups that lag by more than `lag_warn_threshold` segments.
     pub lagging_groups: i64,
     /// The oldest WAL segment that any group still needs; 0 without groups.
     pub min_log_segment: u32,
-    /// The maximum, over all Raft groups, of the oldest WAL segment that the group still needs; 0 without groups.
+    /// The maximum, over all Raft groups, of the oldest WAL segment that the group still needs; 0 without
+    /// groups.
     pub max_log_segment: u32,
     /// The largest lag of any group behind the active WAL segment, in segments.
     pub max_lag_segments: i64,
@@ -289,8 +295,8 @@ pub struct WriteStatsSnapshot {
     pub avg_batch_entries: f64,
     /// Mean encoded size of a commit group in bytes.
     pub avg_batch_bytes: f64,
-    /// Mean time in milliseconds, over all batches, that a batch waits: in the commit queue, for `write_batch_wait`, or
-    /// for full memtables to be flushed.
+    /// Mean time in milliseconds, over all batches, that a batch waits: in the commit queue, for
+    /// `write_batch_wait`, or for full memtables to be flushed.
     pub avg_request_wait_ms: f64,
     /// Mean time in milliseconds to append large values to the value log, over the batches that have any.
     #[cfg_attr(not(nokv_lite), serde(rename = "avg_vlog_ms"))]
@@ -341,9 +347,9 @@ pub struct HotStatsSnapshot {
     pub write_ring: Option<RingSnapshot>,
 }
 
-/// The configuration and counters of one hot-key tracker (hot ring). With rotation, the tracker has two tables and
-/// periodically replaces the older one. The configuration and key count then describe the active table, and the
-/// counters from `touches` to `sample_drops` cover both.
+/// The configuration and counters of one hot-key tracker (hot ring). With rotation, the tracker has two
+/// tables and periodically replaces the older one. The configuration and key count then describe the active
+/// table, and the counters from `touches` to `sample_drops` cover both.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct RingSnapshot {
@@ -353,7 +359,8 @@ pub struct RingSnapshot {
     pub nodes: u64,
     /// Tracked keys per hash bucket.
     pub load_factor: f64,
-    /// The number of time slots in the sliding window over which key accesses are counted; 0 if there is no window.
+    /// The number of time slots in the sliding window over which key accesses are counted; 0 if there is no
+    /// window.
     pub window_slots: u64,
     /// The duration of one slot of the hot-key tracker's sliding time window, in nanoseconds.
     pub window_slot_duration: u64,
@@ -370,8 +377,8 @@ pub struct RingSnapshot {
     pub touches: u64,
     /// Keys added to the tracker.
     pub inserts: u64,
-    /// Keys removed from the hot-key tracker, because a hotter key replaced them or the tracker's table was rotated
-    /// out.
+    /// Keys removed from the hot-key tracker, because a hotter key replaced them or the tracker's table was
+    /// rotated out.
     pub removes: u64,
     /// Accesses rejected at `write_hot_key_limit`.
     pub clamps: u64,
@@ -379,12 +386,13 @@ pub struct RingSnapshot {
     pub sample_drops: u64,
     /// How many times the hot-key tracker has decayed its access counts.
     pub decay_runs: u64,
-    /// When the hot-key tracker last decayed its access counts, in seconds since the Unix epoch; 0 if it never has.
+    /// When the hot-key tracker last decayed its access counts, in seconds since the Unix epoch; 0 if it
+    /// never has.
     pub last_decay_unix: i64,
 }
 
-/// Cache hit rates since the database was opened, from 0 to 1; 0 before the first lookup. Compactions bypass the block
-/// cache and are not counted.
+/// Cache hit rates since the database was opened, from 0 to 1; 0 before the first lookup. Compactions bypass
+/// the block cache and are not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct CacheStatsSnapshot {
@@ -392,10 +400,11 @@ pub struct CacheStatsSnapshot {
     pub block_l0_hit_rate: f64,
     /// The block cache hit rate for level 1 and all deeper levels.
     pub block_l1_hit_rate: f64,
-    /// The share of Bloom filter lookups that found the filter in memory. It is low if `bloom_cache_bytes` is too
-    /// small.
+    /// The share of Bloom filter lookups that found the filter in memory. It is low if `bloom_cache_bytes` is
+    /// too small.
     pub bloom_hit_rate: f64,
-    /// The share of SSTable index lookups that found the index in memory. The first read of each SSTable misses.
+    /// The share of SSTable index lookups that found the index in memory. The first read of each SSTable
+    /// misses.
     pub index_hit_rate: f64,
     /// Iterators that reused the buffers of an earlier one; equal to `engine.counters.iterators_reused`.
     pub iterator_reused: u64,
@@ -410,18 +419,19 @@ pub struct LsmStatsSnapshot {
     pub levels: Vec<LsmLevelStats>,
     /// Bytes of value-log records that any SSTable points to.
     pub value_bytes_total: i64,
-    /// The highest value density (share of bytes that are in the value log) of any level or ingest set, from 0 to 1.
+    /// The highest value density (share of bytes that are in the value log) of any level or ingest set, from
+    /// 0 to 1.
     pub value_density_max: f64,
-    /// Whether `value_density_max` exceeds `Options::compaction_value_alert_threshold`. Always false if that option is
-    /// 0.
+    /// Whether `value_density_max` exceeds `Options::compaction_value_alert_threshold`. Always false if that
+    /// option is 0.
     pub value_density_alert: bool,
     /// Read and write counts of every existing column family, by name.
     #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "BTreeMap::is_empty"))]
     pub column_families: BTreeMap<String, ColumnFamilySnapshot>,
 }
 
-/// Statistics of one level, with sizes in bytes. A level consists of a sorted run and an *ingest set* of overlapping
-/// SSTables that are not yet merged into the run.
+/// Statistics of one level, with sizes in bytes. A level consists of a sorted run and an *ingest set* of
+/// overlapping SSTables that are not yet merged into the run.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct LsmLevelStats {
@@ -489,8 +499,8 @@ pub struct TransportSnapshot {
     pub send_failures: u64,
     /// Connection attempts made after a failure.
     pub retries: u64,
-    /// Messages dropped because there was no connection to the store. All other dropped messages found the send queue
-    /// full.
+    /// Messages dropped because there was no connection to the store. All other dropped messages found the
+    /// send queue full.
     pub retry_exhausted: u64,
     /// Stores that are currently unreachable, including permanently stopped ones.
     pub blocked_peers: u64,
@@ -500,7 +510,8 @@ pub struct TransportSnapshot {
     pub watchdog_active: bool,
     /// The highest current count of consecutive failures to reach any one store.
     pub watchdog_consecutive_fails: u64,
-    /// The number of consecutive failures (3) after which a store counts as unreachable, until the next success.
+    /// The number of consecutive failures (3) after which a store counts as unreachable, until the next
+    /// success.
     pub watchdog_threshold: u64,
     /// A warning message that names the unreachable stores.
     pub watchdog_reason: String,

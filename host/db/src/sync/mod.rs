@@ -1,7 +1,7 @@
 //! The locks, threads and clock that this crate uses for waiting.
 //!
-//! With `--cfg shuttle` they are replaced by the model checker's versions, and the rules of `nokv_core::sync::model`
-//! apply.
+//! With `--cfg shuttle` they are replaced by the model checker's versions, and the rules of
+//! `nokv_core::sync::model` apply.
 
 #[cfg(shuttle)]
 mod model;
@@ -29,7 +29,8 @@ pub(crate) type CloseLock = RwLock<()>;
 #[cfg(not(shuttle))]
 pub(crate) type CallGuard<'a> = nokv_core::sync::blocking::RwLockReadGuard<'a, ()>;
 
-/// The iteration count of a spin loop. It is 1 under the model checker, where each iteration multiplies the schedules.
+/// The iteration count of a spin loop. It is 1 under the model checker, where each iteration multiplies the
+/// schedules.
 pub(crate) const fn spins(usual: u32) -> u32 {
     if cfg!(shuttle) { 1 } else { usual }
 }

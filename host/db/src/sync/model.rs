@@ -1,5 +1,5 @@
-//! Synchronisation primitives with virtual time for the shuttle model checker. Compiled only with `--cfg shuttle`, and
-//! used through `sync`.
+//! Synchronisation primitives with virtual time for the shuttle model checker. Compiled only with
+//! `--cfg shuttle`, and used through `sync`.
 //!
 //! 1. Time advances only when a thread reads it or waits, so replaying a schedule gives the same times.
 //! 2. A timed wait that is not notified advances the time to its deadline.

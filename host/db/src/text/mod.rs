@@ -2,8 +2,8 @@
 //!
 //! 1. Input is UTF-8, raw bytes, or UTF-16 ([`utf16`]). A leading byte order mark is skipped.
 //! 2. Lines end with LF or CR LF. The last line needs no terminator.
-//! 3. Other recognised encodings are rejected with an error that names them, because reading them as bytes would
-//!    silently give wrong data.
+//! 3. Other recognised encodings are rejected with an error that names them, because reading them as bytes
+//!    would silently give wrong data.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -35,12 +35,12 @@ impl fmt::Display for Unreadable {
 
 impl std::error::Error for Unreadable {}
 
-/// The maximum length of a byte order mark. A stream reader must peek at this many bytes, or at the whole input if it
-/// is shorter.
+/// The maximum length of a byte order mark. A stream reader must peek at this many bytes, or at the whole
+/// input if it is shorter.
 pub const MARK_BYTES_MAX: usize = 4;
 
-/// Strips the byte order mark. Returns the remaining bytes and, for a UTF-16 mark, the byte order. `bytes` may be a
-/// prefix of the text if it has at least [`MARK_BYTES_MAX`] bytes.
+/// Strips the byte order mark. Returns the remaining bytes and, for a UTF-16 mark, the byte order. `bytes`
+/// may be a prefix of the text if it has at least [`MARK_BYTES_MAX`] bytes.
 ///
 /// # Errors
 /// [`Unreadable::Utf32`] for a UTF-32 byte order mark.
@@ -54,8 +54,8 @@ pub fn after_mark(bytes: &[u8]) -> Result<(&[u8], Option<Order>), Unreadable> {
     }
 }
 
-/// Decodes a whole configuration file and strips its byte order mark. Such files contain no NUL characters, so UTF-16
-/// and UTF-32 are detected even without a mark.
+/// Decodes a whole configuration file and strips its byte order mark. Such files contain no NUL characters,
+/// so UTF-16 and UTF-32 are detected even without a mark.
 ///
 /// # Errors
 /// [`Unreadable`] for UTF-32, invalid UTF-16, or CR-only line endings.

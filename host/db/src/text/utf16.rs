@@ -1,7 +1,7 @@
 //! Converts UTF-16, which Windows spreadsheets and editors save as "Unicode", to UTF-8.
 //!
-//! 1. Valid input converts losslessly. An unpaired surrogate or a truncated code unit is an error that carries its
-//!    offset; the streaming decoder first returns all the text before it.
+//! 1. Valid input converts losslessly. An unpaired surrogate or a truncated code unit is an error that
+//!    carries its offset; the streaming decoder first returns all the text before it.
 //! 2. The streaming decoder's memory is bounded by the input's buffer size.
 
 use std::fmt;
@@ -35,8 +35,8 @@ impl fmt::Display for Broken {
 
 impl std::error::Error for Broken {}
 
-/// Appends `bytes` to `text` as UTF-8, stopping at the first incomplete character. Returns the number of bytes
-/// consumed, and whether more input could complete the next character.
+/// Appends `bytes` to `text` as UTF-8, stopping at the first incomplete character. Returns the number of
+/// bytes consumed, and whether more input could complete the next character.
 fn decode(bytes: &[u8], order: Order, text: &mut Vec<u8>) -> (usize, bool) {
     let (pairs, _) = bytes.as_chunks::<2>();
     let units = pairs.iter().map(|pair| match order {

@@ -13,7 +13,8 @@ use super::{ScannedRange, Transaction};
 use crate::{Db, WriteOptions};
 
 impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
-    /// Commits the transaction. A read-only transaction always succeeds, because it read one consistent snapshot.
+    /// Commits the transaction. A read-only transaction always succeeds, because it read one consistent
+    /// snapshot.
     ///
     /// # Errors
     /// [`Error::Conflict`] if a key or a range in the read set has changed; otherwise as [`Db::write`].
@@ -21,8 +22,8 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         self.commit_with(options, std::mem::take)
     }
 
-    /// Like [`Transaction::commit`], but may be called again after `DeadlineExceeded`. Drop the transaction after any
-    /// other result.
+    /// Like [`Transaction::commit`], but may be called again after `DeadlineExceeded`. Drop the transaction
+    /// after any other result.
     #[doc(hidden)]
     pub fn try_commit(&mut self, options: &WriteOptions) -> Result<Seq> {
         self.commit_with(options, |conditions| conditions.clone())
@@ -81,8 +82,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(())
     }
 
-    /// Commits rows that fit a memtable only without their large values, which are never copied into the batch. The
-    /// time for writing them does not count against the deadline.
+    /// Commits rows that fit a memtable only without their large values, which are never copied into the
+    /// batch. The time for writing them does not count against the deadline.
     fn commit_separated(
         &self,
         conditions: &WriteBatch,
@@ -112,7 +113,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write(batch, &WriteOptions { deadline, ..*options })
     }
 
-    /// The deadline applies to the wait for a turn. Once other writers are paused, the commit runs to its end.
+    /// The deadline applies to the wait for a turn. Once other writers are paused, the commit runs to its
+    /// end.
     fn commit_as_tables(
         &self,
         writes: &WriteSet,

@@ -1,7 +1,8 @@
-//! The iterator of a transaction: merges its writes into its snapshot, and records the range that it has passed.
+//! The iterator of a transaction: merges its writes into its snapshot, and records the range that it has
+//! passed.
 //!
-//! A range is recorded before the caller learns anything about it, and only as far as the caller does. The row that the
-//! merge holds ahead does not count.
+//! A range is recorded before the caller learns anything about it, and only as far as the caller does. The
+//! row that the merge holds ahead does not count.
 
 use std::cmp::Ordering;
 use std::iter::FusedIterator;
@@ -36,8 +37,9 @@ type OwnWrite = (Vec<u8>, Option<Vec<u8>>);
 /// Fewer deleted keys in a row are passed one by one.
 const GAP_DELETES_MIN: usize = 4;
 
-/// What remains of an iterator that has returned just one row. Once that row is deleted, the next iterator over the
-/// same range goes on from here without a seek. A put among the keys that it has passed must discard it.
+/// What remains of an iterator that has returned just one row. Once that row is deleted, the next iterator
+/// over the same range goes on from here without a seek. A put among the keys that it has passed must discard
+/// it.
 pub(super) struct Parked {
     /// With both bounds.
     options: IterOptions,
@@ -64,8 +66,8 @@ impl Parked {
     }
 }
 
-/// The iterator of [`Transaction::iter`](super::Transaction::iter). It yields keys and values, and ends after the first
-/// error. It may outlive the transaction, but what it reads after the commit is not validated.
+/// The iterator of [`Transaction::iter`](super::Transaction::iter). It yields keys and values, and ends after
+/// the first error. It may outlive the transaction, but what it reads after the commit is not validated.
 pub struct TransactionIter {
     state: TransactionState,
     /// It sees the writes up to this stamp.
@@ -74,7 +76,8 @@ pub struct TransactionIter {
     options: IterOptions,
     lower: Vec<u8>,
     upper: Option<Vec<u8>>,
-    /// The bound between the keys that it has passed and the rest: the last key, or its successor when ascending.
+    /// The bound between the keys that it has passed and the rest: the last key, or its successor when
+    /// ascending.
     position: Vec<u8>,
     /// `None` once it has no more rows.
     stored: Option<Box<dyn StoredRows>>,
@@ -95,7 +98,8 @@ impl TransactionIter {
         iter
     }
 
-    /// Continues a [parked](Parked) iterator if it can, and otherwise calls `open` for the rows of the snapshot.
+    /// Continues a [parked](Parked) iterator if it can, and otherwise calls `open` for the rows of the
+    /// snapshot.
     pub(super) fn resume_or_open(
         state: &TransactionState,
         mut options: IterOptions,

@@ -1,5 +1,5 @@
-//! Optimistic transactions. Reads use a snapshot and writes are buffered in memory. The commit checks that no key and
-//! no range that was read has changed.
+//! Optimistic transactions. Reads use a snapshot and writes are buffered in memory. The commit checks that no
+//! key and no range that was read has changed.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -34,19 +34,21 @@ pub(crate) const ATTEMPTS_MAX: usize = 100;
 /// The most that a transaction may write: keys and values, with a few bytes for each.
 const WRITTEN_BYTES_MAX: u64 = u32::MAX as u64;
 
-/// An optimistic, serializable transaction. Reads see a snapshot taken at its start, plus its own writes. The commit
-/// fails with [`Conflict`](nokv_core::Error::Conflict) if a key or a range that it read has been written since.
-/// Dropping it discards its writes.
+/// An optimistic, serializable transaction. Reads see a snapshot taken at its start, plus its own writes. The
+/// commit fails with [`Conflict`](nokv_core::Error::Conflict) if a key or a range that it read has been
+/// written since. Dropping it discards its writes.
 ///
-/// It holds the latest write of each key in memory, up to 4 GiB, plus about 70 bytes for each key. If the writes
-/// exceed `mem_table_bytes` without the values that go to the value log, the commit stores them as SSTables. That is
-/// atomic too, and other writers wait for it.
+/// It holds the latest write of each key in memory, up to 4 GiB, plus about 70 bytes for each key. If the
+/// writes exceed `mem_table_bytes` without the values that go to the value log, the commit stores them as
+/// SSTables. That is atomic too, and other writers wait for it.
 ///
 /// # Limits
-/// - A transaction's expiry check runs just before its writes become visible. A reader in between can see the expiry
-///   without the writes.
-/// - A transaction remembers up to 1,024 separate ranges. Beyond that, a write between two of them can conflict too.
-/// - Other writers wait while its conflict check reads keys from disk, or walks its ranges in the active memtable.
+/// - A transaction's expiry check runs just before its writes become visible. A reader in between can see the
+///   expiry without the writes.
+/// - A transaction remembers up to 1,024 separate ranges. Beyond that, a write between two of them can
+///   conflict too.
+/// - Other writers wait while its conflict check reads keys from disk, or walks its ranges in the active
+///   memtable.
 pub struct Transaction<'db, V: Vfs, I: MemIndex> {
     snapshot: Snapshot<V, I>,
     /// The preconditions of the commit, without operations.
@@ -63,14 +65,15 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         Self { snapshot, conditions, state, read: BTreeSet::new(), db: Cow::Borrowed(db) }
     }
 
-    /// Gives the transaction its own handle to the database, so that it can be stored or moved to another thread.
+    /// Gives the transaction its own handle to the database, so that it can be stored or moved to another
+    /// thread.
     pub fn into_owned(self) -> Transaction<'static, V, I> {
         let Self { snapshot, conditions, state, read, db } = self;
         Transaction { snapshot, conditions, state, read, db: Cow::Owned(db.into_owned()) }
     }
 
-    /// Reads `key`. Unless the transaction has already written the key, it is added to the read set that the commit
-    /// validates. Its expiry before the commit is no conflict.
+    /// Reads `key`. Unless the transaction has already written the key, it is added to the read set that the
+    /// commit validates. Its expiry before the commit is no conflict.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
@@ -97,12 +100,12 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         Ok(entry.map_or((None, None), |Entry { value, expires_at, .. }| (Some(value), expires_at)))
     }
 
-    /// Iterates over the snapshot, merged with the writes that the transaction has made so far. The iterator does not
-    /// borrow the transaction, so a loop over it may write; it does not see those later writes.
+    /// Iterates over the snapshot, merged with the writes that the transaction has made so far. The iterator
+    /// does not borrow the transaction, so a loop over it may write; it does not see those later writes.
     ///
-    /// The commit validates the part of the range that the iterator has passed: up to the last key that it returned, or
-    /// all of it once it has returned `None`. Any write there is a conflict, also of a new key. So is the expiry of a
-    /// key that it returned.
+    /// The commit validates the part of the range that the iterator has passed: up to the last key that it
+    /// returned, or all of it once it has returned `None`. Any write there is a conflict, also of a new key.
+    /// So is the expiry of a key that it returned.
     ///
     /// # Errors
     /// As [`Db::iter`].
@@ -134,8 +137,8 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// Sets `key` when the transaction commits.
     ///
     /// # Errors
-    /// As [`WriteBatch::put`]; [`Error::BatchTooLarge`] if the writes would exceed 4 GiB, `max_batch_bytes` or
-    /// `max_batch_count`. The transaction is then unchanged.
+    /// As [`WriteBatch::put`]; [`Error::BatchTooLarge`] if the writes would exceed 4 GiB, `max_batch_bytes`
+    /// or `max_batch_count`. The transaction is then unchanged.
     pub fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
         self.write(KeyRef::new(cf, key), Some(value), NEVER)
     }
@@ -148,8 +151,8 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         self.set_expiring(cf, key, value, self.db.expires_at(expiry))
     }
 
-    /// Like [`Transaction::set`], with an expiry time in Unix milliseconds (0 for none). The transaction's reads evaluate
-    /// it as of the snapshot.
+    /// Like [`Transaction::set`], with an expiry time in Unix milliseconds (0 for none). The transaction's
+    /// reads evaluate it as of the snapshot.
     pub(crate) fn set_expiring(&mut self, cf: CfId, key: &[u8], value: &[u8], expires_at: u64) -> Result<()> {
         self.write(KeyRef::new(cf, key), Some(value), expires_at)
     }
@@ -187,8 +190,8 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         self.write(KeyRef::new(cf, key), None, NEVER)
     }
 
-    /// Adds `key` to the read set without reading it: the commit fails if the key has changed since the transaction
-    /// began.
+    /// Adds `key` to the read set without reading it: the commit fails if the key has changed since the
+    /// transaction began.
     pub fn require_unchanged(&mut self, cf: CfId, key: &[u8]) {
         self.read.insert(KeyRef::new(cf, key).to_buf());
     }

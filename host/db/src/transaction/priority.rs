@@ -1,9 +1,11 @@
 //! Priority for a transaction that keeps conflicting: other threads' writes wait until its attempt ends.
 //!
 //! 1. Priority only delays writers. Commits are validated as always, so no result depends on it.
-//! 2. Transactions get their turns in order of arrival. The writers that one turn delayed pass before the next begins.
+//! 2. Transactions get their turns in order of arrival. The writers that one turn delayed pass before the
+//!    next begins.
 //! 3. A turn begins by waiting for the writes in flight, so that its snapshot includes them.
-//! 4. A turn is a lease. The transaction's closure may wait for a thread that writes, which would otherwise deadlock.
+//! 4. A turn is a lease. The transaction's closure may wait for a thread that writes, which would otherwise
+//!    deadlock.
 //! 5. The thread that has the turn is never delayed, so its closure can write and run other transactions.
 
 use std::collections::VecDeque;
@@ -16,7 +18,8 @@ use super::ATTEMPTS_MAX;
 use crate::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use crate::sync::{Condvar, Mutex, MutexGuard, now, thread_id};
 
-/// After these numbers of conflicts, an attempt has priority. If all six fail, other threads' writes are not the cause.
+/// After these numbers of conflicts, an attempt has priority. If all six fail, other threads' writes are not
+/// the cause.
 const WITH_PRIORITY: std::ops::Range<usize> = 3..9;
 /// The first lease is this plus four times the slowest attempt. Each further lease is twice as long.
 const LEASE_MIN: Duration = Duration::from_millis(100);
@@ -45,7 +48,8 @@ impl State {
 /// Admits the writes of one database.
 #[derive(Default)]
 pub(crate) struct WriteAdmission {
-    /// Whether `state.turn` is set. A writer counts itself and then reads this; a turn sets this and then reads the count.
+    /// Whether `state.turn` is set. A writer counts itself and then reads this; a turn sets this and then
+    /// reads the count.
     is_reserved: AtomicBool,
     in_flight: AtomicUsize,
     state: Mutex<State>,
@@ -144,7 +148,8 @@ impl Attempts {
     /// Waits until the next attempt may begin. That attempt must run on the calling thread.
     ///
     /// # Errors
-    /// [`Error::DeadlineExceeded`]. The transaction keeps its place in the queue, and the call can be repeated.
+    /// [`Error::DeadlineExceeded`]. The transaction keeps its place in the queue, and the call can be
+    /// repeated.
     pub fn wait(&mut self, deadline: Option<Instant>) -> Result<()> {
         if !WITH_PRIORITY.contains(&self.conflicts) {
             self.began = (self.conflicts > 0).then(now);

@@ -1,8 +1,8 @@
 //! The key ranges that a transaction has read.
 //!
 //! 1. The ranges are sorted, and no two overlap or touch.
-//! 2. The set covers every key that was added. Beyond [`RANGES_MAX`] ranges it also covers gaps between them, which can
-//!    cause a needless conflict but never hides one.
+//! 2. The set covers every key that was added. Beyond [`RANGES_MAX`] ranges it also covers gaps between them,
+//!    which can cause a needless conflict but never hides one.
 
 use nokv_core::formats::CfId;
 
@@ -63,7 +63,8 @@ impl ScannedRanges {
         }
     }
 
-    /// Joins the neighbours whose facing bounds share the longest prefix, so that unrelated keys stay uncovered.
+    /// Joins the neighbours whose facing bounds share the longest prefix, so that unrelated keys stay
+    /// uncovered.
     fn close_smallest_gaps(&mut self) {
         let shared = |(at, pair): (usize, &[ScannedRange])| {
             if pair[0].cf != pair[1].cf {

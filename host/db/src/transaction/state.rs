@@ -50,8 +50,8 @@ impl TransactionState {
         TransactionIter::new(self.clone(), options, stored)
     }
 
-    /// Returns what the commit must validate: the ranges that iterators have passed, and the earliest expiry time of
-    /// the rows that they returned.
+    /// Returns what the commit must validate: the ranges that iterators have passed, and the earliest expiry
+    /// time of the rows that they returned.
     pub fn take_reads(&self) -> (Vec<ScannedRange>, Option<u64>) {
         let mut state = self.lock();
         (std::mem::take(&mut state.ranges.0), state.expires_at.take())

@@ -1,9 +1,10 @@
 //! The buffered writes of a transaction: one row for each key.
 //!
-//! 1. An iterator sees the writes as of its creation. Rows and iterators are stamped in the order of their creation,
-//!    and a replaced row is kept while an open iterator sees it.
-//! 2. A *gap* reaches from one deleted key to another, and the transaction sees no key between them. Iterators find gaps,
-//!    and later ones jump over them, so draining a queue takes linear time. A put splits its gap.
+//! 1. An iterator sees the writes as of its creation. Rows and iterators are stamped in the order of their
+//!    creation, and a replaced row is kept while an open iterator sees it.
+//! 2. A *gap* reaches from one deleted key to another, and the transaction sees no key between them.
+//!    Iterators find gaps, and later ones jump over them, so draining a queue takes linear time. A put splits
+//!    its gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};

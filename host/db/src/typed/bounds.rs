@@ -5,7 +5,8 @@ use std::ops::{self, Bound, RangeBounds};
 use super::key::{AsKey, escape};
 use super::{ROW, row_key};
 
-/// A range of row keys: inclusive start, exclusive end. It never includes the descriptor. Public only for [`Sealed`].
+/// A range of row keys: inclusive start, exclusive end. It never includes the descriptor. Public only for
+/// [`Sealed`].
 pub struct Bounds {
     pub(super) start: Vec<u8>,
     pub(super) end: Vec<u8>,
@@ -13,7 +14,8 @@ pub struct Bounds {
 
 impl Bounds {
     fn between<K, A: AsKey<K>>(start: Bound<&A>, end: Bound<&A>) -> Self {
-        // No other key starts with this one. Unlike appending a byte, this cannot exceed the limit on a key's length.
+        // No other key starts with this one. Unlike appending a byte, this cannot exceed the limit on a key's
+        // length.
         let successor = |key: &A| end_of(&row_key(key));
         let start = match start {
             Bound::Included(key) => row_key(key),
@@ -43,8 +45,8 @@ pub trait Sealed<K> {
     fn bounds(&self) -> Bounds;
 }
 
-/// A range of keys of type `K`: `a..b`, `a..=b`, `a..`, `..b`, `..=b`, `..`, or a pair of [`Bound`]s. The ends are
-/// [`AsKey`] arguments. A range whose start is after its end is empty.
+/// A range of keys of type `K`: `a..b`, `a..=b`, `a..`, `..b`, `..=b`, `..`, or a pair of [`Bound`]s. The
+/// ends are [`AsKey`] arguments. A range whose start is after its end is empty.
 // `RangeBounds<A>` would leave `A` ambiguous for `..` and for `&a..&b`.
 pub trait KeyRange<K>: Sealed<K> {}
 
@@ -75,8 +77,8 @@ ranges!(
     (Bound<A>, Bound<A>)
 );
 
-/// The start of keys of type `K`: a tuple of the first elements of a tuple key, or the start of a string or byte string
-/// key.
+/// The start of keys of type `K`: a tuple of the first elements of a tuple key, or the start of a string or
+/// byte string key.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a prefix of keys of type `{K}`",
     note = "the prefix of a tuple is a shorter tuple, such as `(first,)`"

@@ -1,7 +1,8 @@
 //! Creates, opens, lists and drops tables.
 //!
-//! Creation has two steps: the column family, then its descriptor. A crash between them leaves an empty family, which the
-//! next open completes. The descriptor needs no sync: it precedes every row in commit order.
+//! Creation has two steps: the column family, then its descriptor. A crash between them leaves an empty
+//! family, which the next open completes. The descriptor needs no sync: it precedes every row in commit
+//! order.
 
 use nokv_core::formats::versions::TYPED_TABLE;
 use serde::Serialize;
@@ -20,13 +21,13 @@ fn family_name(table: &str) -> Result<String> {
 }
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
-    /// Opens the [typed table](crate::typed) `name`, with keys `K` and values `T`. Creates it if it is missing. A name has 1
-    /// to 122 ASCII letters, digits, `_`, `-` and `.`.
+    /// Opens the [typed table](crate::typed) `name`, with keys `K` and values `T`. Creates it if it is
+    /// missing. A name has 1 to 122 ASCII letters, digits, `_`, `-` and `.`.
     ///
     /// # Errors
     /// [`WrongType`](crate::ErrorKind::WrongType) if the table was created with another key type.
-    /// [`Error::InvalidArgument`] for an invalid name. [`Error::UnknownFamily`] if the table is missing and the database was
-    /// opened read-only. Otherwise as [`Db::set`].
+    /// [`Error::InvalidArgument`] for an invalid name. [`Error::UnknownFamily`] if the table is missing and
+    /// the database was opened read-only. Otherwise as [`Db::set`].
     pub fn open_table<K: Key, T: Serialize + DeserializeOwned>(
         &self,
         name: &str,
@@ -35,8 +36,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(Table::new(self.clone(), name, cf))
     }
 
-    /// Drops a typed table with all its rows. The change is durable on return. The table's handles then fail with
-    /// [`Error::UnknownFamily`], even if the name is used again.
+    /// Drops a typed table with all its rows. The change is durable on return. The table's handles then fail
+    /// with [`Error::UnknownFamily`], even if the name is used again.
     ///
     /// # Errors
     /// [`Error::UnknownFamily`] if the table does not exist; otherwise as [`Db::drop_cf`].

@@ -1,7 +1,9 @@
-//! A hash of a value as serde sees it, to tell whether it survived encoding. Value types need not implement `PartialEq`.
+//! A hash of a value as serde sees it, to tell whether it survived encoding. Value types need not implement
+//! `PartialEq`.
 //!
-//! The order of elements does not count, because it differs between equal hash maps and sets, and no encoding changes it.
-//! Types are asked for their human-readable form, in which an IP address differs from four numbers.
+//! The order of elements does not count, because it differs between equal hash maps and sets, and no encoding
+//! changes it. Types are asked for their human-readable form, in which an IP address differs from four
+//! numbers.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -14,8 +16,8 @@ pub(super) struct Digest {
     hash: u64,
     /// The value is encoded as null.
     is_null: bool,
-    /// The number of parts that decoding can lose without an error: a `Some` of null, a 128-bit integer, or a float
-    /// that is not finite.
+    /// The number of parts that decoding can lose without an error: a `Some` of null, a 128-bit integer, or a
+    /// float that is not finite.
     pub(super) fragile: u64,
 }
 

@@ -33,11 +33,12 @@
 /// }
 /// ```
 pub trait Key: Sized {
-    /// Names the encoding. A table stores the name, and cannot be opened with a key type of another name. Change the name
-    /// if and only if the encoding changes.
+    /// Names the encoding. A table stores the name, and cannot be opened with a key type of another name.
+    /// Change the name if and only if the encoding changes.
     fn type_name() -> String;
 
-    /// Appends the key to `out`. Encodings must compare bytewise as the keys do, and none may be a prefix of another.
+    /// Appends the key to `out`. Encodings must compare bytewise as the keys do, and none may be a prefix of
+    /// another.
     fn encode(&self, out: &mut Vec<u8>);
 
     /// Removes one key from the front of `input`. Returns `None` if `input` does not start with one.
@@ -46,8 +47,8 @@ pub trait Key: Sized {
 
 /// An argument that stands for a key of type `K`.
 ///
-/// Every key can be passed by reference, and the built-in ones also by value. `&str` stands for `String`, `&[u8]` and
-/// `b"..."` for `Vec<u8>`, and a tuple of such arguments for a tuple.
+/// Every key can be passed by reference, and the built-in ones also by value. `&str` stands for `String`,
+/// `&[u8]` and `b"..."` for `Vec<u8>`, and a tuple of such arguments for a tuple.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be used as a key of type `{K}`",
     note = "pass keys of your own types by reference, and tuples of borrowed parts by value"
@@ -158,7 +159,8 @@ const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
 /// Sorts before every escaped byte, so a string sorts before its extensions, whatever follows it in a tuple.
 const TERMINATOR: [u8; 2] = [0, 0];
 
-/// Appends the encoding of `bytes` without its terminator: the common prefix of all strings that start with `bytes`.
+/// Appends the encoding of `bytes` without its terminator: the common prefix of all strings that start with
+/// `bytes`.
 pub(super) fn escape(bytes: &[u8], out: &mut Vec<u8>) {
     out.reserve(bytes.len() + TERMINATOR.len());
     for (index, run) in bytes.split(|byte| *byte == 0).enumerate() {

@@ -1,4 +1,5 @@
-//! Typed tables: named, ordered maps with [order-preserving keys](Key) and serde values. Needs the feature `typed`.
+//! Typed tables: named, ordered maps with [order-preserving keys](Key) and serde values. Needs the feature
+//! `typed`.
 //!
 //! ```
 //! # use nokv_db as nokv;
@@ -18,28 +19,33 @@
 //!
 //! # Values
 //!
-//! Values are stored as CBOR (RFC 8949), written by the crate `ciborium`. A struct is a map from field names. An enum's variant is its name,
-//! or a map from its name to its contents.
+//! Values are stored as CBOR (RFC 8949), written by the crate `ciborium`. A struct is a map from field names.
+//! An enum's variant is its name, or a map from its name to its contents.
 //!
 //! - Field names are stored in every row. `#[serde(rename)]` shortens them.
-//! - serde treats `Vec<u8>` as a list of numbers, which take up to two bytes each. Use the crate `serde_bytes` for large byte strings.
+//! - serde treats `Vec<u8>` as a list of numbers, which take up to two bytes each. Use the crate
+//!   `serde_bytes` for large byte strings.
 //!
-//! `insert` decodes each value once before it stores it. A value that does not come back from CBOR is stored as JSON, such as an `IpAddr` or `()`
-//! below `#[serde(flatten)]`, `untagged` or `tag = "..."`. These values come back from neither, so `insert` fails with `InvalidArgument`:
+//! `insert` decodes each value once before it stores it. A value that does not come back from CBOR is stored
+//! as JSON, such as an `IpAddr` or `()` below `#[serde(flatten)]`, `untagged` or `tag = "..."`. These values
+//! come back from neither, so `insert` fails with `InvalidArgument`:
 //!
-//! - `Some(None)`, `Some(())` and any other `Some` of null, which would be read as `None`. Use an enum, or a deserializer for double options.
+//! - `Some(None)`, `Some(())` and any other `Some` of null, which would be read as `None`. Use an enum, or a
+//!   deserializer for double options.
 //! - A 128-bit integer below `flatten`, `untagged` or `tag`.
 //! - A value that needs JSON and has a part that JSON lacks, such as NaN or a map with tuples as keys.
 //! - A value that is nested more than 128 levels deep.
 //!
-//! A type may still change its own values, for example with `skip` or with `untagged` variants that look alike.
+//! A type may still change its own values, for example with `skip` or with `untagged` variants that look
+//! alike.
 //!
 //! # Changing a type
 //!
-//! A table stores the name of its key type, and fails to open with another. To change the key type, copy the rows to a new table.
+//! A table stores the name of its key type, and fails to open with another. To change the key type, copy the
+//! rows to a new table.
 //!
-//! The value type is checked as each row is read, so it can evolve. A row that does not fit gives `WrongType`; an iterator then continues with
-//! the next row.
+//! The value type is checked as each row is read, so it can evolve. A row that does not fit gives
+//! `WrongType`; an iterator then continues with the next row.
 //!
 //! | Change | Existing rows |
 //! |---|---|
@@ -50,13 +56,13 @@
 //! | Add a required field, or change a field from a number to a string | give `WrongType` |
 //! | Rename an optional field without an alias | are read, but **the field gets its default** |
 //!
-//! `insert` does not check the existing rows. A program that reads and rewrites a row drops the fields that it does not know, unless
-//! `#[serde(deny_unknown_fields)]` makes that read an error.
+//! `insert` does not check the existing rows. A program that reads and rewrites a row drops the fields that
+//! it does not know, unless `#[serde(deny_unknown_fields)]` makes that read an error.
 //!
 //! # Stored format
 //!
-//! Checkpoints include the tables, and a build without the feature `typed` keeps them intact. Do not give your own column
-//! families names that start with `table.`. An encoded key has at most 65,534 bytes.
+//! Checkpoints include the tables, and a build without the feature `typed` keeps them intact. Do not give
+//! your own column families names that start with `table.`. An encoded key has at most 65,534 bytes.
 //!
 //! The table `NAME` is the column family `table.NAME`. It holds one descriptor and the rows:
 //!

@@ -1,4 +1,5 @@
-//! The iterator over typed rows. It holds one untyped iterator for each direction, and ends where the two meet.
+//! The iterator over typed rows. It holds one untyped iterator for each direction, and ends where the two
+//! meet.
 
 use std::iter::FusedIterator;
 use std::marker::PhantomData;
@@ -10,10 +11,11 @@ use super::bounds::Bounds;
 use super::{Key, ROW, value, wrong_type};
 use crate::{BoxedIter, CfId, IterOptions, Result};
 
-/// The rows of a table in key order, as of the iterator's creation. `rev` and `next_back` start at the last key.
+/// The rows of a table in key order, as of the iterator's creation. `rev` and `next_back` start at the last
+/// key.
 ///
-/// A row that is not of the table's types yields [`WrongType`](crate::ErrorKind::WrongType), and the next row follows. Any
-/// other error ends the iteration.
+/// A row that is not of the table's types yields [`WrongType`](crate::ErrorKind::WrongType), and the next row
+/// follows. Any other error ends the iteration.
 pub struct Range<K, T> {
     table: Arc<str>,
     /// The ascending and the descending end. `None` once the iteration has ended.

@@ -15,11 +15,11 @@ use crate::{
     BuiltinIndex, CfId, Db, Expiry, MemIndex, Result, Snapshot, StdFs, Transaction, Vfs, WriteBatch,
 };
 
-/// An ordered map from `K` to `T` in a database, from [`Db::open_table`]. Like [`Db`], it is a cheap handle that threads can
-/// share, and it keeps the database open.
+/// An ordered map from `K` to `T` in a database, from [`Db::open_table`]. Like [`Db`], it is a cheap handle
+/// that threads can share, and it keeps the database open.
 ///
-/// Each call stands alone. To combine calls, also on several tables, use [`Table::at`], [`Table::in_batch`] or
-/// [`Table::in_tx`].
+/// Each call stands alone. To combine calls, also on several tables, use [`Table::at`], [`Table::in_batch`]
+/// or [`Table::in_tx`].
 pub struct Table<K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     pub(super) db: Db<V, I>,
     pub(super) name: Arc<str>,
@@ -41,7 +41,8 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     /// Reads the value of `key`.
     ///
     /// # Errors
-    /// [`WrongType`](crate::ErrorKind::WrongType) if the stored value is not a `T`; otherwise as [`Db::get_cf`].
+    /// [`WrongType`](crate::ErrorKind::WrongType) if the stored value is not a `T`; otherwise as
+    /// [`Db::get_cf`].
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<T>> {
         let key = row_key(&key);
         self.db.get_cf(self.cf, &key)?.map(|stored| value::decode(&self.name, &key, &stored)).transpose()
@@ -82,8 +83,8 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     /// Sets `key` to `value`, which is a `&T` or a borrowed form such as `&str`. Does not read the old value.
     ///
     /// # Errors
-    /// [`InvalidArgument`](crate::Error::InvalidArgument) if `value` fails to serialize, could not be read back, or is
-    /// nested more than 128 levels deep; otherwise as [`Db::set_cf`].
+    /// [`InvalidArgument`](crate::Error::InvalidArgument) if `value` fails to serialize, could not be read
+    /// back, or is nested more than 128 levels deep; otherwise as [`Db::set_cf`].
     pub fn insert<B: Serialize + ?Sized>(&self, key: impl AsKey<K>, value: &B) -> Result<()>
     where
         T: Borrow<B>,
@@ -115,7 +116,8 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
         self.db.del_cf(self.cf, &row_key(&key))
     }
 
-    /// Removes all keys in `range` with one write, without reading them. `remove_range(..)` empties the table.
+    /// Removes all keys in `range` with one write, without reading them. `remove_range(..)` empties the
+    /// table.
     ///
     /// # Errors
     /// As [`Db::delete_range`].
@@ -129,8 +131,8 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
         SnapshotTable { table: self, snapshot }
     }
 
-    /// Adds writes of this table to `batch`. Commit it with [`Db::write`] on this table's database: a batch names tables by
-    /// number, so another database would apply it to other tables.
+    /// Adds writes of this table to `batch`. Commit it with [`Db::write`] on this table's database: a batch
+    /// names tables by number, so another database would apply it to other tables.
     pub const fn in_batch<'a>(&'a self, batch: &'a mut WriteBatch) -> BatchTable<'a, K, T, V, I> {
         BatchTable { table: self, batch }
     }

@@ -5,9 +5,9 @@
 //!       | 0xff json                      0xff starts no CBOR item
 //! ```
 //!
-//! Both describe themselves, so a struct can gain and lose fields, and most wrong types fail to decode. Every value is
-//! decoded once before it is stored. JSON is for those that do not come back from CBOR: below `flatten`, `tag` and
-//! `untagged`, serde buffers its input and then assumes a format like JSON.
+//! Both describe themselves, so a struct can gain and lose fields, and most wrong types fail to decode. Every
+//! value is decoded once before it is stored. JSON is for those that do not come back from CBOR: below
+//! `flatten`, `tag` and `untagged`, serde buffers its input and then assumes a format like JSON.
 
 use ciborium::de::Error as DecodeError;
 use serde::Serialize;
@@ -51,7 +51,8 @@ fn to_readable<T: Serialize + ?Sized>(value: &T, read_back: ReadBack) -> Coded<V
     }
     let mut json = vec![JSON];
     let from_json = serde_json::to_writer(&mut json, value).ok().and_then(|()| read_back(&json).ok());
-    // Equality cannot be required: the type itself may change what it reads, for example with `skip_deserializing`.
+    // Equality cannot be required: the type itself may change what it reads, for example with
+    // `skip_deserializing`.
     let fragile = |digest: Option<Digest>| digest.map(|digest| digest.fragile);
     let is_whole = |read| fragile(read) >= fragile(original);
     if from_json.is_some_and(|read| is_whole(read) && !cbor.as_ref().is_ok_and(|(_, same)| *same == read)) {
@@ -77,7 +78,8 @@ fn to_cbor<T: Serialize + ?Sized>(value: &T) -> Coded<Vec<u8>> {
 }
 
 fn is_too_deep(bytes: &[u8]) -> bool {
-    // Each level starts with the head of an array, a map or a tag. Values with few such bytes need no parsing.
+    // Each level starts with the head of an array, a map or a tag. Values with few such bytes need no
+    // parsing.
     bytes.iter().filter(|byte| matches!(**byte >> 5, 4..=6)).count() > DEPTH_MAX
         && matches!(
             ciborium::de::from_reader_with_recursion_limit::<IgnoredAny, _>(bytes, DEPTH_MAX),

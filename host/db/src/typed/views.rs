@@ -1,6 +1,7 @@
 //! A typed table in a snapshot, a batch or a transaction.
 //!
-//! A table's column family number means nothing in another database, so snapshots and transactions of one are rejected.
+//! A table's column family number means nothing in another database, so snapshots and transactions of one are
+//! rejected.
 
 use std::borrow::Borrow;
 
@@ -30,7 +31,8 @@ impl<K, T, V: Vfs, I: MemIndex> Table<K, T, V, I> {
 /// A table as a snapshot sees it, from [`Table::at`].
 ///
 /// # Errors
-/// Its methods fail as those of [`Table`] do, and with [`Error::InvalidArgument`] for a snapshot of another database.
+/// Its methods fail as those of [`Table`] do, and with [`Error::InvalidArgument`] for a snapshot of another
+/// database.
 pub struct SnapshotTable<'a, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     pub(super) table: &'a Table<K, T, V, I>,
     pub(super) snapshot: &'a Snapshot<V, I>,
@@ -81,8 +83,8 @@ impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> SnapshotTable<'_, K, T, V
 /// Adds writes of a table to a batch, from [`Table::in_batch`].
 ///
 /// # Errors
-/// Its methods fail for a value that cannot be stored, as [`Table::insert`] does, and as [`WriteBatch::put`]. The batch is
-/// then unchanged.
+/// Its methods fail for a value that cannot be stored, as [`Table::insert`] does, and as [`WriteBatch::put`].
+/// The batch is then unchanged.
 pub struct BatchTable<'a, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     pub(super) table: &'a Table<K, T, V, I>,
     pub(super) batch: &'a mut WriteBatch,
@@ -132,12 +134,13 @@ impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
     }
 }
 
-/// A table in a transaction, from [`Table::in_tx`]. Reads see the transaction's own writes, and the commit validates them
-/// as [`Transaction::get`] and [`Transaction::iter`] describe. A [`Range`] does not borrow the transaction, so a loop over
-/// it may write.
+/// A table in a transaction, from [`Table::in_tx`]. Reads see the transaction's own writes, and the commit
+/// validates them as [`Transaction::get`] and [`Transaction::iter`] describe. A [`Range`] does not borrow the
+/// transaction, so a loop over it may write.
 ///
 /// # Errors
-/// Its methods fail as those of [`Table`] do, and with [`Error::InvalidArgument`] for a transaction of another database.
+/// Its methods fail as those of [`Table`] do, and with [`Error::InvalidArgument`] for a transaction of
+/// another database.
 pub struct TransactionTable<'a, 'db, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     pub(super) table: &'a Table<K, T, V, I>,
     pub(super) tx: &'a mut Transaction<'db, V, I>,

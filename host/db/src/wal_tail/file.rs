@@ -1,14 +1,14 @@
 //! Tails a log that another process writes, by polling its files. Writes nothing and takes no lock.
 //!
-//! 1. A record is returned once its frame is complete and its checksum matches. An incomplete record at the end is not
-//!    an error: the writer may still be writing it.
-//! 2. A segment is finished when it is sealed or the next segment holds a record, since records are written in order.
-//!    The reader checks this first and then rereads the segment's end, so no record is skipped. A preallocated, empty
-//!    segment does not finish its predecessor.
+//! 1. A record is returned once its frame is complete and its checksum matches. An incomplete record at the
+//!    end is not an error: the writer may still be writing it.
+//! 2. A segment is finished when it is sealed or the next segment holds a record, since records are written
+//!    in order. The reader checks this first and then rereads the segment's end, so no record is skipped. A
+//!    preallocated, empty segment does not finish its predecessor.
 //! 3. In a finished segment, anything other than valid records up to its end is [`Error::Corrupt`].
 //!
-//! The caller must poll, because file notifications do not report another process's writes through a memory map. Within
-//! one process, [`super::TailReader`] blocks instead.
+//! The caller must poll, because file notifications do not report another process's writes through a memory
+//! map. Within one process, [`super::TailReader`] blocks instead.
 
 use std::ops::Range;
 
@@ -26,12 +26,13 @@ pub struct FileTail<V: Vfs> {
     fs: V,
     dir: String,
     ext: String,
-    /// The log position (segment and offset) of the next frame to read. The segment number is 0 until the reader has
-    /// found the first segment file.
+    /// The log position (segment and offset) of the next frame to read. The segment number is 0 until the
+    /// reader has found the first segment file.
     at: Position,
     /// The number of records in the current log segment that precede the read position.
     ordinal: u64,
-    /// The log index of the current segment's first record; `None` until a record has been read from that segment.
+    /// The log index of the current segment's first record; `None` until a record has been read from that
+    /// segment.
     first_index: Option<u64>,
     open: Option<Open<V::File>>,
     buf: Vec<u8>,
@@ -49,8 +50,8 @@ enum FrameRead {
     Record(Range<usize>),
     /// No record starts at this offset: the file holds zeros or ends here.
     End,
-    /// The bytes at this log offset are not a valid record: they are corrupt or still being written. The string
-    /// describes what the reader expected to find.
+    /// The bytes at this log offset are not a valid record: they are corrupt or still being written. The
+    /// string describes what the reader expected to find.
     Other(&'static str),
 }
 
@@ -66,8 +67,8 @@ impl<V: Vfs> FileTail<V> {
     /// Starts at the oldest record, or just after the record at position `after`.
     ///
     /// # Errors
-    /// [`Error::Io`] if the directory cannot be read; [`Error::InvalidArgument`] if no complete record starts at
-    /// `after`.
+    /// [`Error::Io`] if the directory cannot be read; [`Error::InvalidArgument`] if no complete record starts
+    /// at `after`.
     pub fn new(fs: V, dir: &str, ext: &str, after: Option<Position>) -> Result<Self> {
         fs.list(dir).at("list", dir)?;
         let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
@@ -118,8 +119,8 @@ impl<V: Vfs> FileTail<V> {
     /// Returns the next record, or `None` if there is none yet.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for damage in a finished segment; [`Error::InvalidArgument`] if the segment was removed;
-    /// [`Error::Io`].
+    /// [`Error::Corrupt`] for damage in a finished segment; [`Error::InvalidArgument`] if the segment was
+    /// removed; [`Error::Io`].
     pub fn poll(&mut self) -> Result<Option<Record<'_>>> {
         let (position, log_index, payload) = loop {
             if !self.open_segment()? {
@@ -167,7 +168,8 @@ impl<V: Vfs> FileTail<V> {
         self.ordinal = self.ordinal.saturating_add(1);
     }
 
-    /// Opens the log segment that contains the read position. Returns false if that segment does not exist yet.
+    /// Opens the log segment that contains the read position. Returns false if that segment does not exist
+    /// yet.
     fn open_segment(&mut self) -> Result<bool> {
         if self.at.segment == 0 {
             let Some(first) = self.numbers()?.into_iter().min() else { return Ok(false) };
@@ -207,8 +209,8 @@ impl<V: Vfs> FileTail<V> {
         Error::corrupt(path, self.at.offset, what.to_owned())
     }
 
-    /// Reads the first log index from the segment header without verifying the checksum. The field never changes after
-    /// the first record, so it is valid even while the header is being rewritten.
+    /// Reads the first log index from the segment header without verifying the checksum. The field never
+    /// changes after the first record, so it is valid even while the header is being rewritten.
     fn read_first_index(&self) -> Result<u64> {
         const FIRST_INDEX_AT: u64 = 44;
         let open = self.opened()?;
@@ -238,8 +240,9 @@ impl<V: Vfs> FileTail<V> {
         let path = join(&self.dir, &segment_file_name(next, &self.ext));
         let file = match self.fs.open(&path, OpenMode::Read) {
             Ok(file) => file,
-            // The next segment's file is missing. If a later segment exists, the writer has moved on and has deleted
-            // both the current and the next segment. The file that is still open is then complete: read it to its end.
+            // The next segment's file is missing. If a later segment exists, the writer has moved on and has
+            // deleted both the current and the next segment. The file that is still open is then complete:
+            // read it to its end.
             Err(e) if e.kind == IoErrorKind::NotFound => {
                 let later = self.numbers()?.into_iter().any(|n| n > next);
                 return Ok(if later { Progress::Done { sealed_end: None } } else { Progress::Growing });

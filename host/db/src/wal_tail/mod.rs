@@ -1,7 +1,7 @@
 //! Readers that tail a growing log.
 //!
-//! - [`TailReader`] tails a log in the same process and blocks until a record arrives. The log notifies a [`LogWatch`]
-//!   of every append, commit and close, so nothing is polled.
+//! - [`TailReader`] tails a log in the same process and blocks until a record arrives. The log notifies a
+//!   [`LogWatch`] of every append, commit and close, so nothing is polled.
 //! - [`FileTail`] tails a log that another process writes. The caller polls it.
 //!
 //! ```

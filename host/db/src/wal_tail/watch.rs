@@ -1,7 +1,8 @@
-//! Blocking reads at the end of a log in this process. Thread-safe; any number of readers can share one watch.
+//! Blocking reads at the end of a log in this process. Thread-safe; any number of readers can share one
+//! watch.
 //!
-//! 1. The epoch is incremented after every change to the log. A reader loads the epoch, reads the log, and sleeps only
-//!    while the epoch is unchanged, so it misses no change.
+//! 1. The epoch is incremented after every change to the log. A reader loads the epoch, reads the log, and
+//!    sleeps only while the epoch is unchanged, so it misses no change.
 //! 2. A writer takes the watch's lock only if a reader is waiting.
 
 use std::sync::Arc;
@@ -29,7 +30,8 @@ impl LogWatch {
         Arc::default()
     }
 
-    /// Returns `options` with a change hook that notifies this watch. An existing hook is kept and runs first.
+    /// Returns `options` with a change hook that notifies this watch. An existing hook is kept and runs
+    /// first.
     pub fn attach_to(self: &Arc<Self>, mut options: LogOptions) -> LogOptions {
         let watch = Arc::clone(self);
         let before = options.on_change.take();
@@ -56,8 +58,8 @@ impl LogWatch {
         self.epoch.load(Ordering::SeqCst)
     }
 
-    /// Sleeps until the log's change counter (the epoch) differs from `seen`. Returns false if the deadline `until`
-    /// passes first.
+    /// Sleeps until the log's change counter (the epoch) differs from `seen`. Returns false if the deadline
+    /// `until` passes first.
     fn wait(&self, seen: u64, until: Option<Instant>) -> bool {
         self.waiters.fetch_add(1, Ordering::SeqCst);
         let mut lock = self.lock.lock();
@@ -93,14 +95,14 @@ pub struct TailReader<'l, V: Vfs> {
 }
 
 impl<'l, V: Vfs> TailReader<'l, V> {
-    /// Continues from the position of `reader`. The log must have been opened with options from [`LogWatch::attach_to`]
-    /// on `watch`; otherwise this reader is never woken.
+    /// Continues from the position of `reader`. The log must have been opened with options from
+    /// [`LogWatch::attach_to`] on `watch`; otherwise this reader is never woken.
     pub const fn new(reader: LogReader<'l, V>, watch: &'l LogWatch) -> Self {
         Self { reader, watch, payload: Vec::new() }
     }
 
-    /// Returns the next record, crossing segment boundaries. At the end of the log it waits for up to `at_most`: `None`
-    /// waits indefinitely, and zero does not wait.
+    /// Returns the next record, crossing segment boundaries. At the end of the log it waits for up to
+    /// `at_most`: `None` waits indefinitely, and zero does not wait.
     ///
     /// # Errors
     /// As [`LogReader::next`].

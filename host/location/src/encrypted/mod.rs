@@ -1,9 +1,11 @@
 //! A [`Vfs`] that stores each file in the [age](https://age-encryption.org/v1) format, under its usual name.
 //!
-//! 1. A file is written once, from start to end, and is complete when it is synced. Each has a random key of its own.
-//! 2. A read returns only authenticated bytes. A file that does not decrypt, for whatever reason, gives [`CORRUPT`].
-//! 3. age does not bind a file to its name. The content does: a manifest holds its number and the ids of its tables, and
-//!    a file of changes holds its name.
+//! 1. A file is written once, from start to end, and is complete when it is synced. Each has a random key of
+//!    its own.
+//! 2. A read returns only authenticated bytes. A file that does not decrypt, for whatever reason, gives
+//!    [`CORRUPT`].
+//! 3. age does not bind a file to its name. The content does: a manifest holds its number and the ids of its
+//!    tables, and a file of changes holds its name.
 //! 4. The files that a directory already has decide on its key. So there is no marker that could be lost.
 
 use std::path::Path;

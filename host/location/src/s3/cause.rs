@@ -72,7 +72,8 @@ pub(super) struct Cause {
 }
 
 impl Cause {
-    /// `was_reached` says that an earlier request has succeeded. Before that, an unknown host name is taken for a typo.
+    /// `was_reached` says that an earlier request has succeeded. Before that, an unknown host name is taken
+    /// for a typo.
     pub(super) fn of(error: &Error, was_reached: bool) -> Self {
         let text = text_of(error);
         let (kind, next) = classify(error, &text, was_reached);
@@ -138,7 +139,8 @@ fn classify(error: &Error, text: &str, was_reached: bool) -> (IoErrorKind, &'sta
         (_, Some(408 | 429 | 500..=599)) => (Other, TRANSIENT),
         (_, Some(_)) => (InvalidInput, UNKNOWN),
         _ if is_unknown_host && !was_reached => (InvalidInput, ENDPOINT),
-        // A web page in place of the first listing comes from a wrong port, such as that of a server's console.
+        // A web page in place of the first listing comes from a wrong port, such as that of a server's
+        // console.
         _ if has("Got invalid list response") && !was_reached => (InvalidInput, ENDPOINT),
         // The connection failed, or the response is incomplete.
         _ if has("HTTP error: ") || has("Got invalid ") => (Other, TRANSIENT),

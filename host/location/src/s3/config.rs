@@ -1,8 +1,8 @@
 //! Configures the S3 client from the `AWS_` environment variables.
 //!
-//! Credentials come only from a source that the environment names. The crate's own fallback, the instance metadata
-//! service, needs an explicit request: elsewhere it is a long wait, and on a cloud machine it may be an identity that
-//! the user did not mean.
+//! Credentials come only from a source that the environment names. The crate's own fallback, the instance
+//! metadata service, needs an explicit request: elsewhere it is a long wait, and on a cloud machine it may be
+//! an identity that the user did not mean.
 
 use std::env;
 use std::time::Duration;

@@ -1,12 +1,14 @@
 //! An S3 bucket as a [`Vfs`], for files that are written once from start to end. Paths are `s3://` addresses.
 //!
-//! 1. A new file appears, whole and durable, when it is synced. A small one replaces an object of the same name.
-//! 2. A file named `*.tmp` stays in this process's memory until it is renamed, so an atomic replacement is one request.
-//!    No other file can be renamed.
-//! 3. A lock held by a dead process could never be told from a live one, so the latest caller gets the lock. Before each
-//!    attempt at a change in or below the lock's directory, the holder checks that it still is the holder.
-//! 4. A request can still arrive long after that check. So each write is conditional on the version that it replaces, and
-//!    fails if the next holder has written that object. A multipart upload replaces nothing.
+//! 1. A new file appears, whole and durable, when it is synced. A small one replaces an object of the same
+//!    name.
+//! 2. A file named `*.tmp` stays in this process's memory until it is renamed, so an atomic replacement is
+//!    one request. No other file can be renamed.
+//! 3. A lock held by a dead process could never be told from a live one, so the latest caller gets the lock.
+//!    Before each attempt at a change in or below the lock's directory, the holder checks that it still is
+//!    the holder.
+//! 4. A request can still arrive long after that check. So each write is conditional on the version that it
+//!    replaces, and fails if the next holder has written that object. A multipart upload replaces nothing.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

@@ -14,8 +14,8 @@ use super::cause::is_range_unsatisfiable;
 use super::upload::Upload;
 use super::{Bucket, TEMPORARY, UNSUPPORTED};
 
-/// Opening an object reads this much. Files that are replaced while they may be read are smaller, so that one request
-/// returns all of one version.
+/// Opening an object reads this much. Files that are replaced while they may be read are smaller, so that one
+/// request returns all of one version.
 const FIRST_WINDOW_BYTES: u64 = 256 << 10;
 const WINDOW_BYTES: u64 = 4 << 20;
 /// A table is read in two places: its data, and its index at the end.

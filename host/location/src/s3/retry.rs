@@ -1,7 +1,7 @@
 //! Repeats requests after transient errors.
 //!
-//! The crate's own retries are off. Their random backoff can use up all attempts within seconds, they skip some
-//! transient errors, and they repeat some permanent ones.
+//! The crate's own retries are off. Their random backoff can use up all attempts within seconds, they skip
+//! some transient errors, and they repeat some permanent ones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! A multipart upload. It holds at most [`PARTS_IN_FLIGHT`] parts, and is aborted if it is dropped unfinished.
+//! A multipart upload. It holds at most [`PARTS_IN_FLIGHT`] parts, and is aborted if it is dropped
+//! unfinished.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;

@@ -1,5 +1,5 @@
-//! How long an upload may take. The client cannot see how much of a request has left, so the limit follows from its size, and
-//! doubles whenever the link proves slower.
+//! How long an upload may take. The client cannot see how much of a request has left, so the limit follows
+//! from its size, and doubles whenever the link proves slower.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

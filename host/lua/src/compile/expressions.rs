@@ -115,7 +115,8 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Operators from left to right. `to` is not read by any of them after it was written, but as the left side.
+    /// Operators from left to right. `to` is not read by any of them after it was written, but as the left
+    /// side.
     pub(super) fn chain(&mut self, first: &Expr, rest: &[(Binary, u32, Expr)], to: u8) -> Compiled<()> {
         let free = self.free;
         let Some((op, ..)) = rest.first() else { return self.to(first, to) };
@@ -309,7 +310,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// Values in the next registers; gives how many, or [`OPEN`] if the last one is. The registers are not taken then.
+    /// Values in the next registers; gives how many, or [`OPEN`] if the last one is. The registers are not
+    /// taken then.
     pub(super) fn open_list(&mut self, values: &[Expr]) -> Compiled<u8> {
         let free = self.free;
         for (at, value) in values.iter().enumerate() {

@@ -1,7 +1,8 @@
 //! A tree into instructions.
 //!
-//! A variable has a register from its declaration to the end of its block; what is being worked out has the registers after
-//! them. A variable that an inner function uses is shared: its register holds the number of a cell.
+//! A variable has a register from its declaration to the end of its block; what is being worked out has the
+//! registers after them. A variable that an inner function uses is shared: its register holds the number of a
+//! cell.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -139,7 +140,8 @@ impl Compiler<'_> {
         self.constant(Constant::Text(Rc::clone(text)), value)
     }
 
-    /// Lua reads a local operand when the operation runs. So a shared one is loaded again if a call since may have changed it.
+    /// Lua reads a local operand when the operation runs. So a shared one is loaded again if a call since may
+    /// have changed it.
     fn reload(&mut self, expr: &Expr, operand: u16, since: u32) {
         if let Expr::Local(local) = expr.bare()
             && self.is_shared(*local)

@@ -84,7 +84,8 @@ impl Heap {
                 let table = self.at(id);
                 let [has_weak_keys, has_weak_values] = self.weakness(id);
                 for (key, value) in (0..table.slots()).filter_map(|at| table.slot(at)) {
-                    // The key of an empty slot may be freed: its position depends only on its id. That of a string does not.
+                    // The key of an empty slot may be freed: its position depends only on its id. That of a
+                    // string does not.
                     for (part, is_weak) in [(key, has_weak_keys || value.is_nil()), (value, has_weak_values)]
                     {
                         match part {

@@ -139,7 +139,8 @@ fn hash(bytes: &[u8]) -> u64 {
     (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// The hash that Lua 5.1 gives a string, which decides the order of `pairs`. It is slow, so long strings use the other one.
+/// The hash that Lua 5.1 gives a string, which decides the order of `pairs`. It is slow, so long strings use
+/// the other one.
 fn table_hash(bytes: &[u8], hash: u64) -> u32 {
     const EXACT_BYTES_MAX: usize = 128;
     if bytes.len() > EXACT_BYTES_MAX {
@@ -306,8 +307,8 @@ impl Heap {
         self.get(table, key)
     }
 
-    /// Puts a value under a key, whatever the metatable says, and even if the table is read-only. Neither `nil` nor NaN is a
-    /// key: nothing happens then.
+    /// Puts a value under a key, whatever the metatable says, and even if the table is read-only. Neither
+    /// `nil` nor NaN is a key: nothing happens then.
     pub fn set(&mut self, table: TableId, key: Value, value: Value) {
         if matches!(key, Value::Nil) || matches!(key, Value::Number(number) if number.is_nan()) {
             return;
@@ -318,7 +319,8 @@ impl Heap {
         }
     }
 
-    /// Stores the items of a constructor after the first `start`. They all go to the array part, `nil` included.
+    /// Stores the items of a constructor after the first `start`. They all go to the array part, `nil`
+    /// included.
     pub(crate) fn set_items(&mut self, table: TableId, start: usize, items: &[Value]) {
         self.resize(table, |table| table.grow_array(start + items.len()));
         for (at, item) in items.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! Bounds of one call of `cjson.encode` or `cmsgpack.pack`.
 //!
-//! Tables may be shared, so a few of them can stand for an exponential number of values. An encoder checks the size of its
-//! output before each value, and counts the slots of each table that it enters.
+//! Tables may be shared, so a few of them can stand for an exponential number of values. An encoder checks
+//! the size of its output before each value, and counts the slots of each table that it enters.
 
 use crate::args::{Error, no_memory};
 use crate::heap::Heap;

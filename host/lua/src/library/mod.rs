@@ -109,7 +109,8 @@ fn add_specials(lua: &mut Lua, table: TableId, specials: &[(&str, Special)]) {
     }
 }
 
-/// Functions that call functions of the program are written in Lua, so that the program can be paused in them.
+/// Functions that call functions of the program are written in Lua, so that the program can be paused in
+/// them.
 fn prelude(lua: &mut Lua) {
     struct Nobody;
     impl crate::Host for Nobody {

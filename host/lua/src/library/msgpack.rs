@@ -121,7 +121,8 @@ fn unpack_limit(args: &mut Args<'_>) -> Result<(), Error> {
     read_all(args, to_long(args.number(1)?), args.long_or(2, 0)?)
 }
 
-/// Reads up to `limit` values, after the offset at which to go on, or -1. Without a limit and an offset it gives just all values.
+/// Reads up to `limit` values, after the offset at which to go on, or -1. Without a limit and an offset it
+/// gives just all values.
 fn read_all(args: &mut Args<'_>, limit: i64, from: i64) -> Result<(), Error> {
     let data = args.text(0)?;
     let (Ok(start), Ok(limit)) = (usize::try_from(from), usize::try_from(limit)) else {

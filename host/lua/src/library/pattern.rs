@@ -1,7 +1,7 @@
 //! The patterns of `string.find` and its relatives.
 //!
-//! The matcher backtracks with an explicit stack, and its whole state is a [`Search`]. So it can stop after a slice of steps and
-//! continue later: a slow pattern is paused and killed like any other loop.
+//! The matcher backtracks with an explicit stack, and its whole state is a [`Search`]. So it can stop after a
+//! slice of steps and continue later: a slow pattern is paused and killed like any other loop.
 
 use std::task::Poll;
 
@@ -25,7 +25,8 @@ pub(super) enum Capture {
     Position(usize),
 }
 
-/// What to try or undo when the rest of the pattern fails. `s` is an offset in the text, `p` one in the pattern.
+/// What to try or undo when the rest of the pattern fails. `s` is an offset in the text, `p` one in the
+/// pattern.
 #[derive(Debug, Clone, Copy)]
 enum Choice {
     /// A greedy item that ends at `s` gives back bytes, down to `min`.
@@ -246,8 +247,8 @@ impl<'a> Matcher<'a> {
         Ok(to >= min)
     }
 
-    /// The byte that must come next if the pattern goes on at `p`, where that is easy to see. Parentheses are skipped: they were
-    /// passed without an error before this is asked.
+    /// The byte that must come next if the pattern goes on at `p`, where that is easy to see. Parentheses are
+    /// skipped: they were passed without an error before this is asked.
     fn required(&self, p: usize) -> Option<u8> {
         let p = p + usize::from(self.pattern.get(p) == Some(&b')'));
         let byte = *self.pattern.get(p).filter(|byte| !b"().%[$".contains(byte))?;

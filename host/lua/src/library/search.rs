@@ -1,7 +1,7 @@
 //! `string.find`, `match`, and the native parts of `gmatch` and `gsub`.
 //!
-//! A call that uses up its slice leaves its [`Progress`] in the heap and gives no results. The machine then repeats the call with
-//! the same arguments, after a pause if one is due.
+//! A call that uses up its slice leaves its [`Progress`] in the heap and gives no results. The machine then
+//! repeats the call with the same arguments, after a pause if one is due.
 
 use std::task::Poll;
 
@@ -88,7 +88,8 @@ pub(super) fn find(args: &mut Args<'_>, is_find: bool) -> Result<(), Error> {
     })
 }
 
-/// `(text, pattern, position, may_anchor, wants_one_capture)`: where the next match begins and ends, and its captures or its text.
+/// `(text, pattern, position, may_anchor, wants_one_capture)`: where the next match begins and ends, and its
+/// captures or its text.
 pub(super) fn match_at(args: &mut Args<'_>) -> Result<(), Error> {
     let text = args.text(0)?;
     let pattern = args.text(1)?;

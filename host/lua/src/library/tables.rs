@@ -29,7 +29,8 @@ fn set(args: &mut Args<'_>, table: TableId, at: i64, value: Value) -> Result<(),
         .map_err(|error| without_position(args.heap, error))
 }
 
-/// Counts the work of moving the items `from..to`. If they are a plain sequence, `shift` does it at once and this returns true.
+/// Counts the work of moving the items `from..to`. If they are a plain sequence, `shift` does it at once and
+/// this returns true.
 fn shift_at_once(
     args: &mut Args<'_>,
     table: TableId,
@@ -135,8 +136,8 @@ fn remove(args: &mut Args<'_>) -> Result<(), Error> {
     set(args, table, len, Value::Nil)
 }
 
-/// Sorts a list of numbers or of strings in which equal items cannot be told apart. Gives whether it did, and whether the list has
-/// a metatable.
+/// Sorts a list of numbers or of strings in which equal items cannot be told apart. Gives whether it did, and
+/// whether the list has a metatable.
 pub(super) fn sort_plain(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
     let is_sorted =

@@ -1,7 +1,7 @@
 //! Runs programs: calls, results, errors.
 //!
-//! A call of Lua code is a frame, not a call of Rust. So a program can be paused between any two instructions, deep recursion
-//! takes memory only, and `pcall` and coroutines cross everything.
+//! A call of Lua code is a frame, not a call of Rust. So a program can be paused between any two
+//! instructions, deep recursion takes memory only, and `pcall` and coroutines cross everything.
 
 use std::rc::Rc;
 
@@ -27,8 +27,8 @@ const FRAMES_MAX: usize = 20_000;
 const REGISTERS_MAX: usize = 1_200_000;
 /// Registers that a function finds after its own ones, for calls that the machine makes.
 const SPARE: usize = 8;
-/// Functions of the machine that call one another without Lua code between them, as in `pcall(pcall, pcall, ...)`. Each takes
-/// stack of the process.
+/// Functions of the machine that call one another without Lua code between them, as in
+/// `pcall(pcall, pcall, ...)`. Each takes stack of the process.
 const NESTED_SPECIALS_MAX: u32 = 200;
 /// Steps that a call of the host counts by default: the machine cannot see how long it takes.
 const HOST_CALL_STEPS: usize = 1000;
@@ -46,7 +46,8 @@ pub trait Host {
     /// The program gets them.
     fn call(&mut self, function: u32, args: &mut Args<'_>) -> Result<(), Error>;
 
-    /// The steps that each call counts, if not the default. That is high, so that a program with slow calls pauses often.
+    /// The steps that each call counts, if not the default. That is high, so that a program with slow calls
+    /// pauses often.
     fn steps_per_call(&mut self) -> Option<usize> {
         None
     }
@@ -173,7 +174,8 @@ impl Lua {
         self.native(name, Native::Host(number))
     }
 
-    /// Compiles a program into a function. `name` is what messages call its text. A first line that starts with `#` is skipped.
+    /// Compiles a program into a function. `name` is what messages call its text. A first line that starts
+    /// with `#` is skipped.
     ///
     /// # Errors
     /// It is no program.
@@ -201,7 +203,8 @@ impl Lua {
         self.thread.waits = Some((args.len() as u32, Then::Finish));
     }
 
-    /// Did the last program end with [`Error::Stop`]: at a limit of the interpreter, or by the host's decision?
+    /// Did the last program end with [`Error::Stop`]: at a limit of the interpreter, or by the host's
+    /// decision?
     pub const fn was_stopped(&self) -> bool {
         self.was_stopped
     }

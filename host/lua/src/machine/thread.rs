@@ -127,8 +127,8 @@ impl Thread {
         self.stack[at..at + values.len()].copy_from_slice(values);
     }
 
-    /// The line of the call `level` levels above the innermost frame. Native functions, the prelude and calls that a tail call has
-    /// replaced have none.
+    /// The line of the call `level` levels above the innermost frame. Native functions, the prelude and calls
+    /// that a tail call has replaced have none.
     pub(crate) fn source_line(&self, mut level: usize) -> Option<(&str, u32)> {
         let mut was_library = false;
         for frame in self.frames.iter().rev() {

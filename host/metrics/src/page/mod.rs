@@ -4,8 +4,10 @@
 //! page.html   headings and empty containers    page.js    polls /debug/vars and fills the containers
 //! page.css    light, dark, narrow              icon.svg   the icon
 //! ```
-//! 1. All files are embedded in the binary. [`POLICY`] allows requests only to this server and no script but `page.js`.
-//! 2. Keys and other user data are inserted as text, never as HTML: `page.js` creates elements and sets their text.
+//! 1. All files are embedded in the binary. [`POLICY`] allows requests only to this server and no script but
+//!    `page.js`.
+//! 2. Keys and other user data are inserted as text, never as HTML: `page.js` creates elements and sets their
+//!    text.
 
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
@@ -32,7 +34,8 @@ pub(super) const PARTS: [File; 3] = [
 pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Returns whether the `Accept` header lists HTML explicitly. `*/*` does not count, so that curl gets plain text.
+/// Returns whether the `Accept` header lists HTML explicitly. `*/*` does not count, so that curl gets plain
+/// text.
 pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
     let ranges = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     ranges.flat_map(|value| value.split(',')).any(|range| {

@@ -2,8 +2,8 @@
 //!
 //! 1. Records that differ only in the client's port number form a group. Its first [`LINES_MAX`] are written.
 //! 2. Denials beyond the limits on groups join one group for their host, or else one for all hosts.
-//! 3. Other records have groups of their own, and are all written beyond the limit. So only a repetition of a command
-//!    is ever left out, and no flood hides a different command.
+//! 3. Other records have groups of their own, and are all written beyond the limit. So only a repetition of a
+//!    command is ever left out, and no flood hides a different command.
 
 use super::{Actor, DENIED, Record};
 
@@ -22,7 +22,8 @@ pub(super) struct Flood {
     commands: Vec<Group>,
 }
 
-/// Counts an occurrence, and returns whether to write it; `None` if that needs a new group and there is no room.
+/// Counts an occurrence, and returns whether to write it; `None` if that needs a new group and there is no
+/// room.
 fn count(groups: &mut Vec<Group>, key: &Record, has_room: bool) -> Option<bool> {
     if let Some((_, count)) = groups.iter_mut().find(|(known, _)| known == key) {
         *count += 1;

@@ -1,4 +1,5 @@
-//! The audit log: one `tracing` target for denials and for administrative commands. Any thread may write to it.
+//! The audit log: one `tracing` target for denials and for administrative commands. Any thread may write to
+//! it.
 //!
 //! 1. Callers pass no secrets. This module bounds every field and reduces it to printable ASCII.
 //! 2. Repeated records are summarised: see `flood.rs`. The counts of denials are exact.

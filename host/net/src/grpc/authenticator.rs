@@ -1,4 +1,5 @@
-//! Authenticates incoming requests. The caller's role depends on the store's configuration and the peer's certificate:
+//! Authenticates incoming requests. The caller's role depends on the store's configuration and the peer's
+//! certificate:
 //!
 //! | store configuration | store certificate | other certificate | no certificate |
 //! |---|---|---|---|
@@ -28,8 +29,8 @@ pub type TokenHash = [u8; 32];
 /// The tokens that a store accepts.
 pub type Tokens = BTreeMap<TokenHash, Arc<Grant>>;
 
-/// Hashes a token; stores keep only this hash. Tokens are long and random, so they need neither a salt nor a slow hash,
-/// and the timing of a hash lookup reveals nothing about them.
+/// Hashes a token; stores keep only this hash. Tokens are long and random, so they need neither a salt nor a
+/// slow hash, and the timing of a hash lookup reveals nothing about them.
 pub fn hash_token(token: &str) -> TokenHash {
     Sha256::digest(token).into()
 }
@@ -85,8 +86,8 @@ impl Authenticator {
     /// Loads a store's certificates and token list.
     ///
     /// # Errors
-    /// Fails if a file is missing or invalid, the certificate is not a store certificate, or tokens are configured
-    /// without TLS.
+    /// Fails if a file is missing or invalid, the certificate is not a store certificate, or tokens are
+    /// configured without TLS.
     pub fn load(files: CredentialFiles, tokens: Option<TokenFile>) -> io::Result<Self> {
         let credentials = Credentials::load_as(CredentialFiles { token: None, ..files }, true)?;
         let Some(TokenFile { path, parse, needs_certificate }) = tokens else {
@@ -130,15 +131,16 @@ impl Authenticator {
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .ok_or("the node requires a token")?;
         let hash = hash_token(token);
-        // ORDER: lock the connection's set of used tokens before reading the token list. Otherwise the revocation check
-        // (`is_still_valid`) could miss a token that is being accepted from an outdated list.
+        // ORDER: lock the connection's set of used tokens before reading the token list. Otherwise the
+        // revocation check (`is_still_valid`) could miss a token that is being accepted from an outdated
+        // list.
         let mut used = peer.used.lock();
         let grant = tokens.get().get(&hash).cloned().ok_or("the token is unknown, or was revoked")?;
         Ok(Caller::Token(used.entry(hash).or_insert(grant).clone()))
     }
 
-    /// Returns whether the peer's certificate is still trusted, and all tokens it has used still have the same
-    /// permissions.
+    /// Returns whether the peer's certificate is still trusted, and all tokens it has used still have the
+    /// same permissions.
     pub(super) fn is_still_valid(&self, peer: &Peer) -> bool {
         if let (PeerIdentity::Tls(Some(certificate)), Some(tls)) = (&peer.identity, &self.credentials.tls)
             && !tls.get().trusts(certificate)

@@ -1,7 +1,8 @@
 //! The server side of one gRPC call: request messages, response messages and a final status.
 //!
-//! Only the future returned by [`Service::serve`] may use a [`Call`], directly or through `join!` and `select!`. That
-//! future is polled whenever data arrives, and is dropped when the client disconnects or the call's deadline passes.
+//! Only the future returned by [`Service::serve`] may use a [`Call`], directly or through `join!` and
+//! `select!`. That future is polled whenever data arrives, and is dropped when the client disconnects or the
+//! call's deadline passes.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -46,7 +47,8 @@ pub trait Service: Send + Sync {
     fn serve<'a>(&'a self, method: &str, call: &'a Call) -> Option<Serving<'a>>;
 }
 
-/// A buffer of framed response messages. Its memory is charged to the connection until it is written to the socket.
+/// A buffer of framed response messages. Its memory is charged to the connection until it is written to the
+/// socket.
 pub struct ResponseBuffer {
     bytes: Vec<u8>,
     charge: MemoryCharge,
@@ -90,8 +92,8 @@ fn too_late() -> Status {
     Status::deadline_exceeded("the deadline has passed; a write may still take effect")
 }
 
-/// Rejects a call before any response headers were sent. Sending fails only if the client has disconnected, which is
-/// ignored.
+/// Rejects a call before any response headers were sent. Sending fails only if the client has disconnected,
+/// which is ignored.
 pub(super) fn refuse(respond: &mut SendResponse<Bytes>, status: Status) {
     let _ = respond.send_response(status.into_http(), true);
 }
@@ -231,8 +233,8 @@ impl Call {
         Ok(())
     }
 
-    /// Returns the next request message; `None` after the last one. The service must charge the message's memory from
-    /// here on.
+    /// Returns the next request message; `None` after the last one. The service must charge the message's
+    /// memory from here on.
     pub async fn receive(&self) -> Option<Bytes> {
         poll_fn(|_| self.inbound.lock().next()).await
     }

@@ -1,8 +1,8 @@
-//! Serves HTTP/2 on one connection. All of its calls run in the connection's task, so closing it frees all their
-//! memory.
+//! Serves HTTP/2 on one connection. All of its calls run in the connection's task, so closing it frees all
+//! their memory.
 //!
-//! The [`Authenticator`] checks every request. A connection starts with a small flow-control window; stores and a
-//! limited number of busy clients get a large one.
+//! The [`Authenticator`] checks every request. A connection starts with a small flow-control window; stores
+//! and a limited number of busy clients get a large one.
 //!
 //! However the server ends a connection, it first sends GOAWAY: see [`Closing`].
 
@@ -37,17 +37,18 @@ const HEADER_BYTES_MAX: u32 = 16 << 10;
 const NARROW_WINDOW_BYTES: u32 = 256 << 10;
 /// HTTP/2's default limit for the size of a frame.
 const SMALL_FRAME_BYTES: u32 = 16 << 10;
-/// One connection may send large frames for each this many bytes of the client memory limit. Its read buffer, which is
-/// not charged, grows to at most two frames.
+/// One connection may send large frames for each this many bytes of the client memory limit. Its read buffer,
+/// which is not charged, grows to at most two frames.
 const CLIENT_BYTES_PER_LARGE_FRAME: usize = 64 * LARGE_FRAME_BYTES as usize;
-/// How long a client keeps its large HTTP/2 flow-control window after it last needed it. A client needs the large
-/// window while its memory use is at least half the size of the small one.
+/// How long a client keeps its large HTTP/2 flow-control window after it last needed it. A client needs the
+/// large window while its memory use is at least half the size of the small one.
 const WIDE_FOR: Duration = Duration::from_secs(5);
 /// The interval between keepalive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to wait for the reply to a keepalive ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// How many connections without credentials may stay open after calling a public service, as those of load balancers do.
+/// How many connections without credentials may stay open after calling a public service, as those of load
+/// balancers do.
 const ANONYMOUS_MAX: usize = 64;
 
 /// State shared by all connections of a store's gRPC server.
@@ -59,9 +60,9 @@ pub(super) struct Server {
     anonymous: Semaphore,
 }
 
-/// Sends GOAWAY when it is dropped: at shutdown, eviction, revocation or a timeout. The frame tells the client which
-/// calls were never started, and are safe to retry. It does not wait, because an evicted connection must free its memory
-/// at once; a client whose socket is full misses the frame.
+/// Sends GOAWAY when it is dropped: at shutdown, eviction, revocation or a timeout. The frame tells the
+/// client which calls were never started, and are safe to retry. It does not wait, because an evicted
+/// connection must free its memory at once; a client whose socket is full misses the frame.
 struct Closing(Connection<Box<dyn Io>, Bytes>);
 
 impl Drop for Closing {
@@ -88,8 +89,8 @@ async fn handshake(io: Box<dyn Io>, frame_bytes: u32) -> Result<Connection<Box<d
         .max_frame_size(frame_bytes)
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX)
-        // Raise h2's flood limits: small frames and cancelled calls of legitimate clients pile up while the store waits
-        // for a disk sync.
+        // Raise h2's flood limits: small frames and cancelled calls of legitimate clients pile up while the
+        // store waits for a disk sync.
         .data_frame_budget(CONNECTION_WINDOW_BYTES as usize / 2)
         .max_pending_accept_reset_streams(4 * STREAMS_MAX as usize)
         .handshake(io)
@@ -154,8 +155,8 @@ impl Server {
         .await
     }
 
-    /// Returns the service and the caller of a request. `anonymous` holds the connection's permit to stay open without
-    /// credentials.
+    /// Returns the service and the caller of a request. `anonymous` holds the connection's permit to stay
+    /// open without credentials.
     fn authenticate<'a>(
         &'a self,
         request: &Request<RecvStream>,
@@ -186,8 +187,9 @@ impl Server {
         Ok((&**service.ok_or_else(|| Status::unimplemented("there is no such service"))?, caller))
     }
 
-    /// Returns the connection's HTTP/2 flow-control window size, in bytes. Only a limited number of clients get a large
-    /// window: `wide` holds this connection's permit for one, and the time at which it was last needed.
+    /// Returns the connection's HTTP/2 flow-control window size, in bytes. Only a limited number of clients
+    /// get a large window: `wide` holds this connection's permit for one, and the time at which it was last
+    /// needed.
     fn window<'a>(&'a self, account: &Account, wide: &mut Option<(SemaphorePermit<'a>, Instant)>) -> u32 {
         let before = wide.take();
         *wide = match account.state() {

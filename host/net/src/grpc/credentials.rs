@@ -44,7 +44,8 @@ pub struct CredentialFiles {
     pub token: Option<PathBuf>,
 }
 
-/// The certificate, trusted CAs and token with which a process connects to stores. The default connects without TLS.
+/// The certificate, trusted CAs and token with which a process connects to stores. The default connects
+/// without TLS.
 #[derive(Clone, Default)]
 pub struct Credentials {
     files: CredentialFiles,
@@ -128,8 +129,8 @@ impl Credentials {
         Ok(Self { files, tls: Some(tls), token: token.transpose()? })
     }
 
-    /// Fails if every store would refuse the certificate, for example because it has expired. Loading does not check
-    /// this, because the files may be renewed before the first connection.
+    /// Fails if every store would refuse the certificate, for example because it has expired. Loading does
+    /// not check this, because the files may be renewed before the first connection.
     #[doc(hidden)]
     pub fn checked(self) -> io::Result<Self> {
         if let (Some(tls), Some(cert)) = (&self.tls, &self.files.cert) {
@@ -146,12 +147,14 @@ impl Credentials {
         }
     }
 
-    /// Returns the process-wide default credentials, which clients and nodes use unless they are given others.
+    /// Returns the process-wide default credentials, which clients and nodes use unless they are given
+    /// others.
     pub fn of_process() -> Self {
         OF_PROCESS.lock().clone().unwrap_or_default()
     }
 
-    /// Sets the process-wide default credentials. Call it early in `main`: existing clients keep their credentials.
+    /// Sets the process-wide default credentials. Call it early in `main`: existing clients keep their
+    /// credentials.
     pub fn set_for_process(self) {
         *OF_PROCESS.lock() = Some(self);
     }
@@ -161,8 +164,8 @@ impl Credentials {
         &self.files
     }
 
-    /// Connects to the store at `address` (`HOST:PORT`). `keep_alive` is both the idle time before a ping and the
-    /// timeout for its reply.
+    /// Connects to the store at `address` (`HOST:PORT`). `keep_alive` is both the idle time before a ping and
+    /// the timeout for its reply.
     ///
     /// # Errors
     /// [`ConnectError`] if the connection or the TLS handshake fails. No request has been sent.

@@ -7,8 +7,8 @@ use tonic::Status;
 use tonic::codegen::http::header::{ALLOW, CONTENT_TYPE};
 use tonic::codegen::http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 
-/// Returns the deadline of a gRPC request, if it has one. Any other request gets a response with an HTTP error, so that
-/// a plain HTTP client does not take it for a success.
+/// Returns the deadline of a gRPC request, if it has one. Any other request gets a response with an HTTP
+/// error, so that a plain HTTP client does not take it for a success.
 pub(super) fn check<T>(request: &Request<T>) -> Result<Option<Instant>, Box<Response<()>>> {
     let refuse = |code, what| {
         let mut response = Status::internal(what).into_http();

@@ -3,10 +3,10 @@
 //! ```text
 //! message := compressed u8 = 0, length u32 BE, bytes
 //! ```
-//! 1. Data is taken from HTTP/2 as it arrives, so that all of it is charged to the connection. Each message has its own
-//!    buffer, which grows with the data received.
-//! 2. Complete messages occupy the flow-control window until the service takes them, which provides backpressure.
-//!    Partial messages never do, so streams that share a window cannot deadlock.
+//! 1. Data is taken from HTTP/2 as it arrives, so that all of it is charged to the connection. Each message
+//!    has its own buffer, which grows with the data received.
+//! 2. Complete messages occupy the flow-control window until the service takes them, which provides
+//!    backpressure. Partial messages never do, so streams that share a window cannot deadlock.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -117,14 +117,14 @@ impl Inbound {
         let free = self.used.saturating_sub(self.waiting);
         if free >= RELEASE_BYTES || (free > 0 && self.complete.is_empty()) {
             self.used -= free;
-            // Ignore an error: releasing capacity fails only after the stream has ended, when flow control no longer
-            // matters.
+            // Ignore an error: releasing capacity fails only after the stream has ended, when flow control no
+            // longer matters.
             let _ = self.stream.flow_control().release_capacity(free);
         }
     }
 
-    /// Returns the next message, or `None` at the end of the stream. It registers no waker: [`Inbound::fill`] does
-    /// that.
+    /// Returns the next message, or `None` at the end of the stream. It registers no waker: [`Inbound::fill`]
+    /// does that.
     pub fn next(&mut self) -> Poll<Option<Bytes>> {
         let Some(message) = self.complete.pop_front() else {
             return if self.end.is_some() { Poll::Ready(None) } else { Poll::Pending };

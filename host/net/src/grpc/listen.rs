@@ -1,9 +1,9 @@
 //! Accepts a store's connections, and closes them when their credentials are revoked.
 //!
-//! 1. Within [`AUTH_TIMEOUT`], a connection must complete the HTTP/2 handshake and, with TLS, send an authenticated
-//!    request. A limited number may call a public service instead.
-//! 2. A connection is closed, with all its streams, when its certificate is no longer trusted, one of its tokens is
-//!    revoked or changed, or the [`ConnectionQuota`] evicts it.
+//! 1. Within [`AUTH_TIMEOUT`], a connection must complete the HTTP/2 handshake and, with TLS, send an
+//!    authenticated request. A limited number may call a public service instead.
+//! 2. A connection is closed, with all its streams, when its certificate is no longer trusted, one of its
+//!    tokens is revoked or changed, or the [`ConnectionQuota`] evicts it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -150,8 +150,8 @@ async fn handshake(
     let mut first = [0];
     socket.peek(&mut first).await?;
     if first != [TLS_HELLO] {
-        // Accept the plaintext connection, so that the authenticator can reject its requests with a readable gRPC
-        // status.
+        // Accept the plaintext connection, so that the authenticator can reject its requests with a readable
+        // gRPC status.
         return Ok((Box::new(socket), PeerIdentity::Plain));
     }
     tls.get().accept(socket).await.map(|(io, certificate)| (io, PeerIdentity::Tls(certificate)))

@@ -42,11 +42,12 @@ pub use rights::{Caller, Grant, Level, Right};
 /// The DNS name that identifies a certificate as a store's. It has a single label, so no wildcard matches it.
 pub const STORE_NAME: &str = "nokv-store";
 
-/// Sizes in bytes of the HTTP/2 flow-control windows per stream and per connection, for both clients and servers.
+/// Sizes in bytes of the HTTP/2 flow-control windows per stream and per connection, for both clients and
+/// servers.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// The size limit in bytes of an HTTP/2 frame where memory allows it. Each frame costs its sender one write to the socket,
-/// so a batch of messages should fit into one.
+/// The size limit in bytes of an HTTP/2 frame where memory allows it. Each frame costs its sender one write
+/// to the socket, so a batch of messages should fit into one.
 const LARGE_FRAME_BYTES: u32 = 256 << 10;
 
 /// A socket, encrypted or not.

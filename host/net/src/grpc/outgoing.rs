@@ -1,4 +1,5 @@
-//! An outgoing TLS connection, which fails at its next read or write after the server's certificate is revoked.
+//! An outgoing TLS connection, which fails at its next read or write after the server's certificate is
+//! revoked.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,11 +1,11 @@
 //! Limits the number of a store's connections and the memory that they hold.
 //!
-//! 1. Clients and other stores have separate quotas, so neither can starve the other. Unauthenticated connections use
-//!    the remaining slots.
-//! 2. A new connection is always admitted. If its class is full, the connection of that class that has been idle
-//!    longest is evicted.
-//! 3. Charging memory never blocks. Above the limit, the connection with the highest product of bytes and idle time is
-//!    evicted. Flow control keeps clients that read their responses far below the limit.
+//! 1. Clients and other stores have separate quotas, so neither can starve the other. Unauthenticated
+//!    connections use the remaining slots.
+//! 2. A new connection is always admitted. If its class is full, the connection of that class that has been
+//!    idle longest is evicted.
+//! 3. Charging memory never blocks. Above the limit, the connection with the highest product of bytes and
+//!    idle time is evicted. Flow control keeps clients that read their responses far below the limit.
 //! 4. Until an evicted connection has freed its memory and socket, all others pause: see
 //!    [`ConnectionQuota::is_evicting`].
 //! 5. Charging memory takes no lock below the limit, because every thread does it for every request.
@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 pub const UNAUTHENTICATED_MIN: usize = 256;
 /// Memory for the calls of those connections to public services.
 const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 20;
-/// Milliseconds added to each connection's idle time in its eviction score (bytes held times idle time). Among active
-/// connections, the one that holds the most memory is then evicted first.
+/// Milliseconds added to each connection's idle time in its eviction score (bytes held times idle time).
+/// Among active connections, the one that holds the most memory is then evicted first.
 const IDLE_MS_MIN: u128 = 100;
 
 /// Resource limits for the client connections of a store.
@@ -72,8 +72,8 @@ const BYTES_MASK: u64 = (1 << CLASS_SHIFT) - 1;
 /// What one connection uses.
 #[derive(Default)]
 struct Usage {
-    /// The index in [`CLASSES`] (one beyond the last once the connection is closed) above the charged bytes. They share
-    /// a word, so that a charge counts towards exactly one class even while the class changes.
+    /// The index in [`CLASSES`] (one beyond the last once the connection is closed) above the charged bytes.
+    /// They share a word, so that a charge counts towards exactly one class even while the class changes.
     state: AtomicU64,
     /// The time of the last activity, in microseconds since [`ConnectionQuota::since`].
     active_us: AtomicU64,
@@ -110,15 +110,16 @@ pub(super) struct ConnectionQuota {
     /// Connection and memory limits, indexed by [`Class`].
     counts_max: [usize; 3],
     bytes_max: [usize; 3],
-    /// Memory totals, indexed by [`Class`]. A total follows the connection's own count, so it can be briefly negative.
+    /// Memory totals, indexed by [`Class`]. A total follows the connection's own count, so it can be briefly
+    /// negative.
     bytes: [AtomicI64; 3],
     table: Mutex<Table>,
     closing: AtomicUsize,
     since: Instant,
 }
 
-/// Returns the connection limit of each class. If file descriptors are short, the limits shrink proportionally, but
-/// connections always get at least a quarter of the descriptors.
+/// Returns the connection limit of each class. If file descriptors are short, the limits shrink
+/// proportionally, but connections always get at least a quarter of the descriptors.
 fn slot_limits(limits: ConnectionLimits, stores: usize) -> [usize; 3] {
     let counts = [UNAUTHENTICATED_MIN, limits.clients.min(1 << 20), stores].map(|count| count as u64);
     let wanted = counts.iter().sum::<u64>();
@@ -145,7 +146,8 @@ impl ConnectionQuota {
         })
     }
 
-    /// Allocates a slot for a new, unauthenticated connection. The receiver completes when the connection is evicted.
+    /// Allocates a slot for a new, unauthenticated connection. The receiver completes when the connection is
+    /// evicted.
     pub fn take(self: &Arc<Self>) -> (Slot, oneshot::Receiver<()>) {
         let mut table = self.table.lock();
         if table.entries.len() >= self.counts_max.iter().sum() {
@@ -195,8 +197,8 @@ impl ConnectionQuota {
         self.closing.load(Ordering::Relaxed) > 0
     }
 
-    /// Evicts the connection of `class` with the highest score; `weight` maps its bytes to a factor of the score. Returns
-    /// false if the class is empty.
+    /// Evicts the connection of `class` with the highest score; `weight` maps its bytes to a factor of the
+    /// score. Returns false if the class is empty.
     fn evict_one(
         &self,
         table: &mut Table,
@@ -239,7 +241,8 @@ impl Drop for Slot {
     }
 }
 
-/// The state behind an [`Account`]. Each connection has its own, so that threads do not share a reference count.
+/// The state behind an [`Account`]. Each connection has its own, so that threads do not share a reference
+/// count.
 struct Shared {
     quota: Arc<ConnectionQuota>,
     usage: Arc<Usage>,
@@ -263,15 +266,16 @@ impl Account {
         self.id
     }
 
-    /// Charges `bytes` to the connection until the result is dropped. This may evict this connection or another one.
+    /// Charges `bytes` to the connection until the result is dropped. This may evict this connection or
+    /// another one.
     pub fn charge(&self, bytes: usize) -> MemoryCharge {
         let mut charge = MemoryCharge { account: self.clone(), bytes: 0 };
         charge.set(bytes);
         charge
     }
 
-    /// Returns whether more than half of the client memory quota is in use. Services should then stop working ahead of
-    /// their clients.
+    /// Returns whether more than half of the client memory quota is in use. Services should then stop working
+    /// ahead of their clients.
     pub fn is_under_memory_pressure(&self) -> bool {
         self.quota().bytes(Class::Client) > self.quota().bytes_max[Class::Client as usize] / 2
     }
@@ -288,8 +292,8 @@ impl Account {
         self.shared.usage.active_us.store(self.quota().now_us(), Ordering::Relaxed);
     }
 
-    /// Moves the connection to the quota of `class`, if that ranks higher (unauthenticated < client < store). Evicts
-    /// another connection of that class if its quota is full.
+    /// Moves the connection to the quota of `class`, if that ranks higher (unauthenticated < client < store).
+    /// Evicts another connection of that class if its quota is full.
     pub(super) fn promote(&self, class: Class) {
         let is_lower = || self.state().is_some_and(|(own, _)| own < class);
         if !is_lower() {

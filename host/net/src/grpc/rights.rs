@@ -1,4 +1,5 @@
-//! Authorisation: a caller's permissions on ranges of cluster keys. An empty end key means the end of the key space.
+//! Authorisation: a caller's permissions on ranges of cluster keys. An empty end key means the end of the key
+//! space.
 
 use std::fmt;
 use std::sync::Arc;
@@ -51,7 +52,8 @@ pub struct Grant {
 pub enum Caller {
     /// Another store, or any caller if TLS is off. It has all permissions.
     Store,
-    /// A client with a certificate, on a store without tokens. It may send everything except store-to-store requests.
+    /// A client with a certificate, on a store without tokens. It may send everything except store-to-store
+    /// requests.
     Client,
     /// A client with a token.
     Token(Arc<Grant>),
@@ -72,8 +74,8 @@ impl Caller {
         }
     }
 
-    /// Returns the end key of the contiguous range, beginning at `start`, on which the caller has the permission
-    /// `level`; `None` if the caller lacks that permission on `start`.
+    /// Returns the end key of the contiguous range, beginning at `start`, on which the caller has the
+    /// permission `level`; `None` if the caller lacks that permission on `start`.
     pub fn reach(&self, level: Level, start: &[u8]) -> Option<&[u8]> {
         let Self::Token(grant) = self else { return Some(&[]) };
         let end_after = |key: &[u8]| {
@@ -98,8 +100,8 @@ impl Caller {
         self.reach(level, key).is_some()
     }
 
-    /// Returns whether the caller may resolve a lock on `key` whose primary key is `primary`. That requires write
-    /// access to both.
+    /// Returns whether the caller may resolve a lock on `key` whose primary key is `primary`. That requires
+    /// write access to both.
     pub fn may_resolve(&self, key: &[u8], primary: &[u8]) -> bool {
         self.may(Level::Write, key) && self.may(Level::Write, primary)
     }

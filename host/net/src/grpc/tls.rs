@@ -1,7 +1,7 @@
 //! TLS handshakes. Builds without the `tls` feature use `no_tls.rs` instead.
 //!
-//! 1. A store is identified by [`STORE_NAME`], not by its host name, so a client certificate for the same host cannot
-//!    impersonate it.
+//! 1. A store is identified by [`STORE_NAME`], not by its host name, so a client certificate for the same
+//!    host cannot impersonate it.
 //! 2. Session resumption is disabled, so certificates are verified on every connection.
 
 use std::io;
@@ -73,8 +73,8 @@ fn store_name() -> ServerName<'static> {
 }
 
 impl Tls {
-    /// Loads the CA certificates, and optionally a certificate and its key. A store's certificate must pass the store's
-    /// own verification.
+    /// Loads the CA certificates, and optionally a certificate and its key. A store's certificate must pass
+    /// the store's own verification.
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>, is_store: bool) -> io::Result<Self> {
         let (roots, trusted) = pem::trusted(PemFile("CA certificate", ca))?;
         let verifier = Verifier::new(roots, true)?;
@@ -117,8 +117,8 @@ impl Tls {
 
     pub async fn connect(&self, socket: TcpStream) -> Result<Box<dyn Io>, ConnectError> {
         let mut stream = self.connector.connect(store_name(), socket).await.map_err(explain)?;
-        // In TLS 1.3 the server verifies our certificate after our handshake completes. Wait for its alert or its
-        // HTTP/2 settings.
+        // In TLS 1.3 the server verifies our certificate after our handshake completes. Wait for its alert or
+        // its HTTP/2 settings.
         stream.fill_buf().await.map_err(explain)?;
         Ok(Box::new(Outgoing::new(stream)))
     }

@@ -1,7 +1,7 @@
 //! Parses X.509 certificate revocation lists (CRLs) of versions 1 and 2: RFC 5280, section 5.1.
 //!
-//! webpki's lists are not used, because they cover neither the certificates that `verify.rs` accepts in addition, nor
-//! version 1, which `openssl ca -gencrl` writes by default.
+//! webpki's lists are not used, because they cover neither the certificates that `verify.rs` accepts in
+//! addition, nor version 1, which `openssl ca -gencrl` writes by default.
 //!
 //! ```text
 //! list   = SEQUENCE { signed, algorithm, signature }
@@ -42,7 +42,8 @@ fn elements(der: &[u8]) -> Option<Vec<&[u8]>> {
     Some(all)
 }
 
-/// Returns whether `text` has traces of other lists than the `parsed` ones. The PEM parser skips what it does not know.
+/// Returns whether `text` has traces of other lists than the `parsed` ones. The PEM parser skips what it does
+/// not know.
 fn has_remnants(text: &str, parsed: usize) -> bool {
     // A list in UTF-16 may have been appended to a file in UTF-8.
     let text = text.replace('\0', "");

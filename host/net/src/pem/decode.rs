@@ -1,5 +1,5 @@
-//! Decodes certificate and key files as editors and tools write them: PEM or DER, with a byte order mark, in UTF-16,
-//! indented, concatenated, or with text between the sections.
+//! Decodes certificate and key files as editors and tools write them: PEM or DER, with a byte order mark, in
+//! UTF-16, indented, concatenated, or with text between the sections.
 //!
 //! No error quotes the file, because it may hold a private key.
 
@@ -102,7 +102,8 @@ impl PemFile<'_> {
         key.ok_or_else(|| self.lacks("private key", &contents))
     }
 
-    /// The error for a file without a `wanted` item. It names the conversion, if the file is of a known other kind.
+    /// The error for a file without a `wanted` item. It names the conversion, if the file is of a known other
+    /// kind.
     fn lacks(self, wanted: &str, contents: &Contents) -> io::Error {
         let path = self.1.display();
         let has = |label: &str| matches!(contents, Contents::Pem(text) if text.contains(label));

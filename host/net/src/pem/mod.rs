@@ -1,7 +1,7 @@
 //! Loads certificates, private keys and CA certificates from PEM or DER files, for rustls (TLS 1.2 and 1.3).
 //!
-//! The Redis server and the cluster read all such files through this module. An error names the file, the reason, and a
-//! command that makes a usable file.
+//! The Redis server and the cluster read all such files through this module. An error names the file, the
+//! reason, and a command that makes a usable file.
 
 use std::fmt::Display;
 use std::io;
@@ -64,8 +64,8 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 /// [`verifier`] of this process from then on.
 ///
 /// # Errors
-/// Fails if the file cannot be read, contains no valid certificate with a supported key, or contains a revocation list
-/// that is damaged or from another CA.
+/// Fails if the file cannot be read, contains no valid certificate with a supported key, or contains a
+/// revocation list that is damaged or from another CA.
 pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
     trusted(file).map(|(roots, _)| roots)
 }
@@ -147,8 +147,8 @@ pub fn explain_handshake(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{reason}; {ADVICE}"))
 }
 
-/// Builds a verifier for client certificates. With `are_optional`, a client may present no certificate, but never an
-/// invalid one.
+/// Builds a verifier for client certificates. With `are_optional`, a client may present no certificate, but
+/// never an invalid one.
 ///
 /// # Errors
 /// Fails if `roots` is empty.
@@ -177,7 +177,8 @@ pub fn client(
 /// Builds a TLS server configuration. Without `clients`, the server requests no client certificates.
 ///
 /// # Errors
-/// Fails if the crypto provider supports no default TLS version, which cannot happen with the built-in provider.
+/// Fails if the crypto provider supports no default TLS version, which cannot happen with the built-in
+/// provider.
 pub fn server(
     identity: Arc<CertifiedKey>,
     clients: Option<Arc<dyn ClientCertVerifier>>,

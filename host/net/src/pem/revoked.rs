@@ -1,9 +1,9 @@
 //! The revoked certificates that this process knows of, from the revocation lists in its CA files.
 //!
-//! 1. A revocation is signed by a CA and concerns only certificates with that CA's signature, so it holds on every port
-//!    of the process, whichever file it came from.
-//! 2. It holds until the process ends. An outdated, truncated or deleted file readmits nobody, and neither does a list
-//!    whose next update is overdue.
+//! 1. A revocation is signed by a CA and concerns only certificates with that CA's signature, so it holds on
+//!    every port of the process, whichever file it came from.
+//! 2. It holds until the process ends. An outdated, truncated or deleted file readmits nobody, and neither
+//!    does a list whose next update is overdue.
 //! 3. It takes effect when its list is read, even if another credential file then fails to load.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,8 @@ fn covers(revoked: &Revoked, certificate: &Certificate) -> bool {
     })
 }
 
-/// Applies the `lists` of `file`, whose certificates are `trusted`. Fails if none of those signed one of the lists.
+/// Applies the `lists` of `file`, whose certificates are `trusted`. Fails if none of those signed one of the
+/// lists.
 pub(super) fn apply(
     file: PemFile<'_>,
     lists: &[RevocationList],
@@ -97,7 +98,8 @@ pub(crate) fn version() -> u64 {
     VERSION.load(Ordering::Acquire)
 }
 
-/// Returns whether a certificate of a peer's chain is revoked. While any is, one that cannot be parsed counts as such.
+/// Returns whether a certificate of a peer's chain is revoked. While any is, one that cannot be parsed counts
+/// as such.
 pub fn is_revoked(chain: &[CertificateDer<'_>]) -> bool {
     let revoked = REVOKED.lock();
     !revoked.is_empty()

@@ -1,12 +1,13 @@
-//! Verifies the certificates of peers with webpki, and also accepts two forms that RFC 5280 and OpenSSL allow but
-//! webpki does not: X.509 version 1, and `CA:TRUE` in a peer's own certificate. `openssl` produces both by default.
+//! Verifies the certificates of peers with webpki, and also accepts two forms that RFC 5280 and OpenSSL allow
+//! but webpki does not: X.509 version 1, and `CA:TRUE` in a peer's own certificate. `openssl` produces both
+//! by default.
 //!
-//! 1. Such a certificate must be within its validity period and allow the usage. If it has a key usage, that must
-//!    include `digitalSignature`: a CA that may only issue certificates is not a peer.
-//! 2. A trusted CA without name constraints must have signed it directly, or it must have that CA's own name and key.
-//!    The holder of that key could sign any certificate, so this grants nothing new.
-//! 3. Signatures are checked by webpki, with the algorithms of all other certificates. The peer's key always comes from
-//!    webpki's parser, so two parsers cannot disagree about which key was trusted.
+//! 1. Such a certificate must be within its validity period and allow the usage. If it has a key usage, that
+//!    must include `digitalSignature`: a CA that may only issue certificates is not a peer.
+//! 2. A trusted CA without name constraints must have signed it directly, or it must have that CA's own name
+//!    and key. The holder of that key could sign any certificate, so this grants nothing new.
+//! 3. Signatures are checked by webpki, with the algorithms of all other certificates. The peer's key always
+//!    comes from webpki's parser, so two parsers cannot disagree about which key was trusted.
 //! 4. Version 1 has no subject alternative names, so it never identifies a node.
 //! 5. No certificate in a chain of any form may be revoked.
 

@@ -1,5 +1,5 @@
-//! Turns the answers of the nodes into a [`Survey`]. The answers may contradict each other: they were given at
-//! slightly different times, and a node may have been cut off for long.
+//! Turns the answers of the nodes into a [`Survey`]. The answers may contradict each other: they were given
+//! at slightly different times, and a node may have been cut off for long.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -68,8 +68,8 @@ impl Survey {
     }
 }
 
-/// The version that all stores support, which a running scheduler enables within a heartbeat. `None` if it depends on
-/// whether a store that is gone has been removed.
+/// The version that all stores support, which a running scheduler enables within a heartbeat. `None` if it
+/// depends on whether a store that is gone has been removed.
 fn common_version(stores: &BTreeMap<u64, StoreView>) -> Option<u32> {
     let (version, is_gone) =
         stores.values().map(|store| (store.info.level, store.state == StoreState::Gone)).min()?;
@@ -177,8 +177,8 @@ fn regions(facts: &Facts) -> Vec<RegionView> {
     newest(claimed.chain(reported).chain(&facts.located)).into_iter().map(view).collect()
 }
 
-/// Picks the current descriptors, in key order. Of two that overlap, the one with the higher epoch wins: each split or
-/// merge takes a version above any that its keys had. Version 0 marks a replica without data.
+/// Picks the current descriptors, in key order. Of two that overlap, the one with the higher epoch wins: each
+/// split or merge takes a version above any that its keys had. Version 0 marks a replica without data.
 fn newest<'a>(all: impl Iterator<Item = &'a Region>) -> Vec<&'a Region> {
     let mut all: Vec<&Region> = all.filter(|region| region.version > 0).collect();
     all.sort_by_key(|region| Reverse(epoch(region)));
@@ -296,7 +296,8 @@ fn region_view(
     view
 }
 
-/// Two voters that cannot reach each other form no majority once the leader has stopped, so only one of them counts.
+/// Two voters that cannot reach each other form no majority once the leader has stopped, so only one of them
+/// counts.
 fn require_links(facts: &Facts, replicas: &mut [ReplicaView]) {
     let mut counted: Vec<u64> = Vec::new();
     for replica in replicas.iter_mut().filter(|replica| replica.is_voter()) {

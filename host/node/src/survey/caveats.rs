@@ -29,7 +29,8 @@ fn affinity_notes(view: &RegionView) -> Vec<String> {
 }
 
 impl Survey {
-    /// What else limits the cluster's fault tolerance, or this survey. None of it makes the cluster unhealthy.
+    /// What else limits the cluster's fault tolerance, or this survey. None of it makes the cluster
+    /// unhealthy.
     pub fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();
         let of_lone_voters = |votes: bool| -> BTreeSet<u64> {

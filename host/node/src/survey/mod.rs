@@ -1,5 +1,5 @@
-//! The state of a cluster at this moment, collected from the nodes themselves. It is the source of `nokv cluster
-//! status`, the health endpoints, the web page and the cluster metrics.
+//! The state of a cluster at this moment, collected from the nodes themselves. It is the source of `nokv
+//! cluster status`, the health endpoints, the web page and the cluster metrics.
 //!
 //! ```text
 //! poll       finds the nodes and asks them, in one or more rounds
@@ -13,12 +13,13 @@
 //! busy_keys  the most requested keys (pure)
 //! ```
 //! 1. A node is up only if it has answered during the survey. No leader and no majority is needed.
-//! 2. A replica has *caught up* if it follows the leader, its store exchanges heartbeats with those of the other such
-//!    replicas, and it has applied all that the leader had committed when the survey first saw it. Later rounds give a
-//!    replica about a second for that, so the test depends neither on the write rate nor on the size of entries.
-//! 3. A node of an older release reports no log positions. A follower read proves that a replica has caught up with or
-//!    on such a node. Where that is impossible (the control region, and cluster version 1), the scheduler's last
-//!    report decides.
+//! 2. A replica has *caught up* if it follows the leader, its store exchanges heartbeats with those of the
+//!    other such replicas, and it has applied all that the leader had committed when the survey first saw it.
+//!    Later rounds give a replica about a second for that, so the test depends neither on the write rate nor
+//!    on the size of entries.
+//! 3. A node of an older release reports no log positions. A follower read proves that a replica has caught
+//!    up with or on such a node. Where that is impossible (the control region, and cluster version 1), the
+//!    scheduler's last report decides.
 
 use nokv_client::{ClusterError, Sickness, StoreInfo, StoreState};
 use nokv_proto::v1::{Diagnostics, Region};

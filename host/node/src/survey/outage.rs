@@ -46,8 +46,8 @@ impl Survey {
         })
     }
 
-    /// Why a client of the cluster cannot write some or all keys. One lost region or an election must not take all
-    /// gateways out of service at once.
+    /// Why a client of the cluster cannot write some or all keys. One lost region or an election must not
+    /// take all gateways out of service at once.
     pub fn outage(&self) -> Option<Condition> {
         let severity = if self.has_majority() { Severity::Unhealthy } else { Severity::Unavailable };
         Some(Condition::new("outage", severity, self.why_unavailable()?, "run nokv cluster status"))

@@ -1,7 +1,7 @@
 //! Finds the nodes of a cluster and asks them for their state, all at once.
 //!
-//! Every request is sent once, to one address, with a timeout. An address that has failed is not asked again during
-//! the same survey, so a node that hangs delays it only once.
+//! Every request is sent once, to one address, with a timeout. An address that has failed is not asked again
+//! during the same survey, so a node that hangs delays it only once.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -36,7 +36,8 @@ struct KnownCluster {
     addresses: Vec<String>,
 }
 
-/// Takes surveys of one cluster. It remembers the nodes, and so keeps working after those it began with are gone.
+/// Takes surveys of one cluster. It remembers the nodes, and so keeps working after those it began with are
+/// gone.
 pub struct Surveyor<N: Net> {
     client: Cluster<N>,
     timeout_ms: u64,
@@ -44,8 +45,8 @@ pub struct Surveyor<N: Net> {
 }
 
 impl<N: Net> Surveyor<N> {
-    /// Starts from the addresses and the cluster id of `client`. A node that takes longer than `timeout_ms` to answer
-    /// counts as down.
+    /// Starts from the addresses and the cluster id of `client`. A node that takes longer than `timeout_ms`
+    /// to answer counts as down.
     pub fn new(client: Cluster<N>, timeout_ms: u64) -> Self {
         Self {
             known: Mutex::new(KnownCluster { id: client.id(), addresses: Vec::new() }),
@@ -59,8 +60,8 @@ impl<N: Net> Surveyor<N> {
         self.survey_until(Vec::new(), |_| false).await
     }
 
-    /// Takes a survey that also asks the addresses `hints`, and ends as soon as `is_enough` holds. It may then count
-    /// replicas as behind that another round would have found caught up.
+    /// Takes a survey that also asks the addresses `hints`, and ends as soon as `is_enough` holds. It may
+    /// then count replicas as behind that another round would have found caught up.
     pub async fn survey_until(
         &self,
         hints: Vec<String>,
@@ -148,7 +149,8 @@ impl<N: Net> Surveyor<N> {
         self.call(address, Request { cluster, command, ..Request::default() }).await
     }
 
-    /// Returns a node's status. For an older node, which lists no members there, also returns the stores it can name.
+    /// Returns a node's status. For an older node, which lists no members there, also returns the stores it
+    /// can name.
     async fn ask_node(&self, address: &str) -> Result<(StatusAnswer, Vec<StoreInfo>)> {
         let command = Some(Command::Status(Status {}));
         let status =
@@ -213,8 +215,8 @@ impl<N: Net> Surveyor<N> {
         }
     }
 
-    /// Fetches the scheduler's view, which adds clock offsets and what older nodes do not report. Returns whether it
-    /// is new.
+    /// Fetches the scheduler's view, which adds clock offsets and what older nodes do not report. Returns
+    /// whether it is new.
     async fn ask_scheduler(&self, facts: &mut Facts, survey: &Survey) -> bool {
         let leader = survey.control_leader().and_then(|store| facts.nodes.get(&store));
         let (Some(leader), Some(view)) = (leader, survey.control()) else { return false };
@@ -235,8 +237,9 @@ impl<N: Net> Surveyor<N> {
         true
     }
 
-    /// Sends an empty follower read to each replica whose log position cannot be compared with its leader's. A replica
-    /// answers it only after it has applied all that the leader has committed. Returns whether any has.
+    /// Sends an empty follower read to each replica whose log position cannot be compared with its leader's.
+    /// A replica answers it only after it has applied all that the leader has committed. Returns whether any
+    /// has.
     async fn probe(&self, facts: &mut Facts, survey: &Survey) -> bool {
         if !facts.can_probe() {
             return false;
@@ -314,7 +317,8 @@ fn request_to(cluster: u64, region: &Region, command: Command) -> Request {
     Request { cluster, region, region_version, command: Some(command), ..Request::default() }
 }
 
-/// Whether a node at `address` is worth the whole timeout: no member has answered yet, or one that has may hear it.
+/// Whether a node at `address` is worth the whole timeout: no member has answered yet, or one that has may
+/// hear it.
 fn is_expected(facts: &Facts, address: &str) -> bool {
     let hears = |node: &Answered| {
         node.is_old() || node.members().any(|(info, member)| member.heard && info.address == address)
@@ -322,8 +326,8 @@ fn is_expected(facts: &Facts, address: &str) -> bool {
     facts.cluster == 0 || facts.nodes.is_empty() || facts.nodes.values().any(hears)
 }
 
-/// Records a node's answer, unless the node belongs to another cluster. Only a seed can decide the cluster id, because
-/// the addresses that a new node names are mere hints.
+/// Records a node's answer, unless the node belongs to another cluster. Only a seed can decide the cluster
+/// id, because the addresses that a new node names are mere hints.
 fn accept(
     facts: &mut Facts,
     address: &str,

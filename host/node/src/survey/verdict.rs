@@ -1,5 +1,5 @@
-//! Answers the operator's questions from a [`Survey`]: how many nodes may fail, which may be stopped, and whether one
-//! is ready.
+//! Answers the operator's questions from a [`Survey`]: how many nodes may fail, which may be stopped, and
+//! whether one is ready.
 
 use nokv_client::{Bytes, Sickness, StoreState};
 use nokv_proto::features::held_back_by;
@@ -40,20 +40,22 @@ impl StoreView {
         self.free_bytes.is_some_and(|free| free < self.reserve_bytes.saturating_mul(LOW_SPACE_RESERVES))
     }
 
-    /// Whether the store could stand in for one that fails: it is not about to stop, and its disk takes writes.
+    /// Whether the store could stand in for one that fails: it is not about to stop, and its disk takes
+    /// writes.
     const fn is_dependable(&self) -> bool {
         !self.is_stopping && !matches!(self.sick, Sickness::Stalled | Sickness::Exhausted)
     }
 
-    /// Whether the scheduler may give the store a replica of the region. A PD node holds only the control region.
+    /// Whether the scheduler may give the store a replica of the region. A PD node holds only the control
+    /// region.
     fn may_hold(&self, view: &RegionView) -> bool {
         self.state == StoreState::Good && (!self.info.no_data || view.region.id == control::REGION)
     }
 }
 
 impl RegionView {
-    /// How many of the voters for which `counts` holds are not needed for a majority. `None` if they form none. A joint
-    /// configuration needs a majority in both halves.
+    /// How many of the voters for which `counts` holds are not needed for a majority. `None` if they form
+    /// none. A joint configuration needs a majority in both halves.
     fn spare(&self, counts: impl Fn(&ReplicaView) -> bool) -> Option<usize> {
         let spare = |half: usize| {
             let voters = || self.replicas.iter().filter(move |replica| replica.votes[half]);
@@ -179,8 +181,8 @@ impl Survey {
         self.gaps().is_empty() && self.regions.iter().all(RegionView::is_available)
     }
 
-    /// Counts the regions that refuse new data, by the rule of their leaders: at least half of the voters have full
-    /// disks.
+    /// Counts the regions that refuse new data, by the rule of their leaders: at least half of the voters
+    /// have full disks.
     pub fn full_regions(&self) -> usize {
         let has_full_disk = |id| self.store(id).is_some_and(|store| store.sick >= Sickness::Full);
         let is_full = |view: &&RegionView| {
@@ -201,7 +203,8 @@ impl Survey {
         replica.is_caught_up && self.store(replica.store).is_some_and(StoreView::is_dependable)
     }
 
-    /// How many more nodes may fail, whichever they are, with every region keeping a majority of voters that count.
+    /// How many more nodes may fail, whichever they are, with every region keeping a majority of voters that
+    /// count.
     pub fn tolerated_failures(&self) -> usize {
         let spare = |view: &RegionView| view.spare(|replica| self.counts(replica)).unwrap_or(0);
         match self.regions.iter().map(spare).min() {
@@ -210,8 +213,8 @@ impl Survey {
         }
     }
 
-    /// The running stores of which any one may be stopped now: each region in which it votes has a majority of
-    /// voters that count without it.
+    /// The running stores of which any one may be stopped now: each region in which it votes has a majority
+    /// of voters that count without it.
     pub fn may_stop(&self) -> Vec<u64> {
         if !self.gaps().is_empty() {
             return Vec::new();
@@ -228,7 +231,8 @@ impl Survey {
         stores
     }
 
-    /// The target number of voters: the replication factor, capped at the largest odd number of eligible stores.
+    /// The target number of voters: the replication factor, capped at the largest odd number of eligible
+    /// stores.
     fn wanted(&self, view: &RegionView) -> usize {
         let eligible = self.stores.iter().filter(|store| store.may_hold(view)).count();
         let odd = eligible - usize::from(eligible.is_multiple_of(2) && eligible > 0);
@@ -241,7 +245,8 @@ impl Survey {
         has_surplus || view.replicas.iter().any(|replica| replica.votes[1])
     }
 
-    /// Counts the regions with fewer voters than their target. Voters on stores that are given up do not count.
+    /// Counts the regions with fewer voters than their target. Voters on stores that are given up do not
+    /// count.
     pub fn under_replicated_regions(&self) -> usize {
         let is_kept = |id| self.store(id).is_some_and(|store| store.state != StoreState::Gone);
         let is_short = |view: &&RegionView| {
@@ -262,9 +267,10 @@ impl Survey {
 
     /// Returns why store `id` is not ready to serve, or `None` if it is.
     ///
-    /// A store that `is_starting` must also have its learners caught up, and must have taken its part in the regions
-    /// that have lacked a voter since it started. Later, neither that, an election nor a lost data region makes it
-    /// unready: a failure elsewhere would otherwise take the healthy nodes out of service too.
+    /// A store that `is_starting` must also have its learners caught up, and must have taken its part in the
+    /// regions that have lacked a voter since it started. Later, neither that, an election nor a lost data
+    /// region makes it unready: a failure elsewhere would otherwise take the healthy nodes out of service
+    /// too.
     pub fn why_unready(&self, id: u64, is_starting: bool) -> Option<String> {
         let Some(store) = self.store(id).filter(|store| store.is_up()) else {
             return Some("this node does not answer on its cluster port".to_owned());

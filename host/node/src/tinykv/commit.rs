@@ -1,7 +1,7 @@
 //! KvCommit, KvBatchRollback and KvResolveLock.
 //!
-//! 1. The primary key determines the transaction's status, and all secondary keys commit at its timestamp: see
-//!    [`super::commit_ts`].
+//! 1. The primary key determines the transaction's status, and all secondary keys commit at its timestamp:
+//!    see [`super::commit_ts`].
 //! 2. Each key is committed as if it were the primary, so that it gets its own transaction status record.
 //! 3. No key of a committed transaction is rolled back.
 
@@ -87,7 +87,8 @@ impl RequestContext<'_> {
         };
         let mut answer = self.ask(&command(key)).await?;
         if matches!(answer, Err(Refused::CommitTooLow(_))) {
-            // Only the primary's minimum commit timestamp is binding, so commit this key as an ordinary secondary.
+            // Only the primary's minimum commit timestamp is binding, so commit this key as an ordinary
+            // secondary.
             answer = self.ask(&command(primary)).await?;
         }
         Ok(match answer {

@@ -1,7 +1,7 @@
 //! Chooses the commit timestamp of a NoKV 0.7 transaction.
 //!
-//! Snapshot isolation needs a commit timestamp that was issued after the last lock was written. The Go client fetches
-//! its commit timestamp before the prewrite, so the timestamp in a request is only a lower bound.
+//! Snapshot isolation needs a commit timestamp that was issued after the last lock was written. The Go client
+//! fetches its commit timestamp before the prewrite, so the timestamp in a request is only a lower bound.
 //!
 //! | step | state after a crash following this step |
 //! |---|---|
@@ -12,8 +12,8 @@
 //!
 //! 1. If step b finds the primary not locked yet, the primary's own prewrite runs step b later, with a higher
 //!    timestamp.
-//! 2. A client that fetches its timestamp after the last prewrite commits at that timestamp, unless a reader has pushed
-//!    the transaction.
+//! 2. A client that fetches its timestamp after the last prewrite commits at that timestamp, unless a reader
+//!    has pushed the transaction.
 
 use nokv_client::internal::Decision;
 use nokv_client::space::default_key;
@@ -26,8 +26,9 @@ use super::errors::{RequestResult, abort, commit_expired};
 use super::keys;
 use super::local_store::RequestContext;
 
-/// The cluster versions at which nodes of earlier releases may be running. Those nodes commit each key at exactly the
-/// client's timestamp, so all nodes must. Version 1 is that of a new cluster in which a store has not reported yet.
+/// The cluster versions at which nodes of earlier releases may be running. Those nodes commit each key at
+/// exactly the client's timestamp, so all nodes must. Version 1 is that of a new cluster in which a store has
+/// not reported yet.
 const EXACT_LEVELS: std::ops::Range<u32> = nokv_raftstore::rows::FORM + 1..Feature::RaisedCommits.since();
 
 /// The error for a key that is neither locked nor committed.
@@ -40,8 +41,8 @@ impl RequestContext<'_> {
         Ok(!EXACT_LEVELS.contains(&self.rows().level()?))
     }
 
-    /// Raises the primary's minimum commit timestamp above the current time (step b), and at least to the client's
-    /// minimum `least`.
+    /// Raises the primary's minimum commit timestamp above the current time (step b), and at least to the
+    /// client's minimum `least`.
     pub async fn raise_min_commit(&self, primary: &Bytes, start: u64, least: u64) -> RequestResult<()> {
         if self.may_raise_commits()? {
             let push = self.now().await?.max(least.saturating_sub(1));
@@ -58,9 +59,9 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Commits the primary (step c) unless it is already committed, and returns the commit timestamp. `locked` holds
-    /// the request's keys. The primary need not be among them, because a client that commits any key has finished all
-    /// its prewrites.
+    /// Commits the primary (step c) unless it is already committed, and returns the commit timestamp.
+    /// `locked` holds the request's keys. The primary need not be among them, because a client that commits
+    /// any key has finished all its prewrites.
     pub async fn decide(
         &self,
         primary: &Bytes,
@@ -77,8 +78,8 @@ impl RequestContext<'_> {
             }
         }
         let may_raise = self.may_raise_commits()?;
-        // The Go gateway commits at start + 1. The prewrite always raises the minimum above that, so skip the futile
-        // attempt.
+        // The Go gateway commits at start + 1. The prewrite always raises the minimum above that, so skip the
+        // futile attempt.
         let mut decision = if may_raise && least == start + 1 {
             Decision::TooLow(least)
         } else {

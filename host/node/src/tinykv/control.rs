@@ -34,7 +34,8 @@ pub struct Control {
 }
 
 impl Control {
-    /// Creates a client. `addresses` lists known stores, the local one first. No id below `first_id` is allocated.
+    /// Creates a client. `addresses` lists known stores, the local one first. No id below `first_id` is
+    /// allocated.
     pub const fn new(cluster: Cluster<Wire>, addresses: Vec<String>, first_id: u64) -> Self {
         Self { cluster, addresses, first_id }
     }
@@ -81,7 +82,8 @@ impl Control {
         Err(Status::internal("cannot locate the region: no replica of the control region responds"))
     }
 
-    /// Looks up the region that contains a client's key. Returns `None` if the cluster is not initialised yet.
+    /// Looks up the region that contains a client's key. Returns `None` if the cluster is not initialised
+    /// yet.
     pub async fn region(&self, key: &Bytes) -> Result<Option<RegionMeta>, Status> {
         let cluster = self.id().await?;
         if cluster == 0 {
@@ -102,8 +104,8 @@ impl Control {
         }
     }
 
-    /// Probes a region's peers to find the current leader. NoKV 0.7 clients fail if the first listed peer is on a dead
-    /// store.
+    /// Probes a region's peers to find the current leader. NoKV 0.7 clients fail if the first listed peer is
+    /// on a dead store.
     async fn leader(&self, cluster: u64, location: &Location) -> Option<u64> {
         let region = location.region.as_ref()?;
         let command = Some(Command::Get(Get::default()));

@@ -95,11 +95,12 @@ pub fn abort(why: &str) -> KeyError {
     KeyError { abort: why.to_owned(), ..KeyError::default() }
 }
 
-/// The key error for a conflicting lock. `row` is the stored lock with further details, or `None` if it has just been
-/// removed.
+/// The key error for a conflicting lock. `row` is the stored lock with further details, or `None` if it has
+/// just been removed.
 pub fn locked(lock: &Lock, row: Option<&nokv_percolator::Lock>) -> KeyError {
     if default_key(&lock.primary).is_none() {
-        // The lock's primary is outside the key space that this client can address, so tell the client to retry.
+        // The lock's primary is outside the key space that this client can address, so tell the client to
+        // retry.
         let retryable = "the key is locked by a transaction of another client".to_owned();
         return KeyError { retryable, ..KeyError::default() };
     }
@@ -124,7 +125,8 @@ pub fn already_exists(key: Bytes) -> KeyError {
     KeyError { already_exists: Some(KeyAlreadyExists { key }), ..KeyError::default() }
 }
 
-/// The key error for a commit timestamp below the lock's minimum, which would change what a reader has already seen.
+/// The key error for a commit timestamp below the lock's minimum, which would change what a reader has
+/// already seen.
 pub fn commit_expired(key: Bytes, commit_ts: u64, min_commit_ts: u64) -> KeyError {
     let expired = CommitTsExpired { key, commit_ts, min_commit_ts };
     KeyError { commit_ts_expired: Some(expired), ..KeyError::default() }
@@ -139,8 +141,8 @@ pub fn not_prewritten(refused: &Refused, key: Bytes, primary: Bytes, start: u64)
     match refused {
         Refused::Locked(lock) => locked(lock, None),
         Refused::Conflict(found) => conflict(found.version, 0),
-        // The transaction's own rollback or commit record is reported as a write conflict. A rollback is dated at the
-        // start timestamp.
+        // The transaction's own rollback or commit record is reported as a write conflict. A rollback is
+        // dated at the start timestamp.
         Refused::RolledBack => conflict(start, start),
         Refused::Committed(at) => conflict(*at, start),
         Refused::CommitTooLow(_) => abort("unexpected commit error in response to a prewrite"),

@@ -1,7 +1,7 @@
 //! Translates keys and regions between the cluster and NoKV 0.7 clients.
 //!
-//! These clients know a single key space: the column family `default`. Regions are clipped to that family, and a region
-//! that holds none of its keys is hidden.
+//! These clients know a single key space: the column family `default`. Regions are clipped to that family,
+//! and a region that holds none of its keys is hidden.
 
 use nokv_client::ClusterError;
 use nokv_client::space::{cluster_key, default_key};
@@ -28,7 +28,8 @@ pub fn require(caller: &Caller, level: Level, keys: &[&Bytes]) -> Result<(), Sta
         .map_err(Status::permission_denied)
 }
 
-/// Converts a cluster key into a client's key. Returns an empty key if it is outside the column family `default`.
+/// Converts a cluster key into a client's key. Returns an empty key if it is outside the column family
+/// `default`.
 pub fn to_client_key(key: &Bytes) -> Bytes {
     default_key(key).map(|own| key.slice_ref(own)).unwrap_or_default()
 }
@@ -56,8 +57,8 @@ pub const fn epoch(region: &Region) -> RegionEpoch {
     RegionEpoch { conf_ver: region.members_version, version: region.version }
 }
 
-/// Converts a region descriptor for a client. The leader is listed first, as the client expects. Returns `None` for a
-/// hidden region.
+/// Converts a region descriptor for a client. The leader is listed first, as the client expects. Returns
+/// `None` for a hidden region.
 pub fn meta(region: &Region, leader: u64) -> Option<RegionMeta> {
     let (start, end) = span(region)?;
     // A region boundary inside a Redis collection is reported as lying just after that collection.

@@ -1,9 +1,10 @@
-//! Routes NoKV 0.7 requests to the node's own store: validates the region epoch, and retries commands after transient
-//! errors.
+//! Routes NoKV 0.7 requests to the node's own store: validates the region epoch, and retries commands after
+//! transient errors.
 //!
-//! 1. A request is rejected if its epoch differs from the region's. The store checks the region version again when it
-//!    executes the command.
-//! 2. A client never receives a region descriptor older than its own: a lagging store redirects it to the leader.
+//! 1. A request is rejected if its epoch differs from the region's. The store checks the region version again
+//!    when it executes the command.
+//! 2. A client never receives a region descriptor older than its own: a lagging store redirects it to the
+//!    leader.
 //! 3. During an election the request waits here, because the client would exhaust its retries at once.
 
 use std::cmp::Ordering;
@@ -131,8 +132,8 @@ impl LocalStore {
         }
     }
 
-    /// Looks up a region that is not on this store. A NoKV 0.7 client's write fails unless the error includes its
-    /// region's descriptor.
+    /// Looks up a region that is not on this store. A NoKV 0.7 client's write fails unless the error includes
+    /// its region's descriptor.
     async fn elsewhere(&self, map: &Map, id: u64) -> Option<RegionMeta> {
         if map.cluster == 0 {
             return None;
@@ -144,8 +145,8 @@ impl LocalStore {
         })
     }
 
-    /// Builds the `EpochNotMatch` error for a stale client. It holds the current descriptors of the region and of its
-    /// right neighbour, which may have been split from it.
+    /// Builds the `EpochNotMatch` error for a stale client. It holds the current descriptors of the region
+    /// and of its right neighbour, which may have been split from it.
     async fn changed(&self, id: u64) -> RequestError {
         let map = match self.map(0).await {
             Ok(map) => map,
@@ -164,8 +165,8 @@ impl LocalStore {
         errors::epoch_not_match(Some(region), regions).into()
     }
 
-    /// Admits a request if its region epoch is current, all its keys are in the region, and the caller has the
-    /// permission `level` for them.
+    /// Admits a request if its region epoch is current, all its keys are in the region, and the caller has
+    /// the permission `level` for them.
     pub async fn enter(
         &self,
         caller: Caller,
@@ -218,8 +219,8 @@ impl LocalStore {
         Ok(self.cluster.timestamps(1).await?)
     }
 
-    /// Reads a key with the native client, which resolves the lock of a finished transaction. Returns whether the read
-    /// succeeded.
+    /// Reads a key with the native client, which resolves the lock of a finished transaction. Returns whether
+    /// the read succeeded.
     async fn clean(&self, key: Bytes) -> bool {
         self.cluster.get(key).await.is_ok()
     }
@@ -266,13 +267,14 @@ impl RequestContext<'_> {
         self.ask(&Command::Get(Get::default())).await.map(drop)
     }
 
-    /// Waits for a lock's transaction to end, and resolves the lock. Returns false if time runs out. The transaction's
-    /// commit timestamp is not pushed, because that would make a Go client's commit fail at a node of an earlier
-    /// release.
+    /// Waits for a lock's transaction to end, and resolves the lock. Returns false if time runs out. The
+    /// transaction's commit timestamp is not pushed, because that would make a Go client's commit fail at a
+    /// node of an earlier release.
     async fn wait_for_lock(&self, lock: &Lock) -> bool {
         let cluster = &self.store.cluster;
         let mut pause_ms = PAUSE_MS;
-        // An empty primary means that `ask` has hidden it from the caller, and has already waited for the lock.
+        // An empty primary means that `ask` has hidden it from the caller, and has already waited for the
+        // lock.
         while !lock.primary.is_empty() && cluster.net().now_ms() + LOCK_LEFT_MS < self.until_ms {
             if cluster.resolve_lock(lock.clone()).await.is_ok() {
                 return true;
@@ -283,8 +285,8 @@ impl RequestContext<'_> {
         false
     }
 
-    /// Lets a reader at timestamp `at` proceed past a lock: first waits for the lock, then pushes its commit timestamp
-    /// above `at`.
+    /// Lets a reader at timestamp `at` proceed past a lock: first waits for the lock, then pushes its commit
+    /// timestamp above `at`.
     pub async fn read_past(&self, lock: Lock, at: u64, pushed: &mut Vec<u64>) -> RequestResult<()> {
         if self.wait_for_lock(&lock).await {
             return Ok(());
@@ -297,8 +299,8 @@ impl RequestContext<'_> {
         Ok(())
     }
 
-    /// Sends a command to the local store, and retries after transient errors until the deadline. The command must be
-    /// idempotent. The inner error is a rejection by the transaction protocol.
+    /// Sends a command to the local store, and retries after transient errors until the deadline. The command
+    /// must be idempotent. The inner error is a rejection by the transaction protocol.
     pub async fn ask(&self, command: &Command) -> RequestResult<Result<Answer, Refused>> {
         let net = self.store.cluster.net();
         let leaderless_ms = net.now_ms() + ELECTION_MS;
@@ -336,8 +338,8 @@ impl RequestContext<'_> {
                 Some(Why::RegionChanged(_) | Why::UnknownRegion(_) | Why::OtherCluster(_)) => {
                     return Err(self.store.changed(self.region.id).await);
                 }
-                // The client cannot resolve a lock whose primary is in another key space or beyond its permissions, so
-                // wait for that lock here.
+                // The client cannot resolve a lock whose primary is in another key space or beyond its
+                // permissions, so wait for that lock here.
                 Some(Why::Locked(mut lock)) => {
                     if !self.caller.may_resolve(&lock.key, &lock.primary) {
                         lock.primary.clear();
@@ -365,7 +367,8 @@ impl RequestContext<'_> {
                 }
                 Some(Why::Failed(why)) => return Err(Status::internal(why).into()),
                 Some(Why::Busy(ms)) => pause_ms = u64::from(ms),
-                // The store may not know the latest issued timestamp yet, so this error is final only after a wait.
+                // The store may not know the latest issued timestamp yet, so this error is final only after a
+                // wait.
                 Some(Why::TimeAhead(limit)) if net.now_ms() > leaderless_ms => {
                     let what = format!("the timestamp is above {limit}, the highest that was issued");
                     return Err(Status::invalid_argument(what).into());

@@ -1,7 +1,8 @@
-//! The gRPC services of NoKV 0.7, `pb.TinyKv` and `pb.PD`, which let its clients use a cluster of this release.
+//! The gRPC services of NoKV 0.7, `pb.TinyKv` and `pb.PD`, which let its clients use a cluster of this
+//! release.
 //!
-//! A node serves them on its own port. Each request is translated into `nokv.v1` commands for the node's own store or
-//! the control region.
+//! A node serves them on its own port. Each request is translated into `nokv.v1` commands for the node's own
+//! store or the control region.
 //!
 //! ```text
 //! keys          translates keys and regions; these clients see only the column family `default`
@@ -18,13 +19,13 @@
 //! unary         unary gRPC calls and their memory accounting
 //! control, pd   the client of the control region, and the service `pb.PD`
 //! ```
-//! 1. A transient error is retried here or returned as a region error, because these clients give up after a gRPC
-//!    error.
+//! 1. A transient error is retried here or returned as a region error, because these clients give up after a
+//!    gRPC error.
 //! 2. A reply without a region error always has a response message, even if it is empty.
-//! 3. A transaction leaves a status record under each of its keys, not only the primary. A commit request does not name
-//!    the primary, so each key must record its own outcome.
-//! 4. The store executes these commands with the node's own permissions, so the caller's permissions are checked here,
-//!    on admission.
+//! 3. A transaction leaves a status record under each of its keys, not only the primary. A commit request
+//!    does not name the primary, so each key must record its own outcome.
+//! 4. The store executes these commands with the node's own permissions, so the caller's permissions are
+//!    checked here, on admission.
 
 use nokv_client::{Cluster, ClusterOptions, Wire};
 use nokv_net::Service;
@@ -54,8 +55,8 @@ const KEYS_MAX: usize = 1024;
 /// The maximum size of a response. NoKV 0.7 clients accept only 4 MiB by default.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// Creates both services for the store at the address `own`. `addresses` lists all known stores, this one first. `db`
-/// is the store's database. No id below `first_id` is allocated.
+/// Creates both services for the store at the address `own`. `addresses` lists all known stores, this one
+/// first. `db` is the store's database. No id below `first_id` is allocated.
 pub(super) fn serve(
     wire: Wire,
     own: String,

@@ -1,7 +1,7 @@
 //! The service `pb.PD`, the placement driver API of NoKV 0.7.
 //!
-//! Stores of this release do not use it for heartbeats. Heartbeats sent to it are validated as in NoKV 0.7, and then
-//! ignored.
+//! Stores of this release do not use it for heartbeats. Heartbeats sent to it are validated as in NoKV 0.7,
+//! and then ignored.
 
 use nokv_net::{Call, Level, Serving};
 use nokv_proto::pb::pd_server::SERVICE_NAME;
@@ -31,8 +31,8 @@ fn check(id: u64, what: &str) -> Result<(), Status> {
     if id == 0 { Err(Status::invalid_argument(format!("the request has no {what} id"))) } else { Ok(()) }
 }
 
-/// Heartbeats and region removal need the admin permission. Timestamps, ids and region lookups are open to all
-/// authenticated clients.
+/// Heartbeats and region removal need the admin permission. Timestamps, ids and region lookups are open to
+/// all authenticated clients.
 fn require_admin(call: &Call) -> Result<(), Status> {
     call.caller().require_all(Level::Admin).map_err(Status::permission_denied)
 }

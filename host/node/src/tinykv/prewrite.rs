@@ -1,7 +1,7 @@
 //! `KvPrewrite`: locks each key independently, and reports the keys that could not be locked.
 //!
-//! The store locks all keys of a command or none. A rejected command is therefore resent without the conflicting key,
-//! or split in half if the error names no key.
+//! The store locks all keys of a command or none. A rejected command is therefore resent without the
+//! conflicting key, or split in half if the error names no key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,8 @@ const BYTES_MAX: usize = 1 << 20;
 /// A mutation that is not locked yet, with its index in the request.
 type Pending = (usize, v1::Mutation);
 
-/// The errors of a request, by mutation index. Their total size is limited, because each may repeat a long primary key.
+/// The errors of a request, by mutation index. Their total size is limited, because each may repeat a long
+/// primary key.
 #[derive(Default)]
 struct Errors {
     by_index: BTreeMap<usize, KeyError>,
@@ -83,8 +84,8 @@ fn without(refused: &Refused, mut command: Vec<Pending>) -> (Vec<Vec<Pending>>, 
     if let Some(key) = key {
         let (failed, rest): (Vec<Pending>, Vec<Pending>) =
             command.into_iter().partition(|(_, m)| m.key == *key);
-        // If the error names a key outside the command, fail all its mutations: retrying the same command would loop
-        // forever.
+        // If the error names a key outside the command, fail all its mutations: retrying the same command
+        // would loop forever.
         return if failed.is_empty() { (Vec::new(), rest) } else { (vec![rest], failed) };
     }
     let second = command.split_off(command.len() / 2);
@@ -125,8 +126,8 @@ impl RequestContext<'_> {
             if let Err(refused) = self.ask(&Command::Prewrite(prewrite)).await? {
                 let (rest, failed) = without(&refused, command);
                 commands.extend(rest);
-                // Build one error per distinct key: a request may repeat a key, and reading its lock may load a large
-                // value.
+                // Build one error per distinct key: a request may repeat a key, and reading its lock may load
+                // a large value.
                 for same in failed.chunk_by(|a, b| a.1.key == b.1.key) {
                     let key = keys::to_client_key(&same[0].1.key);
                     let error = self.not_prewritten(&refused, key, request.primary_lock.clone(), start)?;
@@ -156,13 +157,13 @@ impl RequestContext<'_> {
         Ok(PrewriteResponse { errors: errors.by_index.into_values().collect() })
     }
 
-    /// Finishes the prewrite of a locked key: checks for conflicts that the store cannot see, and applies the client's
-    /// minimum commit timestamp.
+    /// Finishes the prewrite of a locked key: checks for conflicts that the store cannot see, and applies the
+    /// client's minimum commit timestamp.
     async fn settle(&self, own_key: &Bytes, request: &PrewriteRequest) -> RequestResult<Option<KeyError>> {
         let key = keys::to_cluster_key(own_key)?;
         let start = request.start_version;
-        // A committed `Lock` mutation writes no version, so the store missed that conflict. No new one can commit while
-        // this transaction holds the lock.
+        // A committed `Lock` mutation writes no version, so the store missed that conflict. No new one can
+        // commit while this transaction holds the lock.
         let last = self.rows().last_commit(&key, u64::MAX)?;
         let mut conflict = last.filter(|(of, at)| *of != start && *at > start).map(|(_, at)| at);
         if let Some(read_at) = self.note_lock(&key) {
@@ -184,7 +185,8 @@ impl RequestContext<'_> {
         Ok(None)
     }
 
-    /// Builds the key error for a failed prewrite, with details from the stored lock or transaction status record.
+    /// Builds the key error for a failed prewrite, with details from the stored lock or transaction status
+    /// record.
     fn not_prewritten(
         &self,
         refused: &Refused,
@@ -205,8 +207,8 @@ impl RequestContext<'_> {
         Ok(error)
     }
 
-    /// Checks the "must not exist" assertions at the start timestamp, and returns the errors by key. Later writes fail
-    /// the prewrite as conflicts.
+    /// Checks the "must not exist" assertions at the start timestamp, and returns the errors by key. Later
+    /// writes fail the prewrite as conflicts.
     async fn failed_assertions(&self, request: &PrewriteRequest) -> RequestResult<BTreeMap<Bytes, KeyError>> {
         let start = request.start_version;
         let asserted =

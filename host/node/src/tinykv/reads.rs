@@ -1,12 +1,12 @@
 //! KvGet, KvBatchGet and KvScan.
 //!
-//! 1. A get of a locked key returns the lock. This holds even if the lock is released while the read waits: its
-//!    transaction commits above the read timestamp, and a client that reads before starting a write must not build on
-//!    the old value.
-//! 2. A scan returns the requested number of pairs, or all pairs up to the end of the region. The client's way of
-//!    resuming after a shorter page would skip keys.
-//! 3. A scan never returns a lock, because the Go client would skip the rest of the region. It waits for the lock, then
-//!    reads past it.
+//! 1. A get of a locked key returns the lock. This holds even if the lock is released while the read waits:
+//!    its transaction commits above the read timestamp, and a client that reads before starting a write must
+//!    not build on the old value.
+//! 2. A scan returns the requested number of pairs, or all pairs up to the end of the region. The client's
+//!    way of resuming after a shorter page would skip keys.
+//! 3. A scan never returns a lock, because the Go client would skip the rest of the region. It waits for the
+//!    lock, then reads past it.
 //! 4. A scan skips Redis collections, and a get of one returns an error.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -67,8 +67,8 @@ fn response(key: &[u8], value: Value, at: u64) -> GetResponse {
 }
 
 impl RequestContext<'_> {
-    /// Returns whether a key has a value at timestamp `at`, or the blocking lock. Uses a keys-only scan to avoid
-    /// fetching the value.
+    /// Returns whether a key has a value at timestamp `at`, or the blocking lock. Uses a keys-only scan to
+    /// avoid fetching the value.
     pub async fn exists(&self, key: Bytes, at: u64) -> RequestResult<Result<bool, errors::Refused>> {
         let end = [&key[..], &[0]].concat().into();
         let scan = Scan { start: key, end, limit: 1, at, keys_only: true, ..Scan::default() };
@@ -83,8 +83,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Reads distinct keys at timestamp `at`, one store response at a time. Passes each key's result to `emit`, in any
-    /// order.
+    /// Reads distinct keys at timestamp `at`, one store response at a time. Passes each key's result to
+    /// `emit`, in any order.
     async fn get_each(
         &self,
         keys: Vec<Bytes>,

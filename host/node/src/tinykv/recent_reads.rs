@@ -1,13 +1,14 @@
 //! Detects lost updates by clients that read a key before they fetch the start timestamp of their write.
 //!
-//! By its timestamps such a write is blind, so the store sees no conflict with a commit between the read and the start.
-//! The node links read and write by their connection: a prewrite of a key that the same connection has just read is an
-//! *update*.
+//! By its timestamps such a write is blind, so the store sees no conflict with a commit between the read and
+//! the start. The node links read and write by their connection: a prewrite of a key that the same connection
+//! has just read is an *update*.
 //!
-//! 1. An update is checked against its read only if another connection also updates the key. A client that reads a key
-//!    and later sets it, concurrently with blind writers, gets no conflict.
+//! 1. An update is checked against its read only if another connection also updates the key. A client that
+//!    reads a key and later sets it, concurrently with blind writers, gets no conflict.
 //! 2. A prewrite consumes the recorded read, so a blind write fails at most once.
-//! 3. The state is in memory only. A read is forgotten after one or two generations, and a new leader starts empty.
+//! 3. The state is in memory only. A read is forgotten after one or two generations, and a new leader starts
+//!    empty.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -51,8 +52,8 @@ impl RecentReads {
         self.new.reads.insert((self.hasher.hash_one(key), connection), at);
     }
 
-    /// Records that a connection has locked a key. Returns the timestamp of its earlier read if any newer version must
-    /// count as a conflict.
+    /// Records that a connection has locked a key. Returns the timestamp of its earlier read if any newer
+    /// version must count as a conflict.
     pub fn note_lock(&mut self, key: &[u8], connection: u64, now_ms: u64) -> Option<u64> {
         self.rotate(now_ms);
         let key = self.hasher.hash_one(key);

@@ -1,8 +1,8 @@
-//! Reads details that NoKV 0.7 clients expect but store responses omit: every lock with its kind, and the last writer
-//! of a key.
+//! Reads details that NoKV 0.7 clients expect but store responses omit: every lock with its kind, and the
+//! last writer of a key.
 //!
-//! Use this module only after the store has answered a command of the request as the leader. Its database then holds
-//! all writes acknowledged before the request. Nothing is written here.
+//! Use this module only after the store has answered a command of the request as the leader. Its database
+//! then holds all writes acknowledged before the request. Nothing is written here.
 
 use nokv_client::space::default_key;
 use nokv_db::{CfId, Db, Version};
@@ -21,8 +21,8 @@ const STEPS_MAX: usize = 65_536;
 /// Read-only access to the database of the node's own store.
 pub struct Rows(pub Db);
 
-/// The key error for a lock seen by a reader at `at`. NoKV 0.7 reports every lock that started by then, even one that
-/// cannot affect the result.
+/// The key error for a lock seen by a reader at `at`. NoKV 0.7 reports every lock that started by then, even
+/// one that cannot affect the result.
 fn met(caller: &Caller, key: Bytes, lock: &Lock, at: u64) -> Option<KeyError> {
     let reported =
         v1::Lock { key, primary: lock.primary.clone().into(), start: lock.start, ttl_ms: lock.ttl_ms };
@@ -53,9 +53,9 @@ impl Rows {
         Ok(self.0.outcome(key, start)? == Some(FinalStatus::RolledBack))
     }
 
-    /// For a key with neither a lock nor a status record of the transaction, returns whether a native client committed
-    /// its lock at `least` or later. Such a commit leaves only a version, the first one after `start`. A rollback would
-    /// have left a status record.
+    /// For a key with neither a lock nor a status record of the transaction, returns whether a native client
+    /// committed its lock at `least` or later. Such a commit leaves only a version, the first one after
+    /// `start`. A rollback would have left a status record.
     pub fn was_resolved(&self, key: &[u8], start: u64, least: u64) -> RequestResult<bool> {
         let mut first = 0;
         let mut below = Version::MAX;
@@ -85,8 +85,8 @@ impl Rows {
         Ok(self.0.lock(&key)?.and_then(|lock| met(caller, key, &lock, at)))
     }
 
-    /// Returns the start and commit timestamps of the latest transaction with a commit record at this key and a start
-    /// up to `start_max`. Native clients write commit records only under their primary key.
+    /// Returns the start and commit timestamps of the latest transaction with a commit record at this key and
+    /// a start up to `start_max`. Native clients write commit records only under their primary key.
     pub fn last_commit(&self, key: &[u8], start_max: u64) -> RequestResult<Option<(u64, u64)>> {
         let mut below = Version(start_max);
         for _ in 0..STEPS_MAX {

@@ -1,7 +1,7 @@
 //! `KvCheckTxnStatus`: reports the status of a transaction, and rolls it back if its lock has expired.
 //!
-//! The store's command looks up and rolls back in one step. It is therefore sent twice: first with the transaction's
-//! start timestamp as the current time, so that nothing expires, then with a fresh timestamp.
+//! The store's command looks up and rolls back in one step. It is therefore sent twice: first with the
+//! transaction's start timestamp as the current time, so that nothing expires, then with a fresh timestamp.
 
 use nokv_client::unix_ms;
 use nokv_proto::Bytes;
@@ -16,7 +16,8 @@ use super::keys;
 use super::local_store::RequestContext;
 use super::reads::unexpected_response;
 
-/// An infinite TTL for a primary that is not locked yet, so that the status check never rolls the transaction back.
+/// An infinite TTL for a primary that is not locked yet, so that the status check never rolls the transaction
+/// back.
 const NO_TIMEOUT: u64 = u64::MAX;
 
 fn ended(action: Action) -> CheckTxnStatusResponse {

@@ -13,8 +13,8 @@ use super::ANSWER_BYTES_MAX;
 
 /// The maximum size of a request: the gRPC default, as in NoKV 0.7.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// The memory charged per request element, as a multiple of its decoded size. It covers the store command and the
-/// result or error.
+/// The memory charged per request element, as a multiple of its decoded size. It covers the store command and
+/// the result or error.
 const WORK_PER_ELEMENT: usize = 6;
 
 tokio::task_local! {

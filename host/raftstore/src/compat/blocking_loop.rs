@@ -1,4 +1,5 @@
-//! The former way to drive a store: `step`, `work`, `persist` and `finish` on one thread, which waits for each sync.
+//! The former way to drive a store: `step`, `work`, `persist` and `finish` on one thread, which waits for
+//! each sync.
 
 use nokv_db::{MemIndex, Result, Vfs};
 
@@ -8,8 +9,8 @@ use crate::store::stages::workers::Inline;
 use crate::store::{Outbox, Store};
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Runs every group with pending work on the calling thread: queues its log records, and emits the messages that need
-    /// not wait for the sync.
+    /// Runs every group with pending work on the calling thread: queues its log records, and emits the
+    /// messages that need not wait for the sync.
     ///
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
@@ -20,8 +21,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Writes this iteration's log records on the calling thread and makes them durable with one sync. Returns false if
-    /// the disk is full; the driver must then do nothing but retry until it returns true.
+    /// Writes this iteration's log records on the calling thread and makes them durable with one sync.
+    /// Returns false if the disk is full; the driver must then do nothing but retry until it returns true.
     ///
     /// # Errors
     /// Any error is fatal, because it is unknown which records reached the disk.
@@ -39,8 +40,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(true)
     }
 
-    /// Completes an iteration after [`Store::persist`]: sends the remaining messages, applies committed entries and emits
-    /// replies.
+    /// Completes an iteration after [`Store::persist`]: sends the remaining messages, applies committed
+    /// entries and emits replies.
     ///
     /// # Errors
     /// Any error is fatal: the driver must drop the store.

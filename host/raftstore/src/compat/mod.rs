@@ -1,4 +1,5 @@
-//! Deprecated names and entry points. Each public submodule is re-exported by the module that had the old names.
+//! Deprecated names and entry points. Each public submodule is re-exported by the module that had the old
+//! names.
 
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::Bytes;

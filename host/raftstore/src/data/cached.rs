@@ -17,7 +17,8 @@ use crate::read::value_of_entry;
 
 type Visitor<'a> = &'a mut dyn FnMut(&[u8], Entry) -> Result<bool>;
 
-/// The engine's non-blocking reads. They fail with [`Error::WouldBlock`] instead of waiting or exceeding `budget`.
+/// The engine's non-blocking reads. They fail with [`Error::WouldBlock`] instead of waiting or exceeding
+/// `budget`.
 pub(crate) trait NonBlocking: Applied {
     /// The newest entry of `key` at or below `version`.
     fn try_entry(
@@ -76,8 +77,9 @@ impl<V: Vfs, I: MemIndex> NonBlocking for Db<V, I> {
     }
 }
 
-/// The rows that are in memory, for one thread at a time. Reading any other row fails with [`Error::WouldBlock`]. The
-/// scans of garbage collection, the counters and the rows of the control region are exceptions: they wait.
+/// The rows that are in memory, for one thread at a time. Reading any other row fails with
+/// [`Error::WouldBlock`]. The scans of garbage collection, the counters and the rows of the control region
+/// are exceptions: they wait.
 #[derive(Clone)]
 pub(crate) struct CachedRows(Arc<Shared>);
 
@@ -98,7 +100,8 @@ impl CachedRows {
         self.0.has_missed.store(false, Ordering::Relaxed);
     }
 
-    /// Whether a read has failed with [`Error::WouldBlock`] since the last call. A coprocessor hides that error.
+    /// Whether a read has failed with [`Error::WouldBlock`] since the last call. A coprocessor hides that
+    /// error.
     pub(crate) fn take_miss(&self) -> bool {
         self.0.has_missed.swap(false, Ordering::Relaxed)
     }

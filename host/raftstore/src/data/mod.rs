@@ -1,7 +1,7 @@
 //! Read access to a store's rows, for command evaluation on a leader and for reads on any thread.
 //!
-//! A key's lock, MVCC versions and transaction status records are in the column families `lock`, `default` and `write`.
-//! Their formats are defined in `nokv_formats::cluster` and in `state.proto`.
+//! A key's lock, MVCC versions and transaction status records are in the column families `lock`, `default`
+//! and `write`. Their formats are defined in `nokv_formats::cluster` and in `state.proto`.
 
 use std::sync::Arc;
 
@@ -50,11 +50,11 @@ pub trait Data {
     /// See [`Data::lock`].
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>>;
 
-    /// Scans one page of `start..end` for garbage. Returns, for each key, the newest version that no reader at or above
-    /// the safe point `from` can see; all older versions are garbage too.
+    /// Scans one page of `start..end` for garbage. Returns, for each key, the newest version that no reader
+    /// at or above the safe point `from` can see; all older versions are garbage too.
     ///
-    /// Skips keys that have no version between the timestamps `since` and `from`. Lowers `expires_at` to the earliest future
-    /// expiry time found.
+    /// Skips keys that have no version between the timestamps `since` and `from`. Lowers `expires_at` to the
+    /// earliest future expiry time found.
     ///
     /// # Errors
     /// See [`Data::lock`].
@@ -66,8 +66,8 @@ pub trait Data {
         expires_at: &mut u64,
     ) -> Result<Page<(Vec<u8>, u64)>>;
 
-    /// Scans one page of `start..end` for transaction status records. Returns, for each primary key, the highest start
-    /// timestamp that is less than `from`.
+    /// Scans one page of `start..end` for transaction status records. Returns, for each primary key, the
+    /// highest start timestamp that is less than `from`.
     ///
     /// # Errors
     /// See [`Data::lock`].
@@ -228,8 +228,8 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     }
 }
 
-/// A scan ends its page once it has read `PAGE_ROWS` rows. The initial seek counts as `SEEK_ROWS` rows, and every
-/// `ROW_BYTES` bytes of a key or value count as one extra row.
+/// A scan ends its page once it has read `PAGE_ROWS` rows. The initial seek counts as `SEEK_ROWS` rows, and
+/// every `ROW_BYTES` bytes of a key or value count as one extra row.
 const PAGE_ROWS: usize = 500;
 const SEEK_ROWS: usize = 5;
 const ROW_BYTES: usize = 4 << 10;

@@ -1,4 +1,5 @@
-//! The part of a region that holds values with an expiry time. A pass for expired values rereads only that part.
+//! The part of a region that holds values with an expiry time. A pass for expired values rereads only that
+//! part.
 
 use nokv_db::core::engine::prefix_end;
 

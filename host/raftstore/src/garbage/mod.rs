@@ -1,11 +1,12 @@
-//! Finds the rows that MVCC garbage collection may delete. The scans run on any thread and bypass the block cache.
+//! Finds the rows that MVCC garbage collection may delete. The scans run on any thread and bypass the block
+//! cache.
 //!
-//! Only a write creates garbage. So a scan takes its candidate keys from the memtables, and from the SSTables whose
-//! version range includes a timestamp that no earlier scan has covered. Expiry is the exception: to find
-//! the values that have expired, a scan must reread every key that may hold one.
+//! Only a write creates garbage. So a scan takes its candidate keys from the memtables, and from the SSTables
+//! whose version range includes a timestamp that no earlier scan has covered. Expiry is the exception: to
+//! find the values that have expired, a scan must reread every key that may hold one.
 //!
-//! One unversioned row gives an SSTable the widest version range. So a scan also skips those whose sequence numbers show
-//! that the previous scan has dealt with all their entries.
+//! One unversioned row gives an SSTable the widest version range. So a scan also skips those whose sequence
+//! numbers show that the previous scan has dealt with all their entries.
 
 use nokv_db::core::engine::Entries;
 use nokv_db::core::formats::{EntryRef, KeyRef, ValuePtr, cluster};
@@ -29,10 +30,12 @@ mod samples;
 pub(crate) const SHORT_OF_SPACE_RESERVES: u64 = 4;
 /// Reading this many entries costs as much as replicating one delete.
 const ENTRIES_PER_DELETE: usize = 25;
-/// Every so many bytes of a key that is deleted, or of a value that is read, count as one more delete or entry.
+/// Every so many bytes of a key that is deleted, or of a value that is read, count as one more delete or
+/// entry.
 const KEY_BYTES: usize = 256;
 const VALUE_BYTES: usize = 256;
-/// The cursor steps over at most this many entries, and bytes of values, to reach the next candidate key. Then it seeks.
+/// The cursor steps over at most this many entries, and bytes of values, to reach the next candidate key.
+/// Then it seeks.
 const STEPS_BEFORE_SEEK: usize = 8;
 const BYTES_BEFORE_SEEK: usize = 1024;
 /// What an entry takes in an SSTable beside its key and value, about.
@@ -48,7 +51,8 @@ pub(crate) struct GarbageScan<'a> {
     pub upto: u64,
     /// The page ends when it has cost this many deletes.
     pub budget: usize,
-    /// How many times the cost of deletes is halved. The cost of reading is not, so the read rate stays bounded.
+    /// How many times the cost of deletes is halved. The cost of reading is not, so the read rate stays
+    /// bounded.
     pub speedup_shift: u32,
 }
 
@@ -63,7 +67,8 @@ pub(crate) struct Findings {
     pub expires_at: u64,
     /// Includes every key that counts for `expires_at`.
     pub expiring: ExpiringKeys,
-    /// The keys whose newest version is garbage because it has expired, in order. The region's counters include them.
+    /// The keys whose newest version is garbage because it has expired, in order. The region's counters
+    /// include them.
     pub expired_keys: Vec<Vec<u8>>,
     pub seqs: SeenSeqs,
 }
@@ -151,8 +156,8 @@ impl<V: Vfs, I: MemIndex> AllVersions<V, I> {
 }
 
 impl GarbageScan<'_> {
-    /// Returns, for each key with garbage, the highest version that is garbage. In the column family `default`, `upto`
-    /// is the safe point; in `write`, every row up to it is garbage.
+    /// Returns, for each key with garbage, the highest version that is garbage. In the column family
+    /// `default`, `upto` is the safe point; in `write`, every row up to it is garbage.
     pub(crate) fn run<V: Vfs, I: MemIndex>(
         &self,
         db: &Db<V, I>,
@@ -264,14 +269,15 @@ impl GarbageScan<'_> {
         Ok(highest)
     }
 
-    /// Whether the version that is visible at the safe point must stay: it is no tombstone, and has not expired.
+    /// Whether the version that is visible at the safe point must stay: it is no tombstone, and has not
+    /// expired.
     fn is_alive(&self, key: &[u8], row: &[u8], is_newest: bool, findings: &mut Findings) -> Result<bool> {
         let now_ms = unix_ms(self.upto);
         Ok(match cluster::Version::decode(row).map_err(|m| Error::malformed("family default", 0, m))? {
             cluster::Version::Deleted => false,
             cluster::Version::Value { expires_at: 0, .. } => {
-                // MVCC GC does not delete the row that holds a Redis collection's expiry time. The Redis server does,
-                // because it must also delete the collection's elements and emit an event.
+                // MVCC GC does not delete the row that holds a Redis collection's expiry time. The Redis
+                // server does, because it must also delete the collection's elements and emit an event.
                 if let Some(at) = attached::expiry(key) {
                     let at = if at <= now_ms && is_newest { attached::OVERDUE } else { at };
                     findings.note_expiry(key, at.max(attached::OVERDUE));

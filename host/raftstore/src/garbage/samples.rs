@@ -1,7 +1,7 @@
 //! Locates the deleted rows of a large region, so that a store can compact only the part that holds them.
 //!
-//! The leader samples one key for every [`SAMPLE_BYTES`] that it deletes, and reports the keys through the Raft log.
-//! They are hints: without them, a store waits until the whole region is worth a compaction.
+//! The leader samples one key for every [`SAMPLE_BYTES`] that it deletes, and reports the keys through the
+//! Raft log. They are hints: without them, a store waits until the whole region is worth a compaction.
 
 use nokv_db::core::engine::prefix_end;
 use nokv_proto::Bytes;
@@ -48,8 +48,8 @@ impl Samples {
         self.searched = None;
     }
 
-    /// Finds a subrange of which at least one part in `parts` is garbage, and removes its samples. Returns the size of
-    /// that garbage, and the subrange.
+    /// Finds a subrange of which at least one part in `parts` is garbage, and removes its samples. Returns
+    /// the size of that garbage, and the subrange.
     pub fn take_dense(
         &mut self,
         region: &Region,
@@ -86,7 +86,8 @@ impl Samples {
 mod tests {
     use super::*;
 
-    /// Deletes 1 MiB at each of `keys`, in a region of 200 keys with 10 MiB each. Returns the subrange to compact.
+    /// Deletes 1 MiB at each of `keys`, in a region of 200 keys with 10 MiB each. Returns the subrange to
+    /// compact.
     fn dense(keys: impl Iterator<Item = u8>) -> Option<(u8, u8)> {
         let mut sampler = Sampler::default();
         let mut samples = Samples::default();

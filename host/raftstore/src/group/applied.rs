@@ -1,7 +1,7 @@
 //! A replica's metadata as of its applied index.
 //!
-//! A change of the metadata is staged while its write batch is built. It takes effect only once the engine has accepted
-//! the batch, so the batch can be rebuilt.
+//! A change of the metadata is staged while its write batch is built. It takes effect only once the engine
+//! has accepted the batch, so the batch can be rebuilt.
 
 use nokv_proto::v1::PeerState;
 

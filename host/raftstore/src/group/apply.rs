@@ -1,8 +1,8 @@
 //! Applies committed Raft entries: turns them into write batches for the engine.
 //!
 //! 1. An entry that changes the region's metadata is the last entry of its batch.
-//! 2. A batch has no effect on the replica until [`Group::applied`] is called, so it can be rebuilt if the disk was
-//!    full.
+//! 2. A batch has no effect on the replica until [`Group::applied`] is called, so it can be rebuilt if the
+//!    disk was full.
 
 use nokv_db::core::formats::batch::Ops;
 use nokv_db::core::formats::cluster::{Change, decode_change};
@@ -22,8 +22,8 @@ pub struct Applying {
     pub last: LogPosition,
     /// Whether the batch changes the region's metadata or membership.
     pub changes_region: bool,
-    /// The region that a split creates or a merge removes. The store must add the changes to that region's metadata to
-    /// the same write batch.
+    /// The region that a split creates or a merge removes. The store must add the changes to that region's
+    /// metadata to the same write batch.
     pub neighbour: Option<Neighbour>,
 }
 
@@ -32,14 +32,14 @@ pub struct Applying {
 pub enum Neighbour {
     /// A split creates the right-hand region. Holds the initial state of its local replica.
     Born(Box<PeerState>),
-    /// A merge removes the right-hand region. The write batch that applies the merge must wait until the local replica
-    /// of that region has reached the given region epoch.
+    /// A merge removes the right-hand region. The write batch that applies the merge must wait until the
+    /// local replica of that region has reached the given region epoch.
     Merged(Epoch),
 }
 
 impl Group {
-    /// Adds the next committed entries to `batch`, together with the new applied index. Returns `None` if all are
-    /// applied.
+    /// Adds the next committed entries to `batch`, together with the new applied index. Returns `None` if all
+    /// are applied.
     ///
     /// # Errors
     /// Returns [`Error::Corrupt`] if this release cannot decode an entry. The store must then stop.

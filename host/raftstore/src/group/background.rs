@@ -36,7 +36,8 @@ impl<T> Slot<T> {
     }
 }
 
-/// A scan that only reads. Its result is dropped if the leadership or the region's range has changed meanwhile.
+/// A scan that only reads. Its result is dropped if the leadership or the region's range has changed
+/// meanwhile.
 #[derive(Debug)]
 pub(crate) enum BackgroundScan {
     /// The next page of a GC pass, with the region's `speedup_shift`.

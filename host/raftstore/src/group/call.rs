@@ -1,5 +1,5 @@
-//! Entry point for client requests to a replica: routes each command to the read path, the write path or the control
-//! region.
+//! Entry point for client requests to a replica: routes each command to the read path, the write path or the
+//! control region.
 
 use nokv_db::Result;
 use nokv_proto::v1::Request;
@@ -17,7 +17,8 @@ use crate::refusal::refused;
 /// The fields of a client request that affect how its command is evaluated.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RequestOptions {
-    /// The transaction's commit deadline, in milliseconds of cluster time (the TSO's clock). 0 means no deadline.
+    /// The transaction's commit deadline, in milliseconds of cluster time (the TSO's clock). 0 means no
+    /// deadline.
     pub deadline_ms: u64,
     /// The clock offset in milliseconds: wall time minus cluster time (the TSO's clock).
     pub clock_offset_ms: i64,
@@ -108,8 +109,8 @@ impl Group {
             Command::Write(write)
                 if !self.timestamps.is_fresh(self.time_token()) && token != self.time_token() =>
             {
-                // Earlier leaders of this region may have served reads above the write's timestamp. Reject the write,
-                // so that the client fetches a new timestamp.
+                // Earlier leaders of this region may have served reads above the write's timestamp. Reject
+                // the write, so that the client fetches a new timestamp.
                 let why = Why::StaleTime(self.time_token());
                 debug_assert!(write.start <= ctx.time_limit);
                 self.mailbox.refuse(ticket, why);
@@ -157,8 +158,8 @@ impl Group {
             FeedsAreNoReaders | ScansAreNoReaders | ReadsWithoutRound | ReadsPassProposals,
             self.wrong_leader_read(ticket, at, read)
         );
-        // Raising `max_read_ts` makes later writes commit above the read timestamp. Writes that are already proposed
-        // may commit at or below it, so the read waits until they are applied.
+        // Raising `max_read_ts` makes later writes commit above the read timestamp. Writes that are already
+        // proposed may commit at or below it, so the read waits until they are applied.
         self.timestamps.on_read(at);
         let need = if at == 0 { 0 } else { self.last_proposed() };
         let version = self.region().version;

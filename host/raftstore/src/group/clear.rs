@@ -1,12 +1,12 @@
-//! Evaluates `ClearSpaces`, which adds a [range tombstone](crate::tombstones) to the region. Gateways of 0.3.0 flush
-//! with it, region by region; `flush.rs` has the current protocol.
+//! Evaluates `ClearSpaces`, which adds a [range tombstone](crate::tombstones) to the region. Gateways of
+//! 0.3.0 flush with it, region by region; `flush.rs` has the current protocol.
 //!
-//! 1. The tombstone commits above every read of the region. One over keys also commits above all their versions, and hides
-//!    them all, so that no key survives whose value was computed from a flushed one.
-//! 2. It waits for the locks whose transactions could add a hidden version, or have read a key that it deletes.
-//!    Transactions that began before it conflict with it.
-//! 3. One admin entry stores it together with the counters. Only a request that finds it applied is acknowledged, so the
-//!    client always repeats the command, and no copy takes effect twice.
+//! 1. The tombstone commits above every read of the region. One over keys also commits above all their
+//!    versions, and hides them all, so that no key survives whose value was computed from a flushed one.
+//! 2. It waits for the locks whose transactions could add a hidden version, or have read a key that it
+//!    deletes. Transactions that began before it conflict with it.
+//! 3. One admin entry stores it together with the counters. Only a request that finds it applied is
+//!    acknowledged, so the client always repeats the command, and no copy takes effect twice.
 
 use nokv_db::Result;
 use nokv_db::core::formats::redis::counters::Totals;
@@ -22,7 +22,8 @@ use super::counting::unsupported;
 use super::{Group, StoreContext};
 use crate::refusal::refused;
 
-/// Every read passes over the region's tombstones. Gateways delete row by row long before there are this many.
+/// Every read passes over the region's tombstones. Gateways delete row by row long before there are this
+/// many.
 const TOMBSTONES_MAX: usize = 1024;
 
 impl Group {

@@ -5,11 +5,11 @@
 //! job        a pool thread reads what the request needs, which brings it into the caches
 //! retry      the request starts over, with all its checks; its last attempt may wait for the disk
 //! ```
-//! 1. A parked request has written nothing, so it is like one that the network delayed, and others may overtake it.
-//!    Only a rollback of several keys may have finished some of them, which its retry skips.
+//! 1. A parked request has written nothing, so it is like one that the network delayed, and others may
+//!    overtake it. Only a rollback of several keys may have finished some of them, which its retry skips.
 //! 2. A job returns no data, so nothing that it read can be outdated.
-//! 3. A small point read needs no permit if its rows are in memory. The replica's own state stands in for the engine
-//!    snapshot, because no entry of the region is applied while the replica runs.
+//! 3. A small point read needs no permit if its rows are in memory. The replica's own state stands in for the
+//!    engine snapshot, because no entry of the region is applied while the replica runs.
 //!
 //! The resolution of old locks does not use the pool: see `resolve_locks.rs`.
 
@@ -32,12 +32,13 @@ use super::{Group, NO_REGION, Permit, Read, Reply, StoreContext, Ticket};
 use crate::data::{CachedRows, Data, NonBlocking};
 use crate::read::point;
 
-/// How often a request is parked before it may wait for the disk. The caches need not admit what a job has read.
+/// How often a request is parked before it may wait for the disk. The caches need not admit what a job has
+/// read.
 const MISSES_MAX: u32 = 2;
 /// The most unfinished jobs of one replica. Further requests that miss are asked to retry.
 const JOBS_MAX: usize = 1024;
-/// The most bytes of values in a read that the replica answers itself. Such a response is produced even if the client
-/// does not consume it, so it must fit the quota that every request holds.
+/// The most bytes of values in a read that the replica answers itself. Such a response is produced even if
+/// the client does not consume it, so it must fit the quota that every request holds.
 const ANSWER_BYTES_MAX: usize = crate::limits::STREAM_BYTES_WAITING / crate::limits::STREAM_CALLS_WAITING;
 /// The id of the job that reads the region's locks. No request waits for it.
 const LOCKS_JOB: u64 = 0;
@@ -106,7 +107,8 @@ struct Access {
     points: CachedRows,
 }
 
-// The public `Group` is unwind safe, and stays so: nothing is written through these handles except the job queue.
+// The public `Group` is unwind safe, and stays so: nothing is written through these handles except the job
+// queue.
 impl UnwindSafe for Access {}
 impl RefUnwindSafe for Access {}
 
@@ -202,7 +204,8 @@ impl Group {
         pool.jobs().push(ColdRead { id, job: Box::new(move || read.run(id.region)) });
     }
 
-    /// Reads the region's locks into the leader's cache, if that is due. Without them, commands look up each key.
+    /// Reads the region's locks into the leader's cache, if that is due. Without them, commands look up each
+    /// key.
     pub(super) fn load_locks(&mut self, ctx: &StoreContext<'_>) {
         if self.reads.cold.awaits_locks
             || !self.leader.overlay.cache.wants_locks(ctx.now.mono_ms)
@@ -272,8 +275,8 @@ impl Group {
         self.start_job(number, command, clock_offset_ms);
     }
 
-    /// Records that a job has ended. It may stem from an earlier replica of the region, which at worst causes an early
-    /// retry.
+    /// Records that a job has ended. It may stem from an earlier replica of the region, which at worst causes
+    /// an early retry.
     pub(crate) fn cold_read_ended(&mut self, id: ColdReadId) {
         self.reads.cold.on_job_ended(id.number);
     }
@@ -289,7 +292,8 @@ impl Group {
         Ok(())
     }
 
-    /// Returns the reply to a read that has passed ReadIndex: the response if it is at hand, otherwise the permit.
+    /// Returns the reply to a read that has passed ReadIndex: the response if it is at hand, otherwise the
+    /// permit.
     pub(super) fn serve_read(&self, permit: Permit) -> Reply {
         self.read_from_memory(&permit).map_or(Reply::Read(permit), Reply::Answer)
     }

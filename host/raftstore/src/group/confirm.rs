@@ -1,11 +1,14 @@
-//! A leader's part in the ReadIndex rounds that all regions of a store share. The store carries the questions and
-//! answers; raft-rs is not involved.
+//! A leader's part in the ReadIndex rounds that all regions of a store share. The store carries the questions
+//! and answers; raft-rs is not involved.
 //!
-//! 1. A request belongs to a round that started after it arrived. Its read index is the commit index at that start.
-//! 2. A peer confirms a round if it is still in the leader's term. It had then voted in no later term when the round
-//!    started. If that holds for a quorum, no later leader existed at that time.
-//! 3. An answer also confirms all earlier rounds, so questions and answers may be lost, repeated or reordered.
-//! 4. Round numbers start anew after a restart. Older answers cannot count, because a peer never leads a term twice.
+//! 1. A request belongs to a round that started after it arrived. Its read index is the commit index at that
+//!    start.
+//! 2. A peer confirms a round if it is still in the leader's term. It had then voted in no later term when
+//!    the round started. If that holds for a quorum, no later leader existed at that time.
+//! 3. An answer also confirms all earlier rounds, so questions and answers may be lost, repeated or
+//!    reordered.
+//! 4. Round numbers start anew after a restart. Older answers cannot count, because a peer never leads a term
+//!    twice.
 //! 5. Answers are counted against the membership at the time of counting, as in raft-rs.
 
 use nokv_proto::features::Feature;
@@ -21,8 +24,8 @@ const STALLED_TICKS_MAX: u32 = 3;
 pub(crate) enum ReadIndexBy {
     /// The region's own Raft heartbeats, which every driver delivers.
     Region,
-    /// The store's shared questions, if the cluster version has them. The driver must send the store's Raft batches,
-    /// and wake the store at its deadlines.
+    /// The store's shared questions, if the cluster version has them. The driver must send the store's Raft
+    /// batches, and wake the store at its deadlines.
     Store,
 }
 
@@ -87,7 +90,8 @@ impl Group {
         }
     }
 
-    /// [`Group::tick_rounds`] for a hibernating leader. Returns false if it has to wake, because no quorum answers.
+    /// [`Group::tick_rounds`] for a hibernating leader. Returns false if it has to wake, because no quorum
+    /// answers.
     pub(crate) fn tick_idle_rounds(&mut self) -> bool {
         self.tick_rounds();
         let ticks = &mut self.role.contact.rounds.stalled_ticks;
@@ -102,8 +106,8 @@ impl Group {
         }
     }
 
-    /// Takes the questions to send, each with its store. `delay` estimates how long a store takes to answer; it is
-    /// `None` for a store that may not answer at all. Usually only the fastest quorum is asked.
+    /// Takes the questions to send, each with its store. `delay` estimates how long a store takes to answer;
+    /// it is `None` for a store that may not answer at all. Usually only the fastest quorum is asked.
     pub(crate) fn take_questions(
         &mut self,
         delay: impl Fn(u64) -> Option<u64>,
@@ -139,8 +143,8 @@ impl Group {
         }
     }
 
-    /// Whether this replica is `peer` and confirms the leader of `term`. The term in memory is never below the durable
-    /// one, so the answer need not wait for a sync.
+    /// Whether this replica is `peer` and confirms the leader of `term`. The term in memory is never below
+    /// the durable one, so the answer need not wait for a sync.
     pub(crate) fn confirms(&self, peer: u64, term: u64) -> bool {
         self.peer() == peer && (self.raft.term() == term || planted::is(Bug::ConfirmationsIgnoreTheTerm))
     }

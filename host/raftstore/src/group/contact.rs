@@ -1,10 +1,12 @@
-//! How a replica keeps contact with its peers, and the early election that it starts when its leader's store is down.
+//! How a replica keeps contact with its peers, and the early election that it starts when its leader's store
+//! is down.
 //!
-//! 1. An early election is an ordinary one with pre-votes. Voters that still hear the leader ignore it, so it succeeds
-//!    only if a majority has lost the leader.
-//! 2. The remaining voters take turns, one tick apart, in an order that depends on the region. That spreads the leaders.
-//! 3. A voter ignores the pre-vote request of a later one whose log is no better. So two voters that stand at the same
-//!    time do not split the vote.
+//! 1. An early election is an ordinary one with pre-votes. Voters that still hear the leader ignore it, so it
+//!    succeeds only if a majority has lost the leader.
+//! 2. The remaining voters take turns, one tick apart, in an order that depends on the region. That spreads
+//!    the leaders.
+//! 3. A voter ignores the pre-vote request of a later one whose log is no better. So two voters that stand at
+//!    the same time do not split the vote.
 
 use nokv_proto::v1::RaftMessage;
 
@@ -51,8 +53,8 @@ impl Group {
         }
     }
 
-    /// Whether this replica became a candidate less than `delay_ms` ago. It must not be ticked then: with slow disks it
-    /// would time out before the votes are durable, in every term.
+    /// Whether this replica became a candidate less than `delay_ms` ago. It must not be ticked then: with
+    /// slow disks it would time out before the votes are durable, in every term.
     pub(crate) fn awaits_slow_votes(&mut self, now_ms: u64, delay_ms: u64) -> bool {
         if !self.raft.awaits_votes() {
             return false;
@@ -102,7 +104,8 @@ impl Group {
         }
     }
 
-    /// Whether to ignore `message`, because it requests a pre-vote for a voter whose turn comes after this replica's.
+    /// Whether to ignore `message`, because it requests a pre-vote for a voter whose turn comes after this
+    /// replica's.
     pub(crate) fn stands_before(&self, message: &RaftMessage) -> bool {
         self.early_election().is_some_and(|election| {
             let mut later = election.order.iter().skip_while(|id| **id != self.peer());

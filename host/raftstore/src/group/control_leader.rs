@@ -1,4 +1,5 @@
-//! The part of a replica that is active only while it leads the control region: store heartbeats, operators and timestamps.
+//! The part of a replica that is active only while it leads the control region: store heartbeats, operators
+//! and timestamps.
 
 use nokv_db::Result;
 use nokv_proto::v1;
@@ -11,8 +12,8 @@ use crate::data::Data;
 use crate::refusal::refused;
 
 impl Group {
-    /// Handles a store heartbeat if this replica leads the control region. `is_own` is true for the local store's
-    /// heartbeat.
+    /// Handles a store heartbeat if this replica leads the control region. `is_own` is true for the local
+    /// store's heartbeat.
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
@@ -29,8 +30,8 @@ impl Group {
         }
         let Some(control) = &mut self.duties.control else { return Ok(()) };
         let mut ops = Vec::new();
-        // The cluster map update is computed by comparing this store heartbeat with the applied map, so skip it while
-        // an earlier update is not yet applied. The next heartbeat triggers it again.
+        // The cluster map update is computed by comparing this store heartbeat with the applied map, so skip
+        // it while an earlier update is not yet applied. The next heartbeat triggers it again.
         if self.applied.index() >= self.duties.map_index {
             control.update_map(from, heartbeat, ctx, &mut ops)?;
             if !ops.is_empty() {
@@ -44,12 +45,14 @@ impl Group {
         Ok(())
     }
 
-    /// Whether this replica leads the control region and its scheduler has reports that cover the whole key space.
+    /// Whether this replica leads the control region and its scheduler has reports that cover the whole key
+    /// space.
     pub fn knows_all_regions(&self) -> bool {
         self.duties.control.as_ref().is_some_and(Control::knows_all_regions)
     }
 
-    /// The size to which the default split size is raised, if this replica runs the scheduler and that has decided.
+    /// The size to which the default split size is raised, if this replica runs the scheduler and that has
+    /// decided.
     pub(crate) fn raised_split_bytes(&self) -> Option<u64> {
         self.duties.control.as_ref().and_then(Control::raised_split_bytes)
     }
@@ -72,20 +75,21 @@ impl Group {
         self.serves().then_some(self.role.term())
     }
 
-    /// Starts the timestamp oracle and the scheduler on a new leader of the control region. `start.unix_ms` is the
-    /// cluster time.
+    /// Starts the timestamp oracle and the scheduler on a new leader of the control region. `start.unix_ms`
+    /// is the cluster time.
     pub(crate) fn take_control(&mut self, data: &dyn Data, start: Now) -> Result<()> {
         self.duties.control = Some(Control::new(data, start)?);
         Ok(())
     }
 
-    /// Returns what wall clocks should read now, in Unix milliseconds: cluster time plus its recorded offset from wall
-    /// time. `None` unless this replica runs the timestamp oracle.
+    /// Returns what wall clocks should read now, in Unix milliseconds: cluster time plus its recorded offset
+    /// from wall time. `None` unless this replica runs the timestamp oracle.
     pub(crate) fn expected_wall_ms(&self, now: Now) -> Option<u64> {
         self.duties.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
     }
 
-    /// Takes timestamps without ReadIndex, if that needs no wait. They are unique, but stale if this leader is deposed.
+    /// Takes timestamps without ReadIndex, if that needs no wait. They are unique, but stale if this leader
+    /// is deposed.
     pub(crate) fn unconfirmed_timestamps(&mut self, count: u32, now: Now) -> Option<v1::TimeRange> {
         let control = self.duties.control.as_mut()?;
         let range = control.request_timestamps(now, super::INTERNAL_TICKET, (count, 0));

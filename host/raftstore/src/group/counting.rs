@@ -5,11 +5,12 @@
 //! partial    the row holds the changes since some entry; a background scan reads the row and the keys in one snapshot
 //! complete   the leader has added their difference
 //! ```
-//! 1. While the row is valid, each Raft entry that changes a Redis key also stores or deletes the row. So a crash, a new
-//!    leader and a snapshot need no scan.
+//! 1. While the row is valid, each Raft entry that changes a Redis key also stores or deletes the row. So a
+//!    crash, a new leader and a snapshot need no scan.
 //! 2. The row is valid for one version of the region. After a split or merge, that region is counted again.
 //! 3. GC subtracts the expired keys that it removes because no gateway has deleted them.
-//! 4. A command reads the versions that it replaces before it writes anything, so that it can still be parked.
+//! 4. A command reads the versions that it replaces before it writes anything, so that it can still be
+//!    parked.
 
 use std::task::Poll;
 
@@ -49,7 +50,8 @@ pub(super) fn unsupported(feature: Feature) -> Answer {
 }
 
 impl Group {
-    /// Loads the counters and tombstones, unless this leader has them. It must be serving, so they are all applied.
+    /// Loads the counters and tombstones, unless this leader has them. It must be serving, so they are all
+    /// applied.
     pub(super) fn load_spaces(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
         if self.leader.counting.is_loaded {
             return Ok(());
@@ -155,8 +157,8 @@ impl Group {
         Ok(())
     }
 
-    /// Accounts for GC's delete of `key` up to `version` in the pending entry, unless the key has been written since. This
-    /// may wait for the disk, but GC's scan has just read the row.
+    /// Accounts for GC's delete of `key` up to `version` in the pending entry, unless the key has been
+    /// written since. This may wait for the disk, but GC's scan has just read the row.
     pub(super) fn subtract_expired(
         &mut self,
         key: &[u8],
@@ -182,7 +184,8 @@ impl Group {
             && (!counting.is_loaded || tally.map_or(counting.is_wanted, |tally| tally.row.partial_since != 0))
     }
 
-    /// Call at each tick. Takes the results of the scans that count keys and find flushed rows, and returns the next one.
+    /// Call at each tick. Takes the results of the scans that count keys and find flushed rows, and returns
+    /// the next one.
     pub(crate) fn next_space_scan(
         &mut self,
         may_start: bool,

@@ -1,11 +1,12 @@
-//! Lets a leader's range scans start behind the deleted keys at their beginning. A queue is scanned from its start
-//! again and again, and would otherwise step over every tombstone of the GC lifetime.
+//! Lets a leader's range scans start behind the deleted keys at their beginning. A queue is scanned from its
+//! start again and again, and would otherwise step over every tombstone of the GC lifetime.
 //!
-//! 1. A range is remembered for a key at which scans start repeatedly, their *origin*. Background probes extend it.
-//! 2. Every proposed lock or live version cuts the range, and the part that a running probe may add. A probe starts
-//!    cut by the overlay, and reads the engine later, so no write escapes both.
-//! 3. Only a scan at a timestamp at or above all the range's tombstones skips it. Later writes commit above that
-//!    timestamp. A scan without a timestamp could see them, and skips nothing.
+//! 1. A range is remembered for a key at which scans start repeatedly, their *origin*. Background probes
+//!    extend it.
+//! 2. Every proposed lock or live version cuts the range, and the part that a running probe may add. A probe
+//!    starts cut by the overlay, and reads the engine later, so no write escapes both.
+//! 3. Only a scan at a timestamp at or above all the range's tombstones skips it. Later writes commit above
+//!    that timestamp. A scan without a timestamp could see them, and skips nothing.
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -77,7 +78,8 @@ impl Probe {
     }
 }
 
-/// In scan direction the keys come in the order `origin`, `edge`, `watched`. The lower one of two is inclusive.
+/// In scan direction the keys come in the order `origin`, `edge`, `watched`. The lower one of two is
+/// inclusive.
 #[derive(Debug)]
 struct DeadRange {
     reverse: bool,

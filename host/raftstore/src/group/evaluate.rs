@@ -1,5 +1,5 @@
-//! The storage that the Percolator rules run against at the leader. Reads see proposed writes on top of applied data.
-//! Writes become operations of the pending Raft entry.
+//! The storage that the Percolator rules run against at the leader. Reads see proposed writes on top of
+//! applied data. Writes become operations of the pending Raft entry.
 
 use nokv_db::core::formats::batch::Op;
 use nokv_db::core::formats::cluster::{self, encode_outcome};
@@ -150,8 +150,8 @@ impl Rows for Evaluation<'_> {
     }
 }
 
-/// The rows as a command with mutations reads and changes them. It overlooks versions that cannot matter to the
-/// command, and shares the mutations' values with the overlay instead of copying them.
+/// The rows as a command with mutations reads and changes them. It overlooks versions that cannot matter to
+/// the command, and shares the mutations' values with the overlay instead of copying them.
 pub(super) struct Writing<'a, 'b> {
     rows: &'a mut Evaluation<'b>,
     start: u64,

@@ -1,17 +1,18 @@
-//! A region's part in a flush: a transaction that deletes all rows of some Redis spaces, at one commit timestamp.
+//! A region's part in a flush: a transaction that deletes all rows of some Redis spaces, at one commit
+//! timestamp.
 //!
 //! | step | admin entry | if the client dies after it |
 //! |---|---|---|
 //! | a. `PrepareFlush` | adds a [flush lock](crate::flush_locks) | whoever meets the lock checks the primary key |
 //! | b. `Commit` or `Rollback` of any locked key | replaces the lock by [tombstones](crate::tombstones), or drops it | done |
 //!
-//! 1. The lock keeps new writers out at once. Step a succeeds only when the locks of other transactions are gone too. So
-//!    every write of these rows commits either below the flush, or above it and after step b.
+//! 1. The lock keeps new writers out at once. Step a succeeds only when the locks of other transactions are
+//!    gone too. So every write of these rows commits either below the flush, or above it and after step b.
 //! 2. Only a request that finds its entry applied is acknowledged.
-//! 3. A flush that began before the commit of another one of its spaces conflicts with it. That also refuses a late copy of
-//!    `PrepareFlush`, so a flush takes effect once.
-//! 4. Every read passes over all tombstones. So a region that is flushed often deletes its few rows one by one, if it
-//!    knows them: see [`RowsSinceFlush`].
+//! 3. A flush that began before the commit of another one of its spaces conflicts with it. That also refuses
+//!    a late copy of `PrepareFlush`, so a flush takes effect once.
+//! 4. Every read passes over all tombstones. So a region that is flushed often deletes its few rows one by
+//!    one, if it knows them: see [`RowsSinceFlush`].
 
 use std::collections::BTreeSet;
 
@@ -42,7 +43,8 @@ const TOMBSTONES_MIN: usize = 8;
 const BYTES_PER_TOMBSTONE: usize = 32 << 10;
 const BYTES_MAX: usize = 8 << 20;
 
-/// All live rows of some spaces, which a leader knows because it has seen every write since they were flushed.
+/// All live rows of some spaces, which a leader knows because it has seen every write since they were
+/// flushed.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RowsSinceFlush {
     /// A bit for each space whose rows are known.
@@ -139,8 +141,8 @@ impl Group {
             .unwrap_or(Answer::Written(Written { commit: newest.max(self.timestamps.max_seen()), pass: 0 })))
     }
 
-    /// Lets a `Commit` or `Rollback` resolve its transaction's flush lock, before the locks on its keys. Returns `None`
-    /// if there is none, or if this command decides the transaction.
+    /// Lets a `Commit` or `Rollback` resolve its transaction's flush lock, before the locks on its keys.
+    /// Returns `None` if there is none, or if this command decides the transaction.
     pub(super) fn meet_flush(&mut self, command: &Command, ctx: &StoreContext<'_>) -> Result<Option<Answer>> {
         let (start, primary, keys, commit) = match command {
             Command::Commit(commit) => (commit.start, &commit.primary, &commit.keys, Some(commit.commit)),

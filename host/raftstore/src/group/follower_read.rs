@@ -34,8 +34,8 @@ impl Group {
         self.reads.follower.read_queue.push(ticket, 0, AfterReadIndex::Read(read, version));
     }
 
-    /// Sends the leader a ReadIndex request for the waiting reads. `id` must return a request id that this store has
-    /// never used, even before a restart.
+    /// Sends the leader a ReadIndex request for the waiting reads. `id` must return a request id that this
+    /// store has never used, even before a restart.
     pub fn request_read_index(&mut self, id: impl FnOnce() -> u64) {
         let at = if planted::is(Bug::FollowersKeepTheirTimestamps) { 0 } else { self.reads.follower.at };
         let shared_version = self.leader.shared.highest;

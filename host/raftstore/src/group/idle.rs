@@ -1,4 +1,5 @@
-//! Decides when a Raft group may hibernate (stop ticking). [`crate::store`] tracks the idle groups and wakes them.
+//! Decides when a Raft group may hibernate (stop ticking). [`crate::store`] tracks the idle groups and wakes
+//! them.
 
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{Idle, Request};
@@ -6,19 +7,20 @@ use nokv_proto::v1::{Idle, Request};
 use super::{Group, StoreContext, control};
 use crate::planted::{self, Bug};
 
-/// A learner without a leader sends its group a wake-up message once per this many ticks. That is long enough for the
-/// group to hibernate again in between.
+/// A learner without a leader sends its group a wake-up message once per this many ticks. That is long enough
+/// for the group to hibernate again in between.
 const WAKE_TICKS: u64 = 96;
 
 impl Group {
-    /// Returns the replica's term and applied index if it is idle: it has applied its whole log and has no pending
-    /// requests or background work.
+    /// Returns the replica's term and applied index if it is idle: it has applied its whole log and has no
+    /// pending requests or background work.
     pub fn idle_state(&self) -> Option<Idle> {
         (self.waiting() == 0 && !self.has_replicated_work())
             .then(|| Idle { term: self.raft.term(), index: self.applied.index() })
     }
 
-    /// The last log index, if this replica serves as the leader and has applied every write that it has accepted.
+    /// The last log index, if this replica serves as the leader and has applied every write that it has
+    /// accepted.
     pub(crate) fn quiet_index(&self) -> Option<u64> {
         let index = self.applied.index();
         (self.serves() && !self.is_frozen() && index == self.last_proposed()).then_some(index)
@@ -46,8 +48,8 @@ impl Group {
             || self.needs_purge()
     }
 
-    /// Whether this replica leads a Raft group that may hibernate. Peers on responsive stores must be caught up and
-    /// form a majority; peers on unresponsive stores (`is_silent`) may lag.
+    /// Whether this replica leads a Raft group that may hibernate. Peers on responsive stores must be caught
+    /// up and form a majority; peers on unresponsive stores (`is_silent`) may lag.
     pub fn may_idle(&self, is_silent: impl Fn(u64) -> bool) -> bool {
         self.waiting() == 0 && self.may_stay_idle(is_silent)
     }
@@ -64,8 +66,8 @@ impl Group {
             && heard().all(|peer| self.raft.is_caught_up(peer.id))
     }
 
-    /// Whether this replica is a learner that must wake its group. A voter without a leader does so by requesting
-    /// votes; a learner cannot.
+    /// Whether this replica is a learner that must wake its group. A voter without a leader does so by
+    /// requesting votes; a learner cannot.
     pub fn misses_leader(&self) -> bool {
         self.role.ticks_without_leader() > 0
             && self.role.ticks_without_leader().is_multiple_of(WAKE_TICKS)

@@ -1,4 +1,5 @@
-//! The inputs of a replica that the store has routed to it. A worker handles them in the order of their arrival.
+//! The inputs of a replica that the store has routed to it. A worker handles them in the order of their
+//! arrival.
 
 use nokv_db::Result;
 use nokv_proto::v1::{RaftMessage, Request};

@@ -3,13 +3,15 @@
 //! A range lease delays younger writes into its ranges. A push deferral delays readers that would raise the
 //! transaction's minimum commit timestamp.
 //!
-//! 1. Both live in the leader's memory and may be lost at any time. Validation, not the lease, decides a commit.
-//! 2. A lease never delays an older lease or write, so leases alone form no cycle of waits. With locks they can: a
-//!    delayed two-phase write may hold a lock elsewhere that the lease's owner waits for. Rule 3 ends that wait.
+//! 1. Both live in the leader's memory and may be lost at any time. Validation, not the lease, decides a
+//!    commit.
+//! 2. A lease never delays an older lease or write, so leases alone form no cycle of waits. With locks they
+//!    can: a delayed two-phase write may hold a lock elsewhere that the lease's owner waits for. Rule 3 ends
+//!    that wait.
 //! 3. Renewals cannot starve a write: one that started more than [`LEASE_MS_MAX`] ago passes.
 //! 4. A lease that overlaps an older one waits here, and is granted in order of age when that one ends.
-//! 5. The owner of a lease on a single key is about to write it. A prewrite of that key would conflict after its wait, so
-//!    it is refused at once, and its locks elsewhere are rolled back.
+//! 5. The owner of a lease on a single key is about to write it. A prewrite of that key would conflict after
+//!    its wait, so it is refused at once, and its locks elsewhere are rolled back.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
@@ -159,7 +161,8 @@ impl Leases {
 }
 
 impl Group {
-    /// The leased range that delays the `writes` of the transaction that started at `start` and owns `lease` (0: none).
+    /// The leased range that delays the `writes` of the transaction that started at `start` and owns `lease`
+    /// (0: none).
     pub(super) fn leased_range(
         &self,
         writes: &[Mutation],

@@ -1,11 +1,12 @@
-//! Load-based splitting: measures a region's requests and [`Work`], and looks for a key that divides the load.
+//! Load-based splitting: measures a region's requests and [`Work`], and looks for a key that divides the
+//! load.
 //!
-//! The candidate split key is taken from a recent command. It must divide the commands in several consecutive windows.
-//! So a single hot key, a sequential load, and commands that span the candidate cause no split.
+//! The candidate split key is taken from a recent command. It must divide the commands in several consecutive
+//! windows. So a single hot key, a sequential load, and commands that span the candidate cause no split.
 //!
-//! A unit of a coprocessor request needs all its keys in one region, so one writing unit that spans the candidate rules it
-//! out. A unit with several keys is taken to use every key with their common prefix: a job queue's script uses
-//! `q:id`, `q:wait` and `q:17` now, and `q:100` later.
+//! A unit of a coprocessor request needs all its keys in one region, so one writing unit that spans the
+//! candidate rules it out. A unit with several keys is taken to use every key with their common prefix: a job
+//! queue's script uses `q:id`, `q:wait` and `q:17` now, and `q:100` later.
 
 use nokv_proto::{Bytes, attached};
 
@@ -13,15 +14,17 @@ use crate::work::{COMMAND, Work};
 
 /// Number of consecutive windows in which a candidate split key must divide the load.
 const WINDOWS: u32 = 10;
-/// A candidate that has divided the load for this many windows, and that nothing has spanned, overrides an affinity.
+/// A candidate that has divided the load for this many windows, and that nothing has spanned, overrides an
+/// affinity.
 const UNSPANNED_WINDOWS: u32 = 600;
-/// A region may be merged only if its request rate is below the threshold for load-based splitting divided by this
-/// number.
+/// A region may be merged only if its request rate is below the threshold for load-based splitting divided by
+/// this number.
 const LOW_LOAD_DIVISOR: u64 = 8;
-/// A command that spans a boundary costs about five times as much, so a split gains only if at most one in so many does.
+/// A command that spans a boundary costs about five times as much, so a split gains only if at most one in so
+/// many does.
 const SPANNING_DIVISOR: u64 = 16;
-/// A region that saturates its leader splits from this work per second on, however few requests carry it. Less does not
-/// explain the saturation.
+/// A region that saturates its leader splits from this work per second on, however few requests carry it.
+/// Less does not explain the saturation.
 const SATURATING_WORK_MIN: u64 = 100 * COMMAND;
 /// So many commands in few requests come in pipelines, which a boundary would turn into transactions.
 const PIPELINED_COMMANDS_PER_SECOND: u64 = 40_000;
@@ -32,8 +35,8 @@ pub struct Load {
     since_ms: u64,
     /// Requests in the current measurement window.
     requests: u64,
-    /// Their commands and coprocessor units: the total, and those whose keys all lie left, or all right, of the
-    /// candidate split key.
+    /// Their commands and coprocessor units: the total, and those whose keys all lie left, or all right, of
+    /// the candidate split key.
     all: u64,
     left: u64,
     right: u64,
@@ -42,7 +45,8 @@ pub struct Load {
     /// The store is saturated, and most of its work is this region's. `None` if only requests count.
     saturates_store: Option<bool>,
     split_key: Option<Bytes>,
-    /// The longest prefix that the candidate shares with a key to its left. One more byte divides the load alike.
+    /// The longest prefix that the candidate shares with a key to its left. One more byte divides the load
+    /// alike.
     shared_bytes: usize,
     good_windows: u32,
     unspanned_windows: u32,
@@ -102,7 +106,8 @@ impl Load {
         }
     }
 
-    /// Counts a coprocessor request that only reads. Reads across regions do not conflict, so they count like commands.
+    /// Counts a coprocessor request that only reads. Reads across regions do not conflict, so they count like
+    /// commands.
     pub(super) fn count_reading_units<K: AsRef<[u8]>>(&mut self, units: &[(K, K)]) {
         let requests = self.requests + u64::from(!units.is_empty());
         for (lowest, highest) in units {
@@ -124,20 +129,21 @@ impl Load {
         self.unspanned_windows >= UNSPANNED_WINDOWS
     }
 
-    /// Rules out the candidate unless the leader is saturated and few commands span it. Call it before the window ends.
+    /// Rules out the candidate unless the leader is saturated and few commands span it. Call it before the
+    /// window ends.
     pub(crate) const fn require_gain(&mut self, is_saturated: bool) {
         let spanning = self.all - self.left - self.right;
         self.is_ruled_out |= !is_saturated || spanning * SPANNING_DIVISOR > self.all;
     }
 
-    /// Records whether `store_work` has saturated the store in this window. The rate of requests does not show that, because
-    /// gateways send fewer and larger ones as the leader gets busier.
+    /// Records whether `store_work` has saturated the store in this window. The rate of requests does not
+    /// show that, because gateways send fewer and larger ones as the leader gets busier.
     pub(crate) const fn note_saturation(&mut self, is_saturated: bool, store_work: u64) {
         self.saturates_store = Some(is_saturated && 3 * self.work.total() > 2 * store_work);
     }
 
-    /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables load-based
-    /// splitting.
+    /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables
+    /// load-based splitting.
     pub fn end_window(&mut self, now_ms: u64, limit: u64) {
         let window_ms = now_ms.saturating_sub(self.since_ms).max(1);
         let rate = self.requests * 1000 / window_ms;
@@ -146,7 +152,8 @@ impl Load {
         let is_costly = self.saturates_store == Some(true)
             && work_per_second.total() >= SATURATING_WORK_MIN
             && commands_per_second < PIPELINED_COMMANDS_PER_SECOND;
-        // The halves of such a split get few requests too. They may merge only once their stores have capacity.
+        // The halves of such a split get few requests too. They may merge only once their stores have
+        // capacity.
         let may_be_costly = self.saturates_store.is_some()
             && work_per_second.total() * LOW_LOAD_DIVISOR >= SATURATING_WORK_MIN;
         let is_overloaded = limit > 0 && (rate >= limit || is_costly);
@@ -191,7 +198,8 @@ impl Load {
 mod tests {
     use super::*;
 
-    /// Simulates 30 seconds of 101 commands per second, and returns the split key that load-based splitting chooses.
+    /// Simulates 30 seconds of 101 commands per second, and returns the split key that load-based splitting
+    /// chooses.
     fn split_key_of(limit: u64, keys: impl Fn(u32) -> [u32; 2]) -> Option<u32> {
         let mut load = Load::default();
         for second in 0..30 {

@@ -9,11 +9,12 @@
 //! | e. abort: the right unfreezes | right log | done |
 //!
 //! 1. Only the left region's log decides the outcome. Any change of the left epoch has the same effect as d.
-//! 2. After b, each store can reach the frozen state from its own disk. So c carries no entries of the right region; it
-//!    only waits for that state.
-//! 3. Each step increments the region version, which invalidates late operators and reads that were already admitted.
-//! 4. The left region does not know the right region's `max_read_ts`. So after c its leader needs a fresh timestamp
-//!    before it writes.
+//! 2. After b, each store can reach the frozen state from its own disk. So c carries no entries of the right
+//!    region; it only waits for that state.
+//! 3. Each step increments the region version, which invalidates late operators and reads that were already
+//!    admitted.
+//! 4. The left region does not know the right region's `max_read_ts`. So after c its leader needs a fresh
+//!    timestamp before it writes.
 
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{Borders, Epoch, GcProgress, Order, PeerState, Region};
@@ -23,8 +24,8 @@ use crate::region::{epoch, share_stores};
 use crate::{affinity, flush_locks};
 
 impl Group {
-    /// The region's merge state: its right neighbour, whether it came from an automatic split, and whether it is
-    /// frozen.
+    /// The region's merge state: its right neighbour, whether it came from an automatic split, and whether it
+    /// is frozen.
     pub fn borders(&self) -> Borders {
         self.applied.state().borders.unwrap_or_default()
     }
@@ -34,8 +35,8 @@ impl Group {
         self.borders().frozen_for.is_some()
     }
 
-    /// Proposes a Raft command that merges the right neighbour into this region, unless the scheduling operator is
-    /// stale. `right` is the state of the neighbour's replica on this store.
+    /// Proposes a Raft command that merges the right neighbour into this region, unless the scheduling
+    /// operator is stale. `right` is the state of the neighbour's replica on this store.
     pub fn merge(&mut self, operator: &Order, right: PeerState) {
         let own = self.region();
         let is_next =
@@ -49,16 +50,16 @@ impl Group {
         }
     }
 
-    /// Freezes this region for a merge into its left neighbour at the given epoch (`Some`), or unfreezes it because the
-    /// merge was aborted (`None`).
+    /// Freezes this region for a merge into its left neighbour at the given epoch (`Some`), or unfreezes it
+    /// because the merge was aborted (`None`).
     pub(super) fn set_frozen(&mut self, frozen_for: Option<Epoch>) {
         let region = Some(Region { version: self.region().version + 1, ..self.region().clone() });
         let borders = Some(Borders { frozen_for, ..self.borders() });
         self.applied.stage(PeerState { region, borders, ..self.applied.state().clone() });
     }
 
-    /// Applies a region merge by extending this region over its right neighbour. Returns the neighbour's epoch. The
-    /// caller must remove the neighbour's replica in the same write batch.
+    /// Applies a region merge by extending this region over its right neighbour. Returns the neighbour's
+    /// epoch. The caller must remove the neighbour's replica in the same write batch.
     pub(super) fn take_over(&mut self, right: PeerState) -> Option<Epoch> {
         let own = self.region().clone();
         let range = right.region?;
@@ -91,8 +92,8 @@ impl Group {
         Some(epoch(&range))
     }
 
-    /// Returns a value that changes with each Raft term, region merge and period of untimed reads. A change means that
-    /// this region's keys may have had reads that `max_read_ts` does not cover.
+    /// Returns a value that changes with each Raft term, region merge and period of untimed reads. A change
+    /// means that this region's keys may have had reads that `max_read_ts` does not cover.
     pub(super) fn time_token(&self) -> u64 {
         self.timestamps.token(self.raft.term())
     }

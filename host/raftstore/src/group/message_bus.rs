@@ -1,8 +1,8 @@
-//! The message bus on which gateways (Redis servers) discover each other and broadcast events. The leader of the
-//! control region keeps it in memory.
+//! The message bus on which gateways (Redis servers) discover each other and broadcast events. The leader of
+//! the control region keeps it in memory.
 //!
-//! 1. The bus id (`board` on the wire) is the leader's term. A new leader starts with an empty bus, and gateways post
-//!    their recent events again.
+//! 1. The bus id (`board` on the wire) is the leader's term. A new leader starts with an empty bus, and
+//!    gateways post their recent events again.
 //! 2. Events are delivered in order. They are dropped after [`KEPT_MS`], or earlier if the bus is full.
 //! 3. A gateway remains a member as long as it keeps polling.
 
@@ -37,8 +37,8 @@ struct Listener {
     ticket: Ticket,
     member: u64,
     next: u64,
-    /// The version of the member list that the polling gateway has. `None` if its last poll went to an earlier leader's
-    /// message bus.
+    /// The version of the member list that the polling gateway has. `None` if its last poll went to an
+    /// earlier leader's message bus.
     members_version: Option<u64>,
     until_ms: u64,
 }
@@ -85,7 +85,8 @@ impl MessageBus {
         Answer::Heard(Heard { board, level: self.cluster_version, ..Heard::default() })
     }
 
-    /// Registers a long poll, to be completed by [`MessageBus::answer`]. Returns a refusal if a limit is exceeded.
+    /// Registers a long poll, to be completed by [`MessageBus::answer`]. Returns a refusal if a limit is
+    /// exceeded.
     pub(super) fn listen(
         &mut self,
         ticket: Ticket,
@@ -160,8 +161,8 @@ impl MessageBus {
         }
     }
 
-    /// Returns the next bus events for a long poll, up to the response size limit. Skips the polling gateway's own
-    /// events.
+    /// Returns the next bus events for a long poll, up to the response size limit. Skips the polling
+    /// gateway's own events.
     fn read(&self, listener: &mut Listener) -> Vec<Notice> {
         listener.next = listener.next.clamp(self.first, self.first + self.notices.len() as u64);
         let mut found = Vec::new();

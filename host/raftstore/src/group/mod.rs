@@ -1,7 +1,7 @@
 //! One replica of a region, as a deterministic state machine: no threads, clocks, sockets or randomness.
 //!
-//! Who may call it: [`crate::store::Store`], which owns all replicas of a node and gives them one shared log. One
-//! iteration of the store's event loop calls:
+//! Who may call it: [`crate::store::Store`], which owns all replicas of a node and gives them one shared log.
+//! One iteration of the store's event loop calls:
 //!
 //! ```text
 //! call, message, tick    inputs; commands are evaluated at once, against proposed and applied data
@@ -24,14 +24,15 @@
 //! | control duties | the TSO, scheduler and message bus | `duties.rs` |
 //! | background work | GC progress; load statistics | `gc/`, `counting.rs`, `purge.rs`, `stats.rs` |
 //!
-//! 1. The log holds the results of commands, never the commands. Applying an entry reads nothing and cannot be refused.
-//! 2. An entry records the term and index for which it was evaluated. Every replica skips an entry that ends up at
-//!    another position.
+//! 1. The log holds the results of commands, never the commands. Applying an entry reads nothing and cannot
+//!    be refused.
+//! 2. An entry records the term and index for which it was evaluated. Every replica skips an entry that ends
+//!    up at another position.
 //! 3. A leader serves no command until it has applied an entry of its own term.
-//! 4. A write commits above every timestamp at which the region served a read, under any leader. A new leader therefore
-//!    first requires a timestamp that was requested after its election.
-//! 5. A commit that checked or read keys of the region counts as a read at its commit timestamp. A coprocessor request
-//!    counts as a read at its start timestamp.
+//! 4. A write commits above every timestamp at which the region served a read, under any leader. A new leader
+//!    therefore first requires a timestamp that was requested after its election.
+//! 5. A commit that checked or read keys of the region counts as a read at its commit timestamp. A
+//!    coprocessor request counts as a read at its start timestamp.
 
 use std::collections::BTreeMap;
 
@@ -133,7 +134,8 @@ pub struct StoreContext<'a> {
     pub history_ms: u64,
     /// Ids of the stores whose disks are full.
     pub full: &'a [u64],
-    /// For each other store: the local monotonic time of its last message, and the wall clock time in that message.
+    /// For each other store: the local monotonic time of its last message, and the wall clock time in that
+    /// message.
     pub heard: &'a BTreeMap<u64, Now>,
 }
 
@@ -149,7 +151,8 @@ pub enum Reply {
 /// A read that has passed ReadIndex and may be executed.
 #[derive(Debug, Clone)]
 pub struct Permit {
-    /// The region id and epoch version in the client's request. The read checks them again in its engine snapshot.
+    /// The region id and epoch version in the client's request. The read checks them again in its engine
+    /// snapshot.
     pub region: (u64, u64),
     /// The peer id of the replica that serves the read.
     pub peer: u64,
@@ -268,8 +271,8 @@ impl Group {
         self.raft.snapshot_lost(to);
     }
 
-    /// Gives Raft a snapshot, taken `at` a (term, index), to send to peer `to`. Returns false if the snapshot is no
-    /// longer usable.
+    /// Gives Raft a snapshot, taken `at` a (term, index), to send to peer `to`. Returns false if the snapshot
+    /// is no longer usable.
     pub fn offer_snapshot(
         &mut self,
         to: u64,
@@ -315,8 +318,8 @@ impl Group {
     pub fn tick(&mut self) {
         self.role.tick(self.raft.role() == Role::Leader);
         if !self.raft.members().voters_outgoing.is_empty() {
-            // The tick may append the entry that leaves joint consensus. Commands that are already evaluated assume the
-            // next log index, so they must be proposed first.
+            // The tick may append the entry that leaves joint consensus. Commands that are already evaluated
+            // assume the next log index, so they must be proposed first.
             self.check_leadership();
             self.propose_change();
         }
@@ -363,12 +366,12 @@ impl Group {
         self.role.ticks_without_leader()
     }
 
-    /// Handles a Raft message from another peer. New entries are dropped while this replica's apply backlog is too
-    /// large.
+    /// Handles a Raft message from another peer. New entries are dropped while this replica's apply backlog
+    /// is too large.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidArgument`] if the local log lacks entries that this replica had acknowledged. The store
-    /// must then stop.
+    /// Returns [`Error::InvalidArgument`] if the local log lacks entries that this replica had acknowledged.
+    /// The store must then stop.
     pub fn message(&mut self, message: RaftMessage) -> Result<()> {
         if Raft::offers_entries(&message) && self.lags() {
             return Ok(());
@@ -393,8 +396,8 @@ impl Group {
         }
     }
 
-    /// Whether this replica's backlog of unapplied entries is too large. False if all of them are uncommitted, because
-    /// then the replica is only waiting for other peers.
+    /// Whether this replica's backlog of unapplied entries is too large. False if all of them are
+    /// uncommitted, because then the replica is only waiting for other peers.
     fn lags(&self) -> bool {
         // A leader's backlog consists of waiting requests, which the clients' memory quota bounds.
         let bytes_max = if self.raft.leads() {
@@ -421,7 +424,8 @@ impl Group {
         }
     }
 
-    /// Fails the requests whose entries are proposed. Returns the leader's other requests, which have had no effect.
+    /// Fails the requests whose entries are proposed. Returns the leader's other requests, which have had no
+    /// effect.
     fn abandon_leader_requests(&mut self) -> Vec<Ticket> {
         let (proposed, mut open) = self.proposals.reset();
         for ticket in proposed {
@@ -436,8 +440,8 @@ impl Group {
         open
     }
 
-    /// Returns a reply for every request that this replica holds. Call it when the replica stops running: it is
-    /// destroyed, or paused for a snapshot. Its clients then look for another replica.
+    /// Returns a reply for every request that this replica holds. Call it when the replica stops running: it
+    /// is destroyed, or paused for a snapshot. Its clients then look for another replica.
     pub(crate) fn release_requests(&mut self) -> Vec<(Ticket, Reply)> {
         self.end_transfer();
         let mut open = self.abandon_leader_requests();

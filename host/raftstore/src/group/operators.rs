@@ -1,11 +1,11 @@
-//! Executes the scheduler's operators (`Order` on the wire) at a region's leader: splits, membership changes and leader
-//! transfers.
+//! Executes the scheduler's operators (`Order` on the wire) at a region's leader: splits, membership changes
+//! and leader transfers.
 //!
-//! Who may call it: the store. An operator whose region epoch is stale is ignored. A *step* is an admin entry in the
-//! Raft log: a split, freeze, merge, merge abort or new safe point.
+//! Who may call it: the store. An operator whose region epoch is stale is ignored. A *step* is an admin entry
+//! in the Raft log: a split, freeze, merge, merge abort or new safe point.
 //!
-//! 1. After a step is proposed, no command is evaluated until it is applied: keys that move to a new region belong to
-//!    that region's leader.
+//! 1. After a step is proposed, no command is evaluated until it is applied: keys that move to a new region
+//!    belong to that region's leader.
 //! 2. Steps and membership changes exclude each other, so all replicas agree on the members of a new region.
 //! 3. Both halves of a split get a version higher than that of any earlier region with these keys.
 
@@ -27,8 +27,8 @@ use crate::flush_locks::FlushLocks;
 use crate::tombstones::Tombstones;
 
 impl Group {
-    /// Executes an operator of the scheduler. Does nothing if this replica is not the leader or the operator's epoch is
-    /// stale.
+    /// Executes an operator of the scheduler. Does nothing if this replica is not the leader or the
+    /// operator's epoch is stale.
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
@@ -46,8 +46,8 @@ impl Group {
             Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from, ctx),
             Some(What::Judge(lock)) => self.check_old_lock(lock, ctx)?,
             Some(What::Resolve(verdict)) => self.resolve(verdict, ctx)?,
-            // Scheduler operators that destroy a replica or merge regions are executed by the store, not by this
-            // replica.
+            // Scheduler operators that destroy a replica or merge regions are executed by the store, not by
+            // this replica.
             Some(What::Forget(_) | What::Merge(_)) | None => {}
         }
         Ok(())
@@ -86,13 +86,15 @@ impl Group {
         all.filter(move |prefix| affinity::reaches(self.region(), prefix))
     }
 
-    /// Forgets the learned affinities that `keeps` rejects. If it rejects a stored one, returns the list to propose.
+    /// Forgets the learned affinities that `keeps` rejects. If it rejects a stored one, returns the list to
+    /// propose.
     pub(crate) fn retain_affinities(&mut self, keeps: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
         self.stats.affinities.retain(&keeps);
         affinity::retained(&self.state().affinities, keeps)
     }
 
-    /// Proposes new affinities. They travel with a safe point of 0, which changes nothing in an older release.
+    /// Proposes new affinities. They travel with a safe point of 0, which changes nothing in an older
+    /// release.
     pub(crate) fn propose_affinities(&mut self, affinities: Bytes) {
         self.check_leadership();
         if self.serves() && !self.is_frozen() {
@@ -135,8 +137,8 @@ impl Group {
         );
     }
 
-    /// Returns the Raft membership of the right region that a split creates. Each new peer inherits the role (voter or
-    /// learner) of the parent region's peer on the same store. `None` if the split is invalid.
+    /// Returns the Raft membership of the right region that a split creates. Each new peer inherits the role
+    /// (voter or learner) of the parent region's peer on the same store. `None` if the split is invalid.
     fn members_of(&self, right: &Region) -> Option<RaftMembers> {
         let own = self.region();
         let is_inside = right.start > own.start
@@ -157,12 +159,14 @@ impl Group {
         })
     }
 
-    /// Applies a split: this region keeps the left half. Returns the right region's state, with no local peer set.
+    /// Applies a split: this region keeps the left half. Returns the right region's state, with no local peer
+    /// set.
     pub(super) fn split_off(&mut self, split: RegionSplit) -> Option<PeerState> {
         let right = split.right?;
         let left = Region { end: right.start.clone(), version: right.version, ..self.region().clone() };
         let borders = Some(Borders { right: right.id, ..self.borders() });
-        // An affinity that is split anyway is dropped. Otherwise a short prefix would bind all later regions under it.
+        // An affinity that is split anyway is dropped. Otherwise a short prefix would bind all later regions
+        // under it.
         let stored = affinity::decode(&self.applied.state().affinities);
         let affinities = affinity::encode(stored.filter(|prefix| !affinity::separates(&right.start, prefix)));
         let flushes_in = |region: &Region| {
@@ -194,8 +198,8 @@ impl Group {
     }
 
     fn new_members(&mut self, members: &NewMembers) {
-        // Commands that are evaluated but not yet proposed assume the next Raft log index, so propose them before the
-        // membership change.
+        // Commands that are evaluated but not yet proposed assume the next Raft log index, so propose them
+        // before the membership change.
         self.propose_change();
         let learners = members.learners.iter().map(|peer| Change::Learner(peer.id));
         let voters = members.voters.iter().map(|id| Change::Voter(*id));

@@ -1,9 +1,10 @@
-//! The leader's writes that are proposed but not yet applied. Command evaluation reads them on top of the engine's
-//! data.
+//! The leader's writes that are proposed but not yet applied. Command evaluation reads them on top of the
+//! engine's data.
 //!
 //! 1. A key is in the overlay from the proposal that writes it until that entry is applied.
 //! 2. The overlay is cleared when the term or the leader changes, or when a proposal is dropped.
-//! 3. Every proposed version, lock and status record also updates the leader's cache, which outlives the entry.
+//! 3. Every proposed version, lock and status record also updates the leader's cache, which outlives the
+//!    entry.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -118,7 +119,8 @@ impl Overlay {
         self.keys.get(key)?.lock.as_ref()
     }
 
-    /// Whether the engine may have a lock on `key`. The cache alone cannot tell, because it shows proposed removals.
+    /// Whether the engine may have a lock on `key`. The cache alone cannot tell, because it shows proposed
+    /// removals.
     pub fn may_have_applied_lock(&self, key: &[u8]) -> bool {
         self.cache.may_be_locked(key)
             || self.lock(key).is_some() && !planted::is(Bug::ReadsPassProposedUnlocks)
@@ -132,8 +134,8 @@ impl Overlay {
         Some((record.status, record.reply.clone()))
     }
 
-    /// Returns the unapplied writes to `key` for updating, and records `index` as the last log entry that writes the
-    /// key.
+    /// Returns the unapplied writes to `key` for updating, and records `index` as the last log entry that
+    /// writes the key.
     fn pending(&mut self, key: &[u8], index: u64) -> &mut Pending {
         // A transaction's status record often follows a version of the same key.
         if self.order.back().is_some_and(|(at, last)| *at == index && last == key) {
@@ -186,8 +188,8 @@ impl Overlay {
             let Some((at, key)) = self.order.pop_front() else { return };
             match self.keys.entry(key) {
                 Entry::Occupied(pending) if pending.get().until == at => drop(pending.remove()),
-                // A continuously written key is never removed from the map of unapplied writes, so drop its applied
-                // transaction status records here.
+                // A continuously written key is never removed from the map of unapplied writes, so drop its
+                // applied transaction status records here.
                 Entry::Occupied(mut pending) => {
                     pending.get_mut().outcomes.retain(|record| record.index > index)
                 }
@@ -199,7 +201,8 @@ impl Overlay {
         }
     }
 
-    /// Discards all pending writes. If some of them will never be applied, the caller must clear the cache too.
+    /// Discards all pending writes. If some of them will never be applied, the caller must clear the cache
+    /// too.
     pub fn clear(&mut self) {
         self.keys.clear();
         self.order.clear();

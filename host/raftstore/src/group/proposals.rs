@@ -2,7 +2,8 @@
 //!
 //! 1. The writes of all commands since the last proposal form one pending entry.
 //! 2. An answer is released only when its entry is applied, in the order of the log.
-//! 3. While a barrier is set, the leader evaluates no command. A barrier that only moves the safe point admits reads.
+//! 3. While a barrier is set, the leader evaluates no command. A barrier that only moves the safe point
+//!    admits reads.
 
 use std::collections::VecDeque;
 
@@ -122,8 +123,8 @@ impl Proposals {
         self.barrier.take_if(|barrier| applied >= barrier.index).is_some()
     }
 
-    /// Forgets everything after a change of leadership. Returns the requests that were proposed, and those that were
-    /// not.
+    /// Forgets everything after a change of leadership. Returns the requests that were proposed, and those
+    /// that were not.
     pub fn reset(&mut self) -> (impl Iterator<Item = Ticket> + use<>, Vec<Ticket>) {
         self.barrier = None;
         self.entry.clear();

@@ -1,5 +1,5 @@
-//! What a replica produces in one iteration of the event loop: the proposal, the Raft state to persist, and the replies
-//! that are due.
+//! What a replica produces in one iteration of the event loop: the proposal, the Raft state to persist, and
+//! the replies that are due.
 
 use nokv_db::Result;
 use nokv_db::core::formats::cluster::set_change_position;
@@ -25,8 +25,8 @@ impl Group {
         self.propose_at(ctx, LogProgress::default(), ReadIndexBy::Region)
     }
 
-    /// Like [`Group::propose`], but leaves the writes in the pending entry while the log writer is busy. They could not
-    /// become durable any sooner, and one larger entry costs less than several small ones.
+    /// Like [`Group::propose`], but leaves the writes in the pending entry while the log writer is busy. They
+    /// could not become durable any sooner, and one larger entry costs less than several small ones.
     pub(crate) fn propose_at(
         &mut self,
         ctx: &StoreContext<'_>,
@@ -50,8 +50,8 @@ impl Group {
             self.propose_change();
         }
         self.send_transfer(ctx.now);
-        // Followers can wait for the next message to learn that a data write is committed. Commits that change a region
-        // or the cluster map are broadcast at once, because stores act on them.
+        // Followers can wait for the next message to learn that a data write is committed. Commits that
+        // change a region or the cluster map are broadcast at once, because stores act on them.
         self.raft.announce_commits(self.proposals.has_barrier() || self.region().id == control::REGION);
         self.start_round(ctx, by);
         Ok(())
@@ -71,8 +71,8 @@ impl Group {
         self.raft.last_index() + 1
     }
 
-    /// The log index that must be applied before a read sees every write this leader has accepted, including writes not
-    /// yet proposed.
+    /// The log index that must be applied before a read sees every write this leader has accepted, including
+    /// writes not yet proposed.
     pub(super) fn last_proposed(&self) -> u64 {
         self.raft.last_index() + u64::from(self.proposals.has_pending())
     }
@@ -91,8 +91,8 @@ impl Group {
             Some((position, Ok(at))) if at == position => {
                 self.proposals.appended(at.index);
             }
-            // Raft dropped the proposal, or appended it at an unexpected log position, where all replicas skip it.
-            // Replies computed from its writes are therefore invalid.
+            // Raft dropped the proposal, or appended it at an unexpected log position, where all replicas
+            // skip it. Replies computed from its writes are therefore invalid.
             other => {
                 let from = position.map_or(0, |position| position.index);
                 tracing::debug!(region = self.region().id, ?other, "a Raft proposal was dropped");
@@ -102,7 +102,8 @@ impl Group {
                     .replies
                     .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
                 self.proposals.set_barrier(Barrier { index: self.raft.last_index(), admits_reads: false });
-                // Restart MVCC garbage collection, because the dropped proposal may have contained its deletes.
+                // Restart MVCC garbage collection, because the dropped proposal may have contained its
+                // deletes.
                 self.gc = GcState::default();
                 self.leader.forget_proposed();
                 if let Some(control) = &mut self.duties.control {
@@ -119,7 +120,8 @@ impl Group {
         }
     }
 
-    /// Takes the Raft state to persist and the messages to send. Call [`Group::stored`] once that state is durable.
+    /// Takes the Raft state to persist and the messages to send. Call [`Group::stored`] once that state is
+    /// durable.
     pub fn work(&mut self) -> Option<Work> {
         self.work_at(LogProgress::default())
     }
@@ -134,14 +136,15 @@ impl Group {
         Some(work)
     }
 
-    /// Reports that every [`Work`] (raft-rs's `Ready`) taken so far is durable. Returns the messages that had to wait for
-    /// it.
+    /// Reports that every [`Work`] (raft-rs's `Ready`) taken so far is durable. Returns the messages that had
+    /// to wait for it.
     pub fn stored(&mut self) -> Vec<RaftMessage> {
         let after = self.raft.stored();
         self.after_persist(after)
     }
 
-    /// Reports that the log batches up to `durable` are durable. Returns the messages that had to wait for them.
+    /// Reports that the log batches up to `durable` are durable. Returns the messages that had to wait for
+    /// them.
     pub(crate) fn stored_up_to(&mut self, durable: u64) -> Vec<RaftMessage> {
         if !self.raft.waits_for_log() {
             return Vec::new();

@@ -5,10 +5,10 @@
 //! Raft entries   delete each run with one range delete of the engine, and the hidden versions of the other rows
 //! admin entry    removes the tombstones
 //! ```
-//! 1. A range delete removes all versions. So the leader collects the keys that are in its overlay when a scan starts,
-//!    or are written later, and leaves them out of the runs.
-//! 2. The tombstones go last. After a crash, a dropped proposal or a change of the leader or the range, they are still
-//!    there, and the purge starts over.
+//! 1. A range delete removes all versions. So the leader collects the keys that are in its overlay when a
+//!    scan starts, or are written later, and leaves them out of the runs.
+//! 2. The tombstones go last. After a crash, a dropped proposal or a change of the leader or the range, they
+//!    are still there, and the purge starts over.
 
 use std::collections::BTreeSet;
 use std::task::Poll;

@@ -6,8 +6,8 @@
 //! asked      the same, in rounds that regions share      any number of rounds: see `confirm`
 //! confirmed  the leader was confirmed after they arrived wait until their log index is applied
 //! ```
-//! A command that writes nothing is a read of everything it saw. It is answered only after the leader is confirmed and
-//! the proposals that it saw are applied.
+//! A command that writes nothing is a read of everything it saw. It is answered only after the leader is
+//! confirmed and the proposals that it saw are applied.
 
 use std::collections::VecDeque;
 
@@ -57,7 +57,8 @@ impl<T> ReadIndexQueue<T> {
         self.running.is_none() && !self.waiting.is_empty()
     }
 
-    /// Starts a ReadIndex round if one is due. `start` returns the round's id, or `None` if no round can start now.
+    /// Starts a ReadIndex round if one is due. `start` returns the round's id, or `None` if no round can
+    /// start now.
     pub fn start(&mut self, start: impl FnOnce() -> Option<u64>) {
         if self.is_due() {
             self.running = start().map(|round| (round, std::mem::take(&mut self.waiting)));

@@ -7,8 +7,9 @@
 //! ```
 //! Both steps use the commands that a client would send. If a message is lost, the lock is reported again.
 //!
-//! Unlike client requests, both steps bypass the read pool and may wait for the disk on the store's thread. They are
-//! rare, as a lock must be older than the safe point, and each reads one status record or one page of locks.
+//! Unlike client requests, both steps bypass the read pool and may wait for the disk on the store's thread.
+//! They are rare, as a lock must be older than the safe point, and each reads one status record or one page
+//! of locks.
 
 use nokv_db::Result;
 use nokv_percolator::FinalStatus;
@@ -51,8 +52,8 @@ impl Group {
         Ok(())
     }
 
-    /// Resolves a transaction's old locks: commits or rolls them back, as `verdict` says. Scans only one page of the
-    /// lock column family, starting at the reported lock.
+    /// Resolves a transaction's old locks: commits or rolls them back, as `verdict` says. Scans only one page
+    /// of the lock column family, starting at the reported lock.
     pub(super) fn resolve(&mut self, verdict: &Verdict, ctx: &StoreContext<'_>) -> Result<()> {
         let known = self.gc.locks.iter().position(|lock| Some(lock) == verdict.lock.as_ref());
         let Some(lock) = known.map(|at| self.gc.locks.remove(at)) else { return Ok(()) };

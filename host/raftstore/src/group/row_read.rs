@@ -1,4 +1,5 @@
-//! The job that reads the rows of a parked command from the disk, so that the leader then finds them in memory.
+//! The job that reads the rows of a parked command from the disk, so that the leader then finds them in
+//! memory.
 //!
 //! It reads each key by itself, without waiting, and loads the missed blocks of all keys together.
 

@@ -1,15 +1,17 @@
 //! Refuses commands that depend on an outdated version of the state that gateways cache.
 //!
-//! The control region stores the version, and every timestamp response carries it. A request reports the highest
-//! version that its client has received, and may name the version that it depends on.
+//! The control region stores the version, and every timestamp response carries it. A request reports the
+//! highest version that its client has received, and may name the version that it depends on.
 //!
-//! 1. Once a request has brought a version to the leader, no write that depends on a lower one commits in the region.
-//! 2. The version is kept in memory. After an election, split or merge, the leader learns it from a timestamp that was
-//!    requested afterwards, before it runs a write or coprocessor request that depends on a version.
-//! 3. A refused write is rolled back, so that no other copy of it can commit. A retry of a committed write gets its
-//!    stored outcome.
-//! 4. A `compare_only` request, from a token that may not write all keys, neither changes the version nor waits for the
-//!    leader to learn it. After an election, its write is compared with the versions that other requests have brought.
+//! 1. Once a request has brought a version to the leader, no write that depends on a lower one commits in the
+//!    region.
+//! 2. The version is kept in memory. After an election, split or merge, the leader learns it from a timestamp
+//!    that was requested afterwards, before it runs a write or coprocessor request that depends on a version.
+//! 3. A refused write is rolled back, so that no other copy of it can commit. A retry of a committed write
+//!    gets its stored outcome.
+//! 4. A `compare_only` request, from a token that may not write all keys, neither changes the version nor
+//!    waits for the leader to learn it. After an election, its write is compared with the versions that other
+//!    requests have brought.
 
 use nokv_db::Result;
 use nokv_percolator as rules;
@@ -26,9 +28,9 @@ use super::{Group, StoreContext};
 use crate::planted::{self, Bug};
 use crate::refusal::{refusal_of, refused};
 
-/// How long a version stays in force after a request last reported it. Later timestamps were issued after the report,
-/// so their clients have checked them against the control region's version. An invented version thus does no lasting
-/// harm.
+/// How long a version stays in force after a request last reported it. Later timestamps were issued after the
+/// report, so their clients have checked them against the control region's version. An invented version thus
+/// does no lasting harm.
 const TRUST_MS: u64 = 10_000;
 
 /// What a replica knows about the shared-state version.
@@ -76,8 +78,9 @@ impl Group {
             .then_some(self.leader.shared.highest)
     }
 
-    /// Whether `request` must wait for a fresh timestamp, because earlier leaders may have seen a higher version. A
-    /// snapshot read need not: the version that came with its timestamp covers everything that it can see.
+    /// Whether `request` must wait for a fresh timestamp, because earlier leaders may have seen a higher
+    /// version. A snapshot read need not: the version that came with its timestamp covers everything that it
+    /// can see.
     pub(super) fn lacks_shared_version(&self, request: &Request) -> bool {
         request.under_version.is_some()
             && !request.compare_only
@@ -86,8 +89,8 @@ impl Group {
             && !planted::is(Bug::NewLeadersForgetSharedVersion)
     }
 
-    /// Refuses a command that depends on a version below `highest`. Returns `None` if it may have committed earlier:
-    /// evaluating it then writes nothing new, and gives the stored outcome.
+    /// Refuses a command that depends on a version below `highest`. Returns `None` if it may have committed
+    /// earlier: evaluating it then writes nothing new, and gives the stored outcome.
     pub(super) fn refuse_stale(
         &mut self,
         command: &Command,

@@ -35,8 +35,8 @@ pub(crate) struct Statistics {
 }
 
 impl Statistics {
-    /// Counts a command's keys. A coprocessor request is left out, because its keys are known only after it has run.
-    /// Returns false if it writes a key that is at its limit.
+    /// Counts a command's keys. A coprocessor request is left out, because its keys are known only after it
+    /// has run. Returns false if it writes a key that is at its limit.
     pub(super) fn admit(&mut self, command: &Command, data: &dyn Data) -> bool {
         self.hot_keys = self.hot_keys.take().or_else(|| data.hot_keys());
         match (&self.hot_keys, command) {

@@ -2,7 +2,8 @@
 //!
 //! 1. A write commits above [`Timestamps::max_read_ts`].
 //! 2. That bound covers all earlier reads only in a period (see `Group::time_token`) for which it is *fresh*.
-//! 3. A timestamp in a request counts as issued only up to cluster time, because a client could have made it up.
+//! 3. A timestamp in a request counts as issued only up to cluster time, because a client could have made it
+//!    up.
 
 use super::control::COUNTER_BITS;
 use super::untimed_reads::UntimedReads;
@@ -35,7 +36,8 @@ impl Timestamps {
         }
     }
 
-    /// The highest timestamp at which the region served a read. It may be ahead of the timestamp oracle (TSO).
+    /// The highest timestamp at which the region served a read. It may be ahead of the timestamp oracle
+    /// (TSO).
     pub const fn max_read_ts(&self) -> u64 {
         self.max_read_ts
     }
@@ -78,8 +80,8 @@ impl Timestamps {
         self.max_read_ts = self.max_read_ts.max(at);
     }
 
-    /// Treats a commit as a read, so that later writes commit above the timestamp `commit`. A key that the transaction
-    /// only checked for conflicts gets no new version that would enforce this order.
+    /// Treats a commit as a read, so that later writes commit above the timestamp `commit`. A key that the
+    /// transaction only checked for conflicts gets no new version that would enforce this order.
     pub fn count_as_read(&mut self, commit: u64) {
         if !planted::is(Bug::CommitsAreNoReads) {
             self.on_read(commit);
@@ -100,7 +102,8 @@ impl Timestamps {
         self.fresh_token == token
     }
 
-    /// Makes the bound fresh for the period `token`, unless it is. `start` must have been requested in that period.
+    /// Makes the bound fresh for the period `token`, unless it is. `start` must have been requested in that
+    /// period.
     pub fn refresh(&mut self, token: u64, start: u64) {
         if !self.is_fresh(token) {
             self.on_read(start);

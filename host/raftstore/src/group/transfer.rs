@@ -5,7 +5,8 @@
 //! sent       the TSO has released its window, and Raft transfers leadership
 //! (done)     the new leader is known: the held requests are redirected to it
 //! ```
-//! A held request has not been evaluated, or has changed nothing. If the transfer fails, its client is asked to retry.
+//! A held request has not been evaluated, or has changed nothing. If the transfer fails, its client is asked
+//! to retry.
 
 use nokv_proto::v1::refusal::Why;
 
@@ -31,8 +32,8 @@ pub(super) struct Transfer {
 }
 
 impl Group {
-    /// Transfers leadership to peer `to`. Does nothing unless this replica is the leader and has no transfer in
-    /// progress.
+    /// Transfers leadership to peer `to`. Does nothing unless this replica is the leader and has no transfer
+    /// in progress.
     pub fn transfer_leader(&mut self, to: u64) {
         self.check_leadership();
         if self.raft.role() == Role::Leader && self.role.transfer.is_none() {

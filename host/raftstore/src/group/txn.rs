@@ -1,4 +1,5 @@
-//! Evaluates transactional commands at the leader: one-phase writes, prewrite, commit, rollback and transaction status checks.
+//! Evaluates transactional commands at the leader: one-phase writes, prewrite, commit, rollback and
+//! transaction status checks.
 //!
 //! `nokv_percolator` has the rules. This module maps wire commands to them and maintains `max_read_ts`.
 
@@ -81,7 +82,8 @@ impl Group {
         Ok(None)
     }
 
-    /// Evaluates the command, and adds its writes to the pending Raft entry. `token` is [`Group::time_token`].
+    /// Evaluates the command, and adds its writes to the pending Raft entry. `token` is
+    /// [`Group::time_token`].
     fn run_txn_rules(
         &mut self,
         command: &Command,
@@ -200,7 +202,8 @@ fn commit_keys(
     }
 }
 
-/// Reports a transaction's status. With `defers_pushes`, a check that would push its commit timestamp must retry.
+/// Reports a transaction's status. With `defers_pushes`, a check that would push its commit timestamp must
+/// retry.
 fn check_txn(rows: &mut Evaluation<'_>, check: &v1::CheckTxn, defers_pushes: bool) -> TxnResult {
     if defers_pushes
         && rules::Rows::lock(rows, &check.primary)?
@@ -242,8 +245,8 @@ fn expire(rows: &mut Evaluation<'_>, start: u64, primary: &[u8]) -> TxnResult {
     Err(Refusal::RolledBack)
 }
 
-/// Returns the total size in bytes of the prewritten values in the locks on `keys`, which a commit would write. Stops
-/// counting once the total exceeds the command size limit.
+/// Returns the total size in bytes of the prewritten values in the locks on `keys`, which a commit would
+/// write. Stops counting once the total exceeds the command size limit.
 fn locked_bytes(rows: &Evaluation<'_>, keys: &[&[u8]]) -> Result<usize> {
     let mut sum = 0;
     for key in keys {

@@ -1,22 +1,23 @@
 //! Admits *untimed reads*: coprocessor requests that only read and carry no timestamp.
 //!
-//! A read with a timestamp raises `max_read_ts`, so that later writes of the region commit above everything that was
-//! acknowledged before the read. An untimed read cannot do that. A delayed one-phase write could then commit below a
-//! write of another region that preceded the read, and a snapshot between the two would contradict real-time order.
+//! A read with a timestamp raises `max_read_ts`, so that later writes of the region commit above everything
+//! that was acknowledged before the read. An untimed read cannot do that. A delayed one-phase write could
+//! then commit below a write of another region that preceded the read, and a snapshot between the two would
+//! contradict real-time order.
 //!
-//! 1. The first one-phase write after an untimed read changes [`Group::time_token`]. As under a new leader, writes then
-//!    wait for a timestamp that was requested afterwards. A two-phase commit obtains its timestamp after its locks
-//!    anyway.
-//! 2. That costs the writer three round trips, so only a region that is read often and written rarely admits untimed
-//!    reads. The clock decides nothing else.
+//! 1. The first one-phase write after an untimed read changes [`Group::time_token`]. As under a new leader,
+//!    writes then wait for a timestamp that was requested afterwards. A two-phase commit obtains its
+//!    timestamp after its locks anyway.
+//! 2. That costs the writer three round trips, so only a region that is read often and written rarely admits
+//!    untimed reads. The clock decides nothing else.
 
 use nokv_proto::features::Feature;
 use nokv_proto::v1::request::Command;
 
 use super::{Group, StoreContext};
 
-/// Untimed reads are admitted after this many reading requests, and this long, without a one-phase write. The time
-/// also lets a challenged writer come back before it can be challenged again.
+/// Untimed reads are admitted after this many reading requests, and this long, without a one-phase write. The
+/// time also lets a challenged writer come back before it can be challenged again.
 const READS_MIN: u32 = 64;
 const QUIET_MS: u64 = 500;
 
@@ -40,7 +41,8 @@ impl Group {
             && ctx.now.mono_ms >= self.timestamps.untimed.written_ms + QUIET_MS
     }
 
-    /// Records a command before it is dispatched. Returns false for an untimed read that must get a timestamp.
+    /// Records a command before it is dispatched. Returns false for an untimed read that must get a
+    /// timestamp.
     pub(super) fn admit_untimed(&mut self, command: &Command, ctx: &StoreContext<'_>) -> bool {
         match command {
             Command::Run(run) if !run.writes && run.start == 0 => {

@@ -1,4 +1,5 @@
-//! Admission checks for a client request: leadership, region epoch, key range, sizes, timestamps and free disk space.
+//! Admission checks for a client request: leadership, region epoch, key range, sizes, timestamps and free
+//! disk space.
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_percolator as rules;
@@ -148,8 +149,8 @@ pub(super) const fn is_for_control(command: &Command) -> bool {
     )
 }
 
-/// Returns the reason why a command is invalid regardless of stored data, or `None` if it is valid. Every replica can
-/// store and read back the writes of a valid command.
+/// Returns the reason why a command is invalid regardless of stored data, or `None` if it is valid. Every
+/// replica can store and read back the writes of a valid command.
 fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'static str> {
     if is_control != is_for_control(command) {
         return Some("this region does not accept this kind of command");
@@ -178,8 +179,8 @@ fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'stat
     }
 }
 
-/// Whether the mutations add data, and so are refused on full disks. Puts of up to `small_bytes` that accompany a
-/// delete count as bookkeeping, not as added data.
+/// Whether the mutations add data, and so are refused on full disks. Puts of up to `small_bytes` that
+/// accompany a delete count as bookkeeping, not as added data.
 fn adds_data(list: &[v1::Mutation], small_bytes: usize) -> bool {
     let deletes = list.iter().any(|m| m.kind() == v1::MutationKind::Delete);
     let len = |value: &[u8]| nokv_proto::attached::split_home(value).map_or(value, |(_, plain)| plain).len();
@@ -192,8 +193,8 @@ pub(super) fn highest_timestamp(request: &Request) -> u64 {
     request.command.as_ref().map_or(0, timestamp_of).max(run_at)
 }
 
-/// Returns the highest timestamp that the command carries or implies. The client claims, without proof, that the
-/// timestamp oracle (TSO) has issued it.
+/// Returns the highest timestamp that the command carries or implies. The client claims, without proof, that
+/// the timestamp oracle (TSO) has issued it.
 pub(super) fn timestamp_of(command: &Command) -> u64 {
     match command {
         Command::Get(get) => get.at,
@@ -212,8 +213,8 @@ pub(super) fn timestamp_of(command: &Command) -> u64 {
     }
 }
 
-/// Upper bound of the bytes that a command writes, excluding values: up to three rows per key, and each lock holds the
-/// primary key.
+/// Upper bound of the bytes that a command writes, excluding values: up to three rows per key, and each lock
+/// holds the primary key.
 fn rows_len(command: &Command) -> usize {
     let primary = if let Command::Prewrite(prewrite) = command { prewrite.primary.len() } else { 0 };
     let is_write = !matches!(command, Command::Get(_) | Command::Scan(_));

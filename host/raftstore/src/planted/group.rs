@@ -15,9 +15,9 @@ use super::{AfterReadIndex, Group, Permit, Read, Reply, StoreContext, Ticket};
 use crate::planted::{Bug, is};
 
 impl Group {
-    /// Injected bug: dispatches a request without one of these safeguards: the commit deadline, a new leader's check
-    /// for stale timestamps, pushing a lock's minimum commit timestamp, ReadIndex before issuing timestamps, or an
-    /// exact commit timestamp.
+    /// Injected bug: dispatches a request without one of these safeguards: the commit deadline, a new
+    /// leader's check for stale timestamps, pushing a lock's minimum commit timestamp, ReadIndex before
+    /// issuing timestamps, or an exact commit timestamp.
     pub(super) fn wrong_dispatch(
         &mut self,
         ticket: Ticket,
@@ -44,8 +44,8 @@ impl Group {
         self.dispatch(ticket, request, ctx)
     }
 
-    /// Injected bug: a leader read that skips one step: raising `max_read_ts`, ReadIndex, or waiting for earlier
-    /// proposals.
+    /// Injected bug: a leader read that skips one step: raising `max_read_ts`, ReadIndex, or waiting for
+    /// earlier proposals.
     pub(super) fn wrong_leader_read(&mut self, ticket: Ticket, at: u64, read: Read) {
         let is_unrecorded = match read {
             Read::Changes(_) => is(Bug::FeedsAreNoReaders),
@@ -70,8 +70,8 @@ impl Group {
         self.reads.queue.push(ticket, need, AfterReadIndex::Read(read, version));
     }
 
-    /// Injected bug: replies to a command that wrote nothing without waiting for ReadIndex or for the proposals that
-    /// the command saw.
+    /// Injected bug: replies to a command that wrote nothing without waiting for ReadIndex or for the
+    /// proposals that the command saw.
     pub(super) fn wrong_answer(&mut self, ticket: Ticket, answer: Answer) -> Result<()> {
         self.mailbox.answer(ticket, answer);
         Ok(())
@@ -87,8 +87,8 @@ impl Evaluation<'_> {
         })
     }
 
-    /// Injected bug: writes an engine tombstone, which also hides all older versions, in place of an MVCC delete
-    /// marker.
+    /// Injected bug: writes an engine tombstone, which also hides all older versions, in place of an MVCC
+    /// delete marker.
     pub(super) fn wrong_delete(&mut self, key: &[u8], commit: u64, meta: u8, expires_at: u64) {
         push_op(self.ops, Kind::Delete, (CfId::DEFAULT, key), Version(commit), meta, &[]);
         let version =

@@ -1,14 +1,14 @@
 //! Serves one page of a change feed: the oldest versions in a key range, in commit order.
 //!
-//! Versions are stored in key order, so the leader scans the whole range and keeps the oldest versions that fit in the
-//! page. The store keeps no state between pages.
+//! Versions are stored in key order, so the leader scans the whole range and keeps the oldest versions that
+//! fit in the page. The store keeps no state between pages.
 //!
-//! 1. An SSTable is skipped if all its versions are too old, or if the client's hint shows that its entries were
-//!    already seen.
-//! 2. A hint is valid only for the leader and term that issued it. A store may reuse sequence numbers after a crash,
-//!    but never leads the same term again.
-//! 3. In a feed without co-located rows, a write to a Redis collection appears as a delete, because the key has no
-//!    plain value.
+//! 1. An SSTable is skipped if all its versions are too old, or if the client's hint shows that its entries
+//!    were already seen.
+//! 2. A hint is valid only for the leader and term that issued it. A store may reuse sequence numbers after a
+//!    crash, but never leads the same term again.
+//! 3. In a feed without co-located rows, a write to a Redis collection appears as a delete, because the key
+//!    has no plain value.
 //! 4. A range tombstone appears as a delete of each row that it hides.
 
 use std::collections::BTreeMap;
@@ -53,7 +53,8 @@ struct Page {
     from: CommitKey,
     /// Versions at or after this (commit timestamp, key) position are left for later change feed pages.
     next: CommitKey,
-    /// A lower bound (exclusive) on the engine sequence numbers of the versions left for later change feed pages.
+    /// A lower bound (exclusive) on the engine sequence numbers of the versions left for later change feed
+    /// pages.
     seq: u64,
     versions: BTreeMap<CommitKey, Stored>,
     bytes: usize,
@@ -88,8 +89,8 @@ impl Page {
     }
 }
 
-/// Returns cursors over the memtables, and over the SSTables that may hold a version in `start..end` committed at or
-/// after `commit` and written after `seq`.
+/// Returns cursors over the memtables, and over the SSTables that may hold a version in `start..end`
+/// committed at or after `commit` and written after `seq`.
 fn sources<V: Vfs, I: MemIndex>(
     view: &View<V, I>,
     (start, end): (&[u8], &[u8]),
@@ -108,7 +109,8 @@ fn sources<V: Vfs, I: MemIndex>(
     memtables.chain(tables.map(|table| SourceCursor::Table(table.cursor(options)))).collect()
 }
 
-/// Converts a write of a Redis collection's header into a delete that is marked as such. Other changes are returned unchanged.
+/// Converts a write of a Redis collection's header into a delete that is marked as such. Other changes are
+/// returned unchanged.
 fn without_head(change: Change) -> Change {
     let is_head = attached::without_home(&change.key, change.meta as u8, &change.value)
         .is_some_and(|(kind, head)| StoredValue::collection(kind, head).is_some());
@@ -167,7 +169,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             room: limits::CHANGES_BYTES_MAX.min(asked.bytes as usize),
             with_attached: asked.with_attached(),
         };
-        // Holding this engine view keeps value log segments from being deleted until the values have been read.
+        // Holding this engine view keeps value log segments from being deleted until the values have been
+        // read.
         let view = self.db.engine().view();
         let mut end = end.cloned().unwrap_or_default();
         if rows::applied_seq_at(self.db, self.snapshot, peer)? > seen {
@@ -197,7 +200,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         }))
     }
 
-    /// Scans the range and fills the page. If the scan reaches its step limit, returns the key at which it stopped.
+    /// Scans the range and fills the page. If the scan reaches its step limit, returns the key at which it
+    /// stopped.
     fn walk(
         &self,
         view: &View<V, I>,
@@ -244,8 +248,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         Ok(None)
     }
 
-    /// Adds the deletes that range tombstones stand for. If a scan reaches its step limit, returns the lowest key at
-    /// which one stopped.
+    /// Adds the deletes that range tombstones stand for. If a scan reaches its step limit, returns the lowest
+    /// key at which one stopped.
     fn add_flushed(&self, (start, end): (&[u8], &[u8]), page: &mut Page) -> Result<Option<Bytes>> {
         let mut deleted = Vec::new();
         let mut stop = None::<Bytes>;

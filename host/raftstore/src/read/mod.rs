@@ -1,7 +1,7 @@
 //! Executes reads of a region's data. They may run on any thread, once the replica has issued a [`Permit`].
 //!
-//! 1. A read uses one engine snapshot, which includes the region's descriptor. If the region has changed since the
-//!    permit, the read is rejected instead of returning partial data.
+//! 1. A read uses one engine snapshot, which includes the region's descriptor. If the region has changed
+//!    since the permit, the read is rejected instead of returning partial data.
 //! 2. A read stops before the first key whose lock may hide a committed value.
 //! 3. Range reads return [co-located rows](attached) only on request.
 
@@ -27,16 +27,16 @@ mod origin;
 pub(crate) mod point;
 mod sample;
 
-/// After this many consecutive co-located rows (elements of a Redis collection), seeking past the rest is cheaper than
-/// stepping.
+/// After this many consecutive co-located rows (elements of a Redis collection), seeking past the rest is
+/// cheaper than stepping.
 pub(crate) const ATTACHED_STEPS: usize = 4;
 /// Copying a smaller value is cheaper than sharing its buffer.
 const SHARED_BYTES_MIN: usize = 512;
 /// The tag and the expiry time at the start of a stored version: all that a keys-only scan needs.
 pub(crate) const VERSION_HEAD_BYTES: usize = 9;
 const _: () = assert!(VERSION_HEAD_BYTES <= nokv_db::core::formats::compressed_value::HEAD_BYTES);
-/// In a keys-only scan, every `STEP_BYTES` of a value count as a step, up to the size of one read from the disk. So a
-/// page covers about 6 MiB of blocks, or 1,500 entries of the value log.
+/// In a keys-only scan, every `STEP_BYTES` of a value count as a step, up to the size of one read from the
+/// disk. So a page covers about 6 MiB of blocks, or 1,500 entries of the value log.
 const STEP_BYTES: u64 = 64;
 const DISK_READ_BYTES: u64 = 4 << 10;
 
@@ -69,7 +69,8 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
     }
 }
 
-/// Returns the region of the replica with this stored state and the rest of that state, or why it cannot serve the read any more.
+/// Returns the region of the replica with this stored state and the rest of that state, or why it cannot
+/// serve the read any more.
 fn region_for(permit: &Permit, state: Option<PeerState>) -> std::result::Result<(Region, PeerState), Why> {
     let at = match &permit.read {
         Read::Get(get) => get.at,
@@ -110,8 +111,8 @@ pub fn value_of(stored: &[u8], version: u64, meta: u8) -> Result<v1::Value> {
     decode_value(stored, version, meta, Bytes::copy_from_slice)
 }
 
-/// Like [`value_of`], but takes over the entry's buffer. A value in a cached block is copied, so that a slow client
-/// cannot hold on to the block.
+/// Like [`value_of`], but takes over the entry's buffer. A value in a cached block is copied, so that a slow
+/// client cannot hold on to the block.
 pub(crate) fn value_of_entry(entry: Entry) -> Result<v1::Value> {
     if entry.value.is_pinned() || entry.value.len() < SHARED_BYTES_MIN {
         return value_of(&entry.value, entry.version.0, entry.meta);
@@ -136,8 +137,8 @@ fn decode_value(
     })
 }
 
-/// Returns whether range reads omit this key, as they do for co-located rows (elements of a Redis collection) unless
-/// asked for them.
+/// Returns whether range reads omit this key, as they do for co-located rows (elements of a Redis collection)
+/// unless asked for them.
 fn is_hidden(key: &[u8], with_attached: bool) -> bool {
     key == attached::FENCE || (!with_attached && attached::split(key).is_some())
 }
@@ -148,8 +149,8 @@ const fn bound(at: u64) -> Version {
 }
 
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
-    /// Rejects an older client's scan across the marker key [`attached::FENCE`], if that key exists. Such a client's
-    /// backup would silently miss co-located rows (elements of Redis collections).
+    /// Rejects an older client's scan across the marker key [`attached::FENCE`], if that key exists. Such a
+    /// client's backup would silently miss co-located rows (elements of Redis collections).
     fn fence(&self, with_attached: Option<bool>, range: &IterOptions) -> Result<Option<Answer>> {
         let is_fenced = with_attached.is_none()
             && range.lower.as_deref() <= Some(attached::FENCE)
@@ -190,7 +191,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         Ok(None)
     }
 
-    /// Returns keys in `range` that the transaction `scan.locks_of` has locked, as many as one command can commit.
+    /// Returns keys in `range` that the transaction `scan.locks_of` has locked, as many as one command can
+    /// commit.
     fn locked_keys(&self, scan: &v1::Scan, range: IterOptions) -> Result<Answer> {
         let mut pairs = Vec::new();
         let mut bytes = 0;
@@ -272,8 +274,8 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                 && let Some(entry) = iter.entry()?
             {
                 let mut value = value_of(&entry.value, entry.version.0, entry.meta)?;
-                // Count a value towards the page size even if it is omitted below for being too old (version at most
-                // `values_above`), because reading it cost the same.
+                // Count a value towards the page size even if it is omitted below for being too old (version
+                // at most `values_above`), because reading it cost the same.
                 bytes += value.value.len();
                 if value.version <= scan.values_above {
                     value.value = Default::default();

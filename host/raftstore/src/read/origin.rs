@@ -1,13 +1,13 @@
 //! Detects read timestamps and change feed positions that come from another cluster or precede a restore.
 //!
-//! A restore writes the backup's data at new timestamps. A timestamp from before the restore may come from the cluster
-//! that was backed up, and a read at it would find no data here.
+//! A restore writes the backup's data at new timestamps. A timestamp from before the restore may come from
+//! the cluster that was backed up, and a read at it would find no data here.
 //!
-//! 1. A restore writes the marker key [`RESTORE_MARK`] when it starts and deletes it when it finishes, so the key's
-//!    newest version gives the timestamp of that start or finish.
+//! 1. A restore writes the marker key [`RESTORE_MARK`] when it starts and deletes it when it finishes, so the
+//!    key's newest version gives the timestamp of that start or finish.
 //! 2. Garbage collection removes that version only below the safe point, where reads are refused anyway.
-//! 3. Only stores with a replica of the last region have the marker key. The Rust client also reads the key when it
-//!    opens a change feed.
+//! 3. Only stores with a replica of the last region have the marker key. The Rust client also reads the key
+//!    when it opens a change feed.
 
 use nokv_db::core::formats::KeyRef;
 use nokv_db::{CfId, Entry, MemIndex, Result, Version, Vfs};
@@ -18,14 +18,16 @@ use super::{SnapshotReader, value_of};
 use crate::group::Read;
 use crate::rows;
 
-/// Returns whether the read timestamp `at` precedes a finished restore. `mark` reads the marker key's newest version.
+/// Returns whether the read timestamp `at` precedes a finished restore. `mark` reads the marker key's newest
+/// version.
 pub(super) fn precedes_restore(at: u64, mark: impl FnOnce() -> Result<Option<Value>>) -> Result<bool> {
     // Allow the read while the restore marker key still exists, because a running restore reads that key.
     Ok(at != 0 && mark()?.is_some_and(|mark| mark.deleted && at < mark.version))
 }
 
 impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
-    /// Returns whether the read's timestamp or change feed position belongs to another cluster, or precedes a restore.
+    /// Returns whether the read's timestamp or change feed position belongs to another cluster, or precedes a
+    /// restore.
     pub(super) fn is_foreign(&self, read: &Read) -> Result<bool> {
         Ok(match read {
             Read::Get(Get { at, .. }) | Read::Scan(Scan { at, .. }) => {

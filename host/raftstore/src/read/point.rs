@@ -32,8 +32,8 @@ const ATTEMPTS: usize = 3;
 /// Returns the newest entry of a key at or below a version. All calls of one read must see the same state.
 pub(crate) type Lookup<'a> = &'a dyn Fn(CfId, &[u8], Version) -> Result<Option<Entry>>;
 
-/// Executes a permitted read like [`run`](super::run), but returns `None` instead of waiting for the disk or doing more
-/// than a little work. The caller then passes the permit to `run`, on a thread that may wait.
+/// Executes a permitted read like [`run`](super::run), but returns `None` instead of waiting for the disk or
+/// doing more than a little work. The caller then passes the permit to `run`, on a thread that may wait.
 ///
 /// # Errors
 /// Returns the engine's error if the read fails.
@@ -52,7 +52,8 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
             Err(why) => Ok(refused(why)),
         }
     };
-    // A non-blocking read cannot use a snapshot. Lookups between which no write was published are as good as one.
+    // A non-blocking read cannot use a snapshot. Lookups between which no write was published are as good as
+    // one.
     for _ in 0..ATTEMPTS {
         let before = db.published_seq();
         match attempt() {
@@ -64,8 +65,8 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
     Ok(None)
 }
 
-/// Loads the blocks of cold keys together, since a read at a snapshot would wait for each in turn. A request of cached
-/// keys pays only for a sample.
+/// Loads the blocks of cold keys together, since a read at a snapshot would wait for each in turn. A request
+/// of cached keys pays only for a sample.
 pub(super) fn read_ahead<V: Vfs, I: MemIndex>(db: &Db<V, I>, get: &Get) -> Result<()> {
     const SAMPLE_EVERY: usize = 8;
     // A value is charged when it is missed, and again when it is read.

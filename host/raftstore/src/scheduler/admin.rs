@@ -1,5 +1,5 @@
-//! Administrators' commands: split, merge, move a replica, transfer a leader. The client repeats a command until it is
-//! done, so each call takes only the next step.
+//! Administrators' commands: split, merge, move a replica, transfer a leader. The client repeats a command
+//! until it is done, so each call takes only the next step.
 
 use nokv_proto::Bytes;
 use nokv_proto::features::Feature;
@@ -93,7 +93,8 @@ impl Scheduler {
                 None if members.voters.len() == 1 => Action::Members(vec![to], Vec::new()),
                 None => return AdminStatus::Pending,
             },
-            // Automatic scheduling has already promoted the target peer to voter, so only remove the source peer.
+            // Automatic scheduling has already promoted the target peer to voter, so only remove the source
+            // peer.
             (Some(from), Some(to)) if is_voter(&to) && members.voters.len().is_multiple_of(2) => {
                 Action::Members(Vec::new(), vec![from])
             }
@@ -123,8 +124,8 @@ impl Scheduler {
         }
     }
 
-    /// Queues the operator for an administrator's command, and pauses automatic scheduling of the region, which would
-    /// undo it.
+    /// Queues the operator for an administrator's command, and pauses automatic scheduling of the region,
+    /// which would undo it.
     fn submit(&mut self, region: u64, action: Action, now_ms: u64) -> AdminStatus {
         if let Some(status) = self.regions.get(&region).filter(|status| {
             Feature::Scheduling.is_in(self.cluster_version) && status.admin_cooldown_until <= now_ms

@@ -1,9 +1,11 @@
-//! Heals boundaries that contended units keep crossing. A *chain* is a run of regions joined by such boundaries.
+//! Heals boundaries that contended units keep crossing. A *chain* is a run of regions joined by such
+//! boundaries.
 //!
-//! 1. The leaders of the regions that the units touch move to one store, even if that is busy or their replicas are on
-//!    different stores. Where leaders are balanced by load, that must save more than it unbalances.
-//! 2. Its automatic boundaries are merged away if the whole chain is well below the size at which keys that are used
-//!    together are split. The merge records their prefix as an affinity, so no split undoes it.
+//! 1. The leaders of the regions that the units touch move to one store, even if that is busy or their
+//!    replicas are on different stores. Where leaders are balanced by load, that must save more than it
+//!    unbalances.
+//! 2. Its automatic boundaries are merged away if the whole chain is well below the size at which keys that
+//!    are used together are split. The merge records their prefix as an affinity, so no split undoes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +25,8 @@ const LASTING_MS: u64 = 3_000;
 const QUIET_MS: u64 = 30_000;
 /// A longer chain is left alone: one store should not lead that much of the cluster.
 const CHAIN_REGIONS_MAX: usize = 64;
-/// A report names only a unit's lowest and highest key. In a chain up to this length, it is taken to touch all regions.
+/// A report names only a unit's lowest and highest key. In a chain up to this length, it is taken to touch
+/// all regions.
 const SHORT_CHAIN_REGIONS: usize = 4;
 /// A store may lead more than its share of the load if one in so many of those commands crosses a boundary.
 const CROSSING_DIVISOR: u64 = 16;
@@ -182,8 +185,8 @@ mod tests {
         scheduler.healing(&BTreeMap::new(), now_ms).merges.contains(&3)
     }
 
-    /// The regions, of 32 on six stores, whose leaders gather when each pair is crossed eight times a second. The first and the
-    /// last region serve `commands` a second, and the others ten.
+    /// The regions, of 32 on six stores, whose leaders gather when each pair is crossed eight times a second.
+    /// The first and the last region serve `commands` a second, and the others ten.
     fn gathered(pairs: &[[u8; 2]], commands: u32) -> Vec<u64> {
         let key = |number: u8| Bytes::from(vec![number]);
         let mut scheduler = Scheduler::default();

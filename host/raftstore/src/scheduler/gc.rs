@@ -1,7 +1,9 @@
-//! The scheduler's part in garbage collection: distributes the safe point, and routes old locks between regions.
+//! The scheduler's part in garbage collection: distributes the safe point, and routes old locks between
+//! regions.
 //!
-//! History is bounded by space as well as by time: while a store with data is short of disk space, or an erasure
-//! runs, the GC lifetime of the whole cluster is [`SHORT_HISTORY_MS`]. Snapshot pins hold the safe point back as always.
+//! History is bounded by space as well as by time: while a store with data is short of disk space, or an
+//! erasure runs, the GC lifetime of the whole cluster is [`SHORT_HISTORY_MS`]. Snapshot pins hold the safe
+//! point back as always.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::features::Feature;
@@ -35,7 +37,8 @@ impl Scheduler {
     /// only if all clients report their open snapshots within the grace period.
     pub fn check_disk_pressure(&mut self, ctx: &StoreContext<'_>) {
         let now_ms = ctx.now.mono_ms;
-        // Pressure ends at more free space than it begins, so that it does not come and go with each compaction.
+        // Pressure ends at more free space than it begins, so that it does not come and go with each
+        // compaction.
         let reserves = SHORT_OF_SPACE_RESERVES
             + u64::from(self.pressure.as_ref().is_some_and(|of| !of.stores.is_empty()));
         let has_data = |store: u64| {
@@ -87,7 +90,8 @@ impl Scheduler {
         if is_short { SHORT_HISTORY_MS } else { 0 }
     }
 
-    /// Sends the safe point to all regions, at most four times per GC lifetime, as long as any region may hold garbage.
+    /// Sends the safe point to all regions, at most four times per GC lifetime, as long as any region may
+    /// hold garbage.
     pub fn advance_safe_point(&mut self, readable_from: u64, ctx: &StoreContext<'_>) {
         let now_ms = ctx.now.mono_ms;
         let regions = || self.regions.values().filter(|status| status.region.id != REGION);
@@ -105,8 +109,9 @@ impl Scheduler {
             return;
         }
         self.safe_point_sent_ms = Some(now_ms);
-        // Each region reports a timestamp (`settled`) below which its keys have no transaction locks. That stays true
-        // across splits and merges. The minimum holds for the whole cluster only if the reports cover every key.
+        // Each region reports a timestamp (`settled`) below which its keys have no transaction locks. That
+        // stays true across splits and merges. The minimum holds for the whole cluster only if the reports
+        // cover every key.
         let settled = regions().map(|status| status.report.settled).min();
         let outcomes_from = settled
             .filter(|_| Feature::StatusRecordGc.is_in(ctx.level) && self.knows_all_regions())
@@ -116,8 +121,8 @@ impl Scheduler {
             .extend(operators.map(|(store, operator)| (store, Order { outcomes_from, ..operator })));
     }
 
-    /// Routes each reported old lock to the region of its primary key, and each transaction status back to the lock's
-    /// region.
+    /// Routes each reported old lock to the region of its primary key, and each transaction status back to
+    /// the lock's region.
     pub(super) fn route_old_locks(&mut self, heartbeat: &Beat) {
         for lock in heartbeat.reports.iter().flat_map(|report| &report.locks) {
             let operator =

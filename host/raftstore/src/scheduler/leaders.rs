@@ -1,12 +1,13 @@
 //! Keeps leaders together, so that their regions share log syncs and Raft batches.
 //!
-//! 1. Data regions with their voters on the same stores share a leader. It is that of the control region, which saves a
-//!    round trip (decision 21), if they have its stores or are all the data. Otherwise it is the store that already leads
-//!    most of them. Each transfer increases that lead, so the choice is stable.
-//! 2. While one of those stores is busy (see `store/reporting/utilization.rs`), `plan` balances their leaders by count instead.
+//! 1. Data regions with their voters on the same stores share a leader. It is that of the control region,
+//!    which saves a round trip (decision 21), if they have its stores or are all the data. Otherwise it is
+//!    the store that already leads most of them. Each transfer increases that lead, so the choice is stable.
+//! 2. While one of those stores is busy (see `store/reporting/utilization.rs`), `plan` balances their leaders
+//!    by count instead.
 //! 3. A leader that an administrator chose is exempt from rule 1: it stays, and attracts no others.
-//! 4. With more stores than replicas, a store that leads far more than its share of the load gives leaders away: see
-//!    `plan/balance.rs`.
+//! 4. With more stores than replicas, a store that leads far more than its share of the load gives leaders
+//!    away: see `plan/balance.rs`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

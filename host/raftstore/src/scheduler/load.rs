@@ -1,7 +1,8 @@
 //! Smooths the load that regions report, and finds those that are worth moving for it.
 //!
-//! Balancing bytes also balances a load that is spread like the bytes. So only *hot* regions move for their load: those
-//! with much more of it per byte than the cluster's mean. They must have been hot for longer the larger they are.
+//! Balancing bytes also balances a load that is spread like the bytes. So only *hot* regions move for their
+//! load: those with much more of it per byte than the cluster's mean. They must have been hot for longer the
+//! larger they are.
 
 use super::plan::REGION_BYTES;
 use super::{RegionStatus, Scheduler};

@@ -1,6 +1,7 @@
 //! Chooses the regions to merge and drives each merge. `group/merge.rs` describes the steps.
 //!
-//! Every decision follows from store heartbeats, so a later leader of the control region can finish or abort a merge.
+//! Every decision follows from store heartbeats, so a later leader of the control region can finish or abort
+//! a merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,8 +24,9 @@ impl RegionStatus {
         self.report.borders.unwrap_or_default()
     }
 
-    /// Whether all replicas are caught up and no membership change or merge is in progress. A learner implies an
-    /// unfinished membership change, unless the region has fewer peers than the replication factor `replicas`.
+    /// Whether all replicas are caught up and no membership change or merge is in progress. A learner implies
+    /// an unfinished membership change, unless the region has fewer peers than the replication factor
+    /// `replicas`.
     fn is_steady(&self, replicas: u64) -> bool {
         let all = self.region.peers.len();
         let is_settled = self.report.members.as_ref().is_some_and(|members| {
@@ -43,8 +45,9 @@ fn should_merge(left: &RegionStatus, right: &RegionStatus, now_ms: u64) -> bool 
 }
 
 impl Scheduler {
-    /// Freezes the source regions of the merges that can start now. Both regions of a merge must be on the same stores,
-    /// so the result maps the id of each merge candidate to the left region of its pair, whose stores both must use.
+    /// Freezes the source regions of the merges that can start now. Both regions of a merge must be on the
+    /// same stores, so the result maps the id of each merge candidate to the left region of its pair, whose
+    /// stores both must use.
     pub(super) fn begin_merges(
         &mut self,
         stores: &BTreeMap<u64, StoreView>,
@@ -99,8 +102,8 @@ impl Scheduler {
 
     fn next_step(&self, right: &RegionStatus, now_ms: u64) -> Option<(u64, Order)> {
         let wanted = right.borders().frozen_for?;
-        // Match the left neighbour by the right neighbour that it records, not only by its end key: a region that
-        // absorbed `right` and then split at the same key has that end key too.
+        // Match the left neighbour by the right neighbour that it records, not only by its end key: a region
+        // that absorbed `right` and then split at the same key has that end key too.
         let is_left = |left: &&RegionStatus| {
             left.region.end == right.region.start && [0, right.region.id].contains(&left.borders().right)
         };

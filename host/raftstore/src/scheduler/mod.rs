@@ -1,5 +1,5 @@
-//! The scheduler: tracks stores and regions, and repairs, balances, splits and merges regions by sending operators
-//! (`Order` on the wire).
+//! The scheduler: tracks stores and regions, and repairs, balances, splits and merges regions by sending
+//! operators (`Order` on the wire).
 //!
 //! Who may call it: the leader of the control region.
 //!
@@ -76,17 +76,18 @@ struct RegionStatus {
     report: RegionReport,
     /// Automatic scheduling skips the region until this time, in monotonic milliseconds.
     cooldown_until: u64,
-    /// The target store of the leader transfer that the scheduler last requested for this region. Cleared when the
-    /// region's scheduling cooldown ends.
+    /// The target store of the leader transfer that the scheduler last requested for this region. Cleared
+    /// when the region's scheduling cooldown ends.
     transferee: Option<u64>,
     /// The store that an administrator last chose to lead the region.
     manual_leader: Option<u64>,
-    /// The scheduler delays administrators' commands for this region until this time, in monotonic milliseconds.
+    /// The scheduler delays administrators' commands for this region until this time, in monotonic
+    /// milliseconds.
     admin_cooldown_until: u64,
     /// An administrator's request to merge this region is valid until this time, in monotonic milliseconds.
     merge_until: u64,
-    /// The time at which the region got its current epoch. The next field is the time since which its load has been
-    /// low. Both are monotonic milliseconds.
+    /// The time at which the region got its current epoch. The next field is the time since which its load
+    /// has been low. Both are monotonic milliseconds.
     version_ms: u64,
     low_load_ms: u64,
     crossings: crossings::Crossings,
@@ -95,15 +96,16 @@ struct RegionStatus {
     source: Option<u64>,
     /// The store that is to get a learner, until the region reports it.
     target: Option<u64>,
-    /// The store to which the leader of a hot region is moving. Another voter leads until its replica is ready.
+    /// The store to which the leader of a hot region is moving. Another voter leads until its replica is
+    /// ready.
     next_leader: Option<u64>,
     /// When this scheduler last saw the region split.
     split_ms: Option<u64>,
 }
 
 impl RegionStatus {
-    /// Whether the region's last report is still valid. A brief heartbeat renews the reports of the store's last full
-    /// heartbeat.
+    /// Whether the region's last report is still valid. A brief heartbeat renews the reports of the store's
+    /// last full heartbeat.
     fn is_fresh(&self, stores: &BTreeMap<u64, StoreStatus>, now_ms: u64) -> bool {
         let leader = stores.get(&self.leader).filter(|leader| leader.full_ms <= self.at_ms);
         now_ms.saturating_sub(leader.map_or(self.at_ms, |leader| leader.at_ms)) < REPORT_MS
@@ -131,13 +133,13 @@ pub struct Scheduler {
     pub replace_after_ms: Option<u64>,
     /// The time, in monotonic milliseconds, of the first store heartbeat that this scheduler received.
     since_ms: Option<u64>,
-    /// The unused ids for new peers and regions. The next field is an id range whose allocation is proposed but not yet
-    /// applied.
+    /// The unused ids for new peers and regions. The next field is an id range whose allocation is proposed
+    /// but not yet applied.
     ids: std::ops::Range<u64>,
     pending_ids: Option<IdRange>,
     operators: Vec<(u64, Order)>,
-    /// The highest cluster version that all stores support, ignoring those that an administrator has removed, or
-    /// drained before they stopped.
+    /// The highest cluster version that all stores support, ignoring those that an administrator has removed,
+    /// or drained before they stopped.
     cluster_version: u32,
     /// The time of the last GC safe point update, in monotonic milliseconds.
     safe_point_sent_ms: Option<u64>,
@@ -145,8 +147,8 @@ pub struct Scheduler {
     /// An erasure shortens the history until this time, as disk pressure does.
     erases_until_ms: u64,
     split_size: split_size::SplitSize,
-    /// Until this time (monotonic milliseconds), every store heartbeat triggers scheduling, not only those with full
-    /// region reports. It is set after a change in the cluster.
+    /// Until this time (monotonic milliseconds), every store heartbeat triggers scheduling, not only those
+    /// with full region reports. It is set after a change in the cluster.
     changed_until: u64,
     /// The replication factor. 0 means that each region keeps its current replica count.
     replicas: u64,
@@ -194,8 +196,8 @@ impl Scheduler {
             }
         }
         self.route_old_locks(heartbeat);
-        // Replicas that are frozen for a region merge appear in the heartbeat's list of leaderless replicas (`lost`).
-        // If that list is not empty, a merge may be waiting for its next step.
+        // Replicas that are frozen for a region merge appear in the heartbeat's list of leaderless replicas
+        // (`lost`). If that list is not empty, a merge may be waiting for its next step.
         if !heartbeat.lost.is_empty() {
             self.end_merges(now_ms);
         }
@@ -217,8 +219,8 @@ impl Scheduler {
 
         let is_new = known.is_none_or(|(version, _)| version < region.version);
         if known > Some((region.version, region.members_version)) || is_new && self.was_merged(region) {
-            // The report is stale: its sender may be a hibernating leader that missed its own removal from the region.
-            // An empty operator wakes that leader, which then finds that it has no followers.
+            // The report is stale: its sender may be a hibernating leader that missed its own removal from
+            // the region. An empty operator wakes that leader, which then finds that it has no followers.
             return self.operators.push((leader, Order { region: region.id, ..Order::default() }));
         }
         if is_new {
@@ -286,12 +288,13 @@ impl Scheduler {
         end.is_some_and(<[u8]>::is_empty)
     }
 
-    /// For a replica that reports having no leader: the operator that destroys it, if it is no longer a member of its
-    /// region.
+    /// For a replica that reports having no leader: the operator that destroys it, if it is no longer a
+    /// member of its region.
     fn was_removed(&self, lost: &LostPeer) -> Option<Order> {
         let region = lost.region.as_ref()?;
         let is_out = match self.regions.get(&region.id).map(|status| &status.region) {
-            // Accept an equal region epoch too: a replica that has applied its own removal reports the current epoch.
+            // Accept an equal region epoch too: a replica that has applied its own removal reports the
+            // current epoch.
             Some(known) => {
                 (known.version, known.members_version) >= (region.version, region.members_version)
                     && known.peers.iter().all(|peer| peer.id != lost.peer)
@@ -311,8 +314,8 @@ impl Scheduler {
         self.pending_ids.is_some()
     }
 
-    /// Makes the proposed range of peer and region ids usable once its allocation is applied. `below` is the applied
-    /// allocator state: all lower ids are allocated.
+    /// Makes the proposed range of peer and region ids usable once its allocation is applied. `below` is the
+    /// applied allocator state: all lower ids are allocated.
     pub fn confirm_ids(&mut self, below: u64) {
         if let Some(ids) = self.pending_ids.take_if(|ids| ids.first + u64::from(ids.count) <= below) {
             self.ids = ids.first..ids.first + u64::from(ids.count);
@@ -452,8 +455,8 @@ impl Scheduler {
         views
     }
 
-    /// Runs one scheduling pass. `replicas` is the replication factor; with 0, each region keeps its current replica
-    /// count.
+    /// Runs one scheduling pass. `replicas` is the replication factor; with 0, each region keeps its current
+    /// replica count.
     pub fn schedule(
         &mut self,
         stores: &[StoreInfo],
@@ -486,8 +489,8 @@ impl Scheduler {
         {
             return;
         }
-        // Start from the time at which each store was last heard, even if that was before this leader's term. Otherwise
-        // frequent leader changes would keep a dead store from being declared gone.
+        // Start from the time at which each store was last heard, even if that was before this leader's term.
+        // Otherwise frequent leader changes would keep a dead store from being declared gone.
         for (store, last) in ctx.heard {
             self.stores
                 .entry(*store)
@@ -499,8 +502,8 @@ impl Scheduler {
         self.plan_regions(views, ctx.level, now_ms);
     }
 
-    /// Turns an action into an operator's payload, allocating ids for new peers and regions. `None` if the ids have run
-    /// out.
+    /// Turns an action into an operator's payload, allocating ids for new peers and regions. `None` if the
+    /// ids have run out.
     fn operator_action(&mut self, action: Action, region: &Region) -> Option<What> {
         Some(match action {
             Action::Split(at) => What::Split(self.right_of(region, at)?),

@@ -1,6 +1,7 @@
 //! One scheduling pass: plans the regions in the order of their [`Rank`], and limits the moves of each store.
 //!
-//! Each decision is counted in the store views at once, like the moves in progress. So a pass does not overshoot.
+//! Each decision is counted in the store views at once, like the moves in progress. So a pass does not
+//! overshoot.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -146,8 +147,8 @@ impl RegionStatus {
 }
 
 impl Scheduler {
-    /// The regions that may get an operator. Within a rank the order is scrambled, so that neighbours part. It is
-    /// the same in each pass, so that a slow operator is repeated instead of joined by others.
+    /// The regions that may get an operator. Within a rank the order is scrambled, so that neighbours part.
+    /// It is the same in each pass, so that a slow operator is repeated instead of joined by others.
     fn ranked(&self, views: &Stores, now_ms: u64) -> Vec<(Rank, u64)> {
         let due = self.regions.iter().filter(|(_, status)| status.cooldown_until <= now_ms);
         let mut ranked: Vec<_> =

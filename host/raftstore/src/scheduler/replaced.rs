@@ -1,8 +1,11 @@
-//! Detects stores that were replaced: a node lost its disk, and rejoined at the same address under a new store id.
+//! Detects stores that were replaced: a node lost its disk, and rejoined at the same address under a new
+//! store id.
 //!
-//! 1. A store counts as gone while it is silent and another store sends heartbeats from its address. Its replicas are
-//!    then rebuilt without the usual delay. This is reversible, because the two may only have swapped addresses.
-//! 2. Once it has no replicas left, it is recorded as removed, so that it cannot hold back the cluster version.
+//! 1. A store counts as gone while it is silent and another store sends heartbeats from its address. Its
+//!    replicas are then rebuilt without the usual delay. This is reversible, because the two may only have
+//!    swapped addresses.
+//! 2. Once it has no replicas left, it is recorded as removed, so that it cannot hold back the cluster
+//!    version.
 
 use std::collections::BTreeMap;
 

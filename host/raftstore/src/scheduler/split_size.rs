@@ -1,5 +1,5 @@
-//! Decides how far the default split size is raised. While every store holds every region, a split spreads no data, and
-//! makes the writes across it distributed transactions.
+//! Decides how far the default split size is raised. While every store holds every region, a split spreads no
+//! data, and makes the writes across it distributed transactions.
 //!
 //! 1. The size is 0 (not raised) once there are more data stores than replicas.
 //! 2. Otherwise every disk must have room for a snapshot of that size.

@@ -8,8 +8,8 @@ use nokv_proto::v1::StoreState;
 use super::plan::StoreView;
 use super::{RegionStatus, Scheduler};
 
-/// After a store is removed, a replacement node has this many milliseconds to join before regions continue with fewer
-/// voters.
+/// After a store is removed, a replacement node has this many milliseconds to join before regions continue
+/// with fewer voters.
 const REPLACEMENT_MS: u64 = 5_000;
 
 impl RegionStatus {
@@ -26,8 +26,8 @@ impl RegionStatus {
 
 impl Scheduler {
     pub(super) fn note_removals(&mut self, states: &BTreeMap<u64, StoreState>, now_ms: u64) {
-        // Ignore store removals if the cluster has no stored replication factor: a region would never regain the
-        // removed replicas.
+        // Ignore store removals if the cluster has no stored replication factor: a region would never regain
+        // the removed replicas.
         let removed = states.iter().filter(|(_, state)| **state == StoreState::Gone && self.replicas != 0);
         self.removed =
             removed.map(|(id, _)| (*id, self.removed.get(id).copied().unwrap_or(now_ms))).collect();
@@ -40,8 +40,8 @@ impl Scheduler {
         self.removed.get(&store).is_some_and(|since| since + REPLACEMENT_MS <= now_ms)
     }
 
-    /// The store that should hold the voter of every single-voter region. It is the store that already leads the most
-    /// such regions, so that the fewest voters move.
+    /// The store that should hold the voter of every single-voter region. It is the store that already leads
+    /// the most such regions, so that the fewest voters move.
     pub(super) fn primary(&self, stores: &BTreeMap<u64, StoreView>) -> Option<u64> {
         let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
         for status in self.regions.values().filter(|status| status.has_one_voter()) {

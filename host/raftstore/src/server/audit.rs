@@ -72,7 +72,8 @@ fn is_bulk_read(scan: &Scan) -> bool {
         && (scan.locks_of, scan.sample_seed) == (0, 0)
 }
 
-/// Reads that a copy repeats all the time. One stream records each kind at most once in [`Recorded::INTERVAL`].
+/// Reads that a copy repeats all the time. One stream records each kind at most once in
+/// [`Recorded::INTERVAL`].
 #[derive(Default)]
 pub(super) struct Recorded {
     paged_scan: Option<Instant>,
@@ -144,7 +145,8 @@ pub(super) fn denied(actor: &Actor, command: &Command, lack: &str) {
     actor.denied(name(command), lack);
 }
 
-/// An administrative command that awaits its reply. If it is dropped without one, the outcome is recorded as unknown.
+/// An administrative command that awaits its reply. If it is dropped without one, the outcome is recorded as
+/// unknown.
 pub(super) struct Audited {
     actor: Actor,
     action: String,

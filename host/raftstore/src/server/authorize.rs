@@ -1,8 +1,9 @@
 //! Authorisation: the permissions that each command requires, and the filtering of responses.
 //!
-//! A client that finds a lock checks the transaction's status at the primary key, and then commits or rolls back the
-//! locked key. Both steps can change what others read, so they require write access to both keys. If the client lacks
-//! it, the node resolves the lock itself and tells the client to retry, without revealing the primary key.
+//! A client that finds a lock checks the transaction's status at the primary key, and then commits or rolls
+//! back the locked key. Both steps can change what others read, so they require write access to both keys. If
+//! the client lacks it, the node resolves the lock itself and tells the client to retry, without revealing
+//! the primary key.
 
 use nokv_net::Level::{Admin, Read, Write};
 use nokv_net::{Caller, Level};
@@ -79,8 +80,8 @@ pub(super) fn covers_all(caller: &Caller, level: Level) -> bool {
     caller.reach(level, &[]).is_some_and(<[u8]>::is_empty)
 }
 
-/// Requires `level` on `keys`. A co-located row (an element of a Redis collection) requires it on the whole key space,
-/// because its collection may have been renamed to any key.
+/// Requires `level` on `keys`. A co-located row (an element of a Redis collection) requires it on the whole
+/// key space, because its collection may have been renamed to any key.
 fn require_keys<'a>(
     caller: &Caller,
     level: Level,
@@ -102,15 +103,16 @@ pub(super) struct ResponseFilter {
 }
 
 impl ResponseFilter {
-    /// Returns the response to send. A lock that the caller may not resolve goes to the node's resolver, and becomes a
-    /// `Busy` error.
+    /// Returns the response to send. A lock that the caller may not resolve goes to the node's resolver, and
+    /// becomes a `Busy` error.
     pub fn pass(&self, answer: Answer) -> Answer {
         match answer {
             Answer::Refusal(Refusal { why: Some(Why::Locked(lock)) })
                 if require_keys(&self.caller, Write, [&lock.key, &lock.primary]).is_err() =>
             {
                 if let Some(resolver) = &self.resolver {
-                    // If the lock resolver's queue is full, skip this lock: the client's retry will report it again.
+                    // If the lock resolver's queue is full, skip this lock: the client's retry will report it
+                    // again.
                     let _ = resolver.try_send(lock);
                 }
                 refused(Why::Busy(RESOLVE_MS))

@@ -1,7 +1,7 @@
 //! A store's latency histograms, event counters and most requested keys.
 //!
-//! The totals since the start become Prometheus metrics. The figures of the last five to ten seconds go into each
-//! status response, so that any process can compare all nodes.
+//! The totals since the start become Prometheus metrics. The figures of the last five to ten seconds go into
+//! each status response, so that any process can compare all nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -166,8 +166,8 @@ impl Diagnostics {
         self.state().totals.events[event as usize] += count;
     }
 
-    /// Records requests that were answered at `now`, under one lock. A redirect is counted but not timed: it would make a
-    /// node that serves nothing look fast.
+    /// Records requests that were answered at `now`, under one lock. A redirect is counted but not timed: it
+    /// would make a node that serves nothing look fast.
     pub(super) fn answered(&self, now: Instant, requests: impl IntoIterator<Item = Answered>) {
         let totals = &mut self.state().totals;
         for Answered { kind, came, event } in requests {

@@ -1,5 +1,5 @@
-//! The store's event loop. Each iteration takes inputs, runs the groups, hands a batch to the log writer, applies
-//! committed entries, and dispatches messages and replies.
+//! The store's event loop. Each iteration takes inputs, runs the groups, hands a batch to the log writer,
+//! applies committed entries, and dispatches messages and replies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,14 +55,14 @@ struct EventLoop<V: Vfs, I: MemIndex> {
     reclaiming: Arc<Mutex<()>>,
     since: Duration,
     waiting: BTreeMap<Ticket, WaitingCommand>,
-    /// Client commands that have timed out, each with the instant at which its permits in the request quotas are
-    /// released.
+    /// Client commands that have timed out, each with the instant at which its permits in the request quotas
+    /// are released.
     late: BTreeMap<Ticket, (Instant, Quotas)>,
     last: Ticket,
 }
 
-/// How long a timed-out command keeps its quota. The replica still holds the command, so short timeouts must not bypass
-/// the limit. A leader without a quorum drops it within about this time.
+/// How long a timed-out command keeps its quota. The replica still holds the command, so short timeouts must
+/// not bypass the limit. A leader without a quorum drops it within about this time.
 const LATE_QUOTA_TIME: Duration = Duration::from_secs(2);
 /// Time allowed for sending the last replies after a fatal error.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
@@ -148,8 +148,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             let now = self.now();
             let began = Instant::now();
             if began >= next_tick {
-                // Do not catch up on ticks missed during a slow iteration: no messages could be received then, so they
-                // would cause false timeouts.
+                // Do not catch up on ticks missed during a slow iteration: no messages could be received
+                // then, so they would cause false timeouts.
                 next_tick = Instant::now() + tick;
                 self.store.step(now, Event::Tick, &mut out)?;
                 self.links.probe(self.store.probes(now));
@@ -197,8 +197,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             Input::Shutdown => self.store.begin_shutdown(now, out)?,
             Input::ColdReadEnded(id) => self.store.cold_read_ended(id),
             Input::AnnounceShutdown => self.store.announce_shutdown(),
-            // Use a fresh clock reading instead of `now`: this event may have arrived after the event loop iteration
-            // began.
+            // Use a fresh clock reading instead of `now`: this event may have arrived after the event loop
+            // iteration began.
             Input::Event(event, _quota) => self.store.step(self.now(), event, out)?,
             Input::Call { to, deadline, .. } if deadline <= Instant::now() => {
                 to.send(Reply::Answer(refused(Why::Deadline(true))));

@@ -1,10 +1,10 @@
 //! The standard service `grpc.health.v1.Health`, for probes and load balancers. It needs no credentials.
 //!
-//! A store is `SERVING` from when it belongs to a cluster until it is asked to stop. The status does not depend on other
-//! stores, so the loss of a majority does not take the survivors out of a load balancer.
+//! A store is `SERVING` from when it belongs to a cluster until it is asked to stop. The status does not
+//! depend on other stores, so the loss of a majority does not take the survivors out of a load balancer.
 //!
-//! The request is one string in field 1, and the response one enum in field 1. prost encodes `String` and `i32` as
-//! exactly these messages.
+//! The request is one string in field 1, and the response one enum in field 1. prost encodes `String` and
+//! `i32` as exactly these messages.
 
 use std::time::Duration;
 

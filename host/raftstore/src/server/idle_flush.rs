@@ -1,5 +1,5 @@
-//! Flushes the memtable when writes pause. Region sizes count only tables, so without a flush, the end of an import
-//! would be missing from `status` and would split no region until further writes fill the memtable.
+//! Flushes the memtable when writes pause. Region sizes count only tables, so without a flush, the end of an
+//! import would be missing from `status` and would split no region until further writes fill the memtable.
 
 use std::time::{Duration, Instant};
 

@@ -16,8 +16,8 @@ use crate::store::raft_log::log::LogBatch;
 /// A semaphore permit for bytes or slots of a [`Pool`]. Dropping it returns them.
 pub(super) type Quota = OwnedSemaphorePermit;
 
-/// The semaphore permits that a command holds: one for its size in bytes, and a second if its response can be large.
-/// All commands of a store share the semaphores.
+/// The semaphore permits that a command holds: one for its size in bytes, and a second if its response can be
+/// large. All commands of a store share the semaphores.
 pub(super) type Quotas = (Quota, Option<Quota>);
 
 /// A first-in, first-out semaphore of bytes or slots.
@@ -33,11 +33,12 @@ impl Pool {
         Self { free: Arc::new(Semaphore::new(size)), size }
     }
 
-    /// Acquires `count` permits from the semaphore, or all of them if its capacity is smaller. Waits until they are
-    /// free.
+    /// Acquires `count` permits from the semaphore, or all of them if its capacity is smaller. Waits until
+    /// they are free.
     pub async fn take(&self, count: usize) -> Quota {
         let count = u32::try_from(count.min(self.size)).unwrap_or(u32::MAX);
-        // Trying first avoids the semaphore's lock. It overtakes nobody, because no permit is free while others wait.
+        // Trying first avoids the semaphore's lock. It overtakes nobody, because no permit is free while
+        // others wait.
         match self.free.clone().try_acquire_many_owned(count) {
             Ok(quota) => quota,
             Err(_) => {

@@ -1,5 +1,6 @@
-//! The outgoing Raft transport: a connection to each other store for each of the two [lanes](crate::store::network::lanes).
-//! Undeliverable messages are dropped and the store is reported as unreachable; Raft retransmits them.
+//! The outgoing Raft transport: a connection to each other store for each of the two
+//! [lanes](crate::store::network::lanes). Undeliverable messages are dropped and the store is reported as
+//! unreachable; Raft retransmits them.
 //!
 //! The store's thread only queues batches. Connecting, encoding and sending happen on the network's runtime.
 
@@ -29,7 +30,8 @@ use crate::store::{Event, Store};
 
 /// Capacity of a send queue, in bytes. Its entries share their memory with the Raft logs.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
-/// What a queued batch and each of its messages are charged, besides entries. It limits a queue to 4,096 batches.
+/// What a queued batch and each of its messages are charged, besides entries. It limits a queue to 4,096
+/// batches.
 const BATCH_BYTES: u64 = 64 << 10;
 const MESSAGE_BYTES: u64 = 1 << 10;
 /// Delay before reconnecting to a store.
@@ -132,7 +134,8 @@ impl Links {
         self.link((store, is_express), address).clone()
     }
 
-    /// Queues Raft batches for sending. If a store's queue is full, drops its batches and reports it as unreachable.
+    /// Queues Raft batches for sending. If a store's queue is full, drops its batches and reports it as
+    /// unreachable.
     pub fn send<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, raft_batches: Vec<RaftBatch>) {
         self.transfers.cancel_stale(|region| store.term_as_leader(region));
         let mut broken = None;
@@ -161,8 +164,8 @@ impl Links {
         }
     }
 
-    /// Sends each address probe (an empty Raft batch to a store's candidate address, see [`Store::probes`]) on a
-    /// connection of its own.
+    /// Sends each address probe (an empty Raft batch to a store's candidate address, see [`Store::probes`])
+    /// on a connection of its own.
     pub fn probe(&self, probes: Vec<(String, RaftBatch)>) {
         for (address, batch) in probes {
             let credentials = self.credentials.clone();
@@ -218,8 +221,8 @@ impl Links {
     }
 }
 
-/// A link's queue, lent to one gRPC call. The task that sends the call's messages may outlive the call, so the link takes
-/// the queue back.
+/// A link's queue, lent to one gRPC call. The task that sends the call's messages may outlive the call, so
+/// the link takes the queue back.
 #[derive(Clone)]
 struct LentQueue(Arc<Mutex<Option<Loan>>>);
 

@@ -1,8 +1,8 @@
-//! Client streams from the store's own process. They skip the socket and the encoding, and nothing else: such a stream
-//! counts as a client connection, and its requests pass the same limits, quotas and diagnostics.
+//! Client streams from the store's own process. They skip the socket and the encoding, and nothing else: such
+//! a stream counts as a client connection, and its requests pass the same limits, quotas and diagnostics.
 //!
-//! The stream runs in the client's task, so requests go straight into the event loop's queue. The store never waits for
-//! it, and it ends when the event loop does.
+//! The stream runs in the client's task, so requests go straight into the event loop's queue. The store never
+//! waits for it, and it ends when the event loop does.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -60,8 +60,8 @@ impl LocalCalls {
         &self.advertised
     }
 
-    /// Opens a stream. The future serves it on any Tokio runtime, and returns why it has ended; an unanswered request may
-    /// have been executed. `respond` takes each batch of responses, and must leave it empty.
+    /// Opens a stream. The future serves it on any Tokio runtime, and returns why it has ended; an unanswered
+    /// request may have been executed. `respond` takes each batch of responses, and must leave it empty.
     ///
     /// # Errors
     /// `UNAVAILABLE` if the store has stopped.
@@ -119,7 +119,8 @@ impl Requests for Incoming {
     }
 }
 
-/// Returns the memory of a command's long lists, doubled as [`nokv_proto::weight`] does for an encoded request.
+/// Returns the memory of a command's long lists, doubled as [`nokv_proto::weight`] does for an encoded
+/// request.
 fn lists_of(command: &Command) -> usize {
     2 * match command {
         Command::Get(get) => size_of_val(&get.keys[..]),

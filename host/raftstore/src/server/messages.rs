@@ -1,5 +1,5 @@
-//! Memory accounting for gRPC messages: their decoded size is checked before decoding, and charged to the connection
-//! while they live.
+//! Memory accounting for gRPC messages: their decoded size is checked before decoding, and charged to the
+//! connection while they live.
 
 use nokv_net::{Call, MemoryCharge, ResponseBuffer};
 use nokv_proto::tonic::Status;
@@ -31,7 +31,8 @@ impl RawMessage {
     /// Receives the next message of a call; `None` after the last one.
     ///
     /// # Errors
-    /// Fails if the message is malformed, or its repeated fields would need more than `lists_max` bytes when decoded.
+    /// Fails if the message is malformed, or its repeated fields would need more than `lists_max` bytes when
+    /// decoded.
     pub async fn next(call: &Call, lists_max: usize) -> Result<Option<Self>, Status> {
         let Some(bytes) = call.receive().await else { return Ok(None) };
         let lists = weight::of_lists(call.path(), &bytes, lists_max).ok_or_else(malformed)?;
@@ -46,8 +47,8 @@ impl RawMessage {
         self.lists
     }
 
-    /// Returns the total memory of the decoded message. The whole buffer counts, unknown fields included, because one
-    /// key can keep it alive.
+    /// Returns the total memory of the decoded message. The whole buffer counts, unknown fields included,
+    /// because one key can keep it alive.
     pub const fn weight(&self) -> usize {
         self.bytes.len() + self.lists + OVERHEAD_BYTES
     }

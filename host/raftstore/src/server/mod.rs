@@ -23,8 +23,9 @@
 //! stage_timer    times the event loop's syncs, commits and applies
 //! traffic        counters of outgoing Raft traffic
 //! ```
-//! Sockets, TLS, encoding and point reads that hit memory run on the network threads. Without any (see [`NodeThreads`])
-//! they share the event loop's thread, so a command needs no thread switch. All other reads run on the read pool.
+//! Sockets, TLS, encoding and point reads that hit memory run on the network threads. Without any (see
+//! [`NodeThreads`]) they share the event loop's thread, so a command needs no thread switch. All other reads
+//! run on the read pool.
 //!
 //! 1. The event loop does not wait for the log. If the disk hangs, the store's watchdog gives up its leaders.
 //! 2. Every queue is bounded in bytes. A sender that exceeds its quota is not read from until quota is free.
@@ -111,14 +112,15 @@ pub struct ServerOptions {
     pub tick: Duration,
     /// Raft timeouts and limits.
     pub raft: RaftOptions,
-    /// Snapshot rate limit in bytes per second, sent and received combined; at least [`limits::SNAPSHOT_RATE_MIN`].
+    /// Snapshot rate limit in bytes per second, sent and received combined; at least
+    /// [`limits::SNAPSHOT_RATE_MIN`].
     pub snapshot_rate: u64,
     /// A snapshot transfer is aborted after making no progress for this long.
     pub snapshot_patience: Duration,
     /// Authenticates incoming requests, and holds the credentials for connections to other stores.
     pub gate: Authenticator,
-    /// The channel to the node's lock resolver. A transaction lock is sent here when it blocks a client that lacks the
-    /// permission to resolve it.
+    /// The channel to the node's lock resolver. A transaction lock is sent here when it blocks a client that
+    /// lacks the permission to resolve it.
     pub resolver: Option<mpsc::Sender<Lock>>,
     /// Size on disk, in bytes, above which a region is split.
     pub split_bytes: u64,
@@ -228,8 +230,8 @@ impl Server {
         Self::start_with(db, options, |_, _| Vec::new())
     }
 
-    /// Like [`Server::start`], with additional gRPC services on the same port. `more` builds them from the handle of the
-    /// network's runtime, on which they run, and the bound address.
+    /// Like [`Server::start`], with additional gRPC services on the same port. `more` builds them from the
+    /// handle of the network's runtime, on which they run, and the bound address.
     ///
     /// # Errors
     /// See [`Server::start`].
@@ -262,8 +264,8 @@ impl Server {
         )
     }
 
-    /// Like [`Server::start_within`], with thread counts and automatic split thresholds. `more` also gets the result
-    /// of [`Server::local`].
+    /// Like [`Server::start_within`], with thread counts and automatic split thresholds. `more` also gets the
+    /// result of [`Server::local`].
     ///
     /// # Errors
     /// See [`Server::start`].
@@ -317,7 +319,8 @@ impl Server {
         let own = inputs.clone();
         let run = move || {
             network.spawn(connections.serve(listener, options.gate, services));
-            // As a task, because the runtime polls its sockets once more before each wake-up of its main future.
+            // As a task, because the runtime polls its sockets once more before each wake-up of its main
+            // future.
             let task =
                 runtimes.store.spawn(event_loop::run(store, receiver, own, links, options.tick, stages));
             let result = runtimes.store.block_on(task).unwrap_or(Err(Error::Closed));
@@ -345,7 +348,8 @@ impl Server {
         self.address
     }
 
-    /// Tells other stores, status requests and health checks that [`Server::stop`] will follow. The store keeps serving.
+    /// Tells other stores, status requests and health checks that [`Server::stop`] will follow. The store
+    /// keeps serving.
     #[doc(hidden)]
     pub fn announce_stop(&self) {
         self.inputs.health.advance(health::Phase::Stopping);

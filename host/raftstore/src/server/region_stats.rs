@@ -1,5 +1,5 @@
-//! Inspects the store's replicas about once a second, to update the region statistics and the conditions, and to log
-//! epoch and leader changes.
+//! Inspects the store's replicas about once a second, to update the region statistics and the conditions, and
+//! to log epoch and leader changes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,8 +16,8 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 struct Counts(Mutex<RegionStatsSnapshot>);
 
 impl RegionMetrics for Counts {
-    /// Returns how many groups of the shared Raft log belong to no replica. There is one, in which the store records
-    /// how often it has synced the log.
+    /// Returns how many groups of the shared Raft log belong to no replica. There is one, in which the store
+    /// records how often it has synced the log.
     fn own_log_groups(&self) -> u64 {
         1
     }

@@ -65,8 +65,8 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
         send(call, &Received {})
     }
 
-    /// Receives a snapshot. Acknowledges the last chunk once the file is durable and, with `acks_all`, every other
-    /// chunk once it is written.
+    /// Receives a snapshot. Acknowledges the last chunk once the file is durable and, with `acks_all`, every
+    /// other chunk once it is written.
     async fn snapshot(&self, call: &Call, acks_all: bool) -> Result<(), Status> {
         call.require_store()?;
         call.accept()?;

@@ -11,8 +11,8 @@ use crate::store::Event;
 /// Interval between installation attempts on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Installs a received snapshot and reports the result to the store. On a full disk it retries, while other regions
-/// keep running.
+/// Installs a received snapshot and reports the result to the store. On a full disk it retries, while other
+/// regions keep running.
 #[allow(clippy::disallowed_methods, reason = "runs on its own blocking thread")]
 pub(super) fn install<V: Vfs, I: MemIndex>(inputs: Inputs, region: u64, install: Install<V, I>) {
     tokio::task::spawn_blocking(move || {

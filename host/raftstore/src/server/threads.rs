@@ -38,8 +38,8 @@ pub struct NodeThreads {
 }
 
 impl NodeThreads {
-    /// Returns the counts for a machine with this many cores: half of them for the network, and a quarter for Raft. Up
-    /// to three cores, one thread does both.
+    /// Returns the counts for a machine with this many cores: half of them for the network, and a quarter for
+    /// Raft. Up to three cores, one thread does both.
     pub const fn for_cores(cores: usize) -> Self {
         if cores <= SHARED_CORES_MAX {
             Self { network_threads: 0, raft_workers: 1 }
@@ -61,7 +61,8 @@ pub(super) struct Readers {
     pub blocking: Handle,
     /// One permit for each thread of the read pool. A read that waits here is cancelled with its stream.
     pub permits: Pool,
-    /// A scan or a read of many keys takes one of these first. They are fewer, so some threads stay free for point reads.
+    /// A scan or a read of many keys takes one of these first. They are fewer, so some threads stay free for
+    /// point reads.
     pub long_permits: Pool,
     /// The network threads, if there are several.
     pub network: Option<Handle>,
@@ -76,7 +77,8 @@ pub(super) struct Runtimes {
 }
 
 impl Runtimes {
-    /// Starts the network threads. The client memory limit bounds the read pool, because each read builds a response.
+    /// Starts the network threads. The client memory limit bounds the read pool, because each read builds a
+    /// response.
     pub fn start(threads: NodeThreads, client_bytes: usize) -> io::Result<Self> {
         let network = (threads.network_threads > 0).then(|| {
             let mut builder = Builder::new_multi_thread();

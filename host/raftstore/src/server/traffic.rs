@@ -1,6 +1,7 @@
 //! Counters of outgoing Raft traffic, reported as the `transport` statistics.
 //!
-//! The outgoing streams update them, and any thread may read them. One message here is one Raft batch for one store.
+//! The outgoing streams update them, and any thread may read them. One message here is one Raft batch for one
+//! store.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

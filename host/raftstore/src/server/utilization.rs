@@ -1,7 +1,8 @@
 //! Measures the utilization of the event loop.
 //!
-//! The measure is the thread's CPU time. That includes network tasks on the same thread, and excludes waiting for a
-//! core. With Raft workers, or without a clock for CPU time, it is the duration of the loop's iterations.
+//! The measure is the thread's CPU time. That includes network tasks on the same thread, and excludes waiting
+//! for a core. With Raft workers, or without a clock for CPU time, it is the duration of the loop's
+//! iterations.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Rejects Raft batches that no correct store would send, and that could crash the receiver or permanently corrupt the
-//! region map.
+//! Rejects Raft batches that no correct store would send, and that could crash the receiver or permanently
+//! corrupt the region map.
 //!
 //! This guards against bugs, not attacks: stores trust each other. `group::raft` validates the Raft messages
 //! themselves.
@@ -10,10 +10,11 @@ use nokv_proto::v1::{Beat, GroupMessage, LeaderCheck, Order, Peer, RaftBatch, Re
 use crate::limits::BOUNDARY_BYTES_MAX;
 use crate::settings::Setting;
 
-/// Upper limit for ids, versions and timestamps in a received Raft batch, so that incrementing them cannot overflow.
-const NUMBER_MAX: u64 = u64::MAX >> 1;
-/// Upper limit for sizes and millisecond values in a received Raft batch, so that summing or shifting them cannot
+/// Upper limit for ids, versions and timestamps in a received Raft batch, so that incrementing them cannot
 /// overflow.
+const NUMBER_MAX: u64 = u64::MAX >> 1;
+/// Upper limit for sizes and millisecond values in a received Raft batch, so that summing or shifting them
+/// cannot overflow.
 const AMOUNT_MAX: u64 = NUMBER_MAX >> 18;
 /// Maximum length of an address or a zone name, in bytes.
 const NAME_BYTES_MAX: usize = 4096;
@@ -64,8 +65,8 @@ fn is_check(check: &LeaderCheck) -> bool {
 
 fn is_operator(operator: &Order) -> bool {
     match &operator.what {
-        // The split key is not validated here but by the replica, because a correct scheduler may send a stale split
-        // operator.
+        // The split key is not validated here but by the replica, because a correct scheduler may send a
+        // stale split operator.
         Some(What::Split(right)) => is_id(right.id) && right.peers.iter().all(is_peer),
         Some(What::Members(members)) => members.learners.iter().all(is_peer),
         Some(What::ReadableFrom(from)) => operator.outcomes_from.max(*from) <= NUMBER_MAX,

@@ -4,7 +4,8 @@ use rayon_core::{ThreadPool, ThreadPoolBuilder};
 
 use crate::store::stages::workers::{Job, Workers};
 
-/// The least work that is worth a thread of its own, in groups and inputs. Waking a thread costs about as much.
+/// The least work that is worth a thread of its own, in groups and inputs. Waking a thread costs about as
+/// much.
 const LOAD_PER_JOB: usize = 12;
 
 /// With one worker there is no pool, and the event loop runs the groups itself.

@@ -17,7 +17,8 @@ const SPACE_SCANS_MAX: usize = 4;
 const TIME_LIMIT_LEAD_MS: u64 = 10_000;
 /// Ticks between log truncations.
 const LOG_TICKS: u64 = 64;
-/// After a delete, the memtable is flushed within this many ticks, because disk space is reclaimed only after a flush.
+/// After a delete, the memtable is flushed within this many ticks, because disk space is reclaimed only after
+/// a flush.
 const FLUSH_TICKS: u64 = 300;
 /// Flushes of smaller memtables are too short to be worth staggering.
 const STAGGERED_BYTES_MIN: usize = 32 << 20;
@@ -100,8 +101,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Replicas apply the same bytes, so they would all flush at once, and no quorum could avoid the busy disks. So each
-    /// store flushes at its own fraction of a large memtable: 12, 11, 10 or 9 twelfths.
+    /// Replicas apply the same bytes, so they would all flush at once, and no quorum could avoid the busy
+    /// disks. So each store flushes at its own fraction of a large memtable: 12, 11, 10 or 9 twelfths.
     fn flushes_early(&self) -> bool {
         let limit = self.db.options().mem_table_bytes;
         let view = self.db.engine().view();

@@ -1,5 +1,5 @@
-//! A store: all replicas of one process, sharing one engine and one log. It is a state machine without threads, clocks
-//! or sockets.
+//! A store: all replicas of one process, sharing one engine and one log. It is a state machine without
+//! threads, clocks or sockets.
 //!
 //! A driver calls it from one thread, in a loop that never waits for the disk. There are two drivers:
 //! `server/event_loop.rs` and the simulator.
@@ -11,8 +11,8 @@
 //! take_log_batch   pass that batch to the log writer
 //! apply_on         apply the entries that are committed and durable; emit replies
 //! ```
-//! After `work_on` and after `apply_on`, the driver sends what the [`Outbox`] holds. A message that must wait for a sync
-//! appears there in the first `work_on` after its `log_written`.
+//! After `work_on` and after `apply_on`, the driver sends what the [`Outbox`] holds. A message that must wait
+//! for a sync appears there in the first `work_on` after its `log_written`.
 //!
 //! | stage | runs on | file |
 //! |---|---|---|
@@ -39,12 +39,13 @@
 //! | resources | the memory budget and read pool of the groups | `resources.rs` |
 //! | lifecycle | graceful shutdown | `lifecycle/shutdown.rs` |
 //!
-//! 1. The WAL holds only Raft records. All other writes bypass it: they can be replayed from the Raft log, or are
-//!    flushed before anything relies on them.
+//! 1. The WAL holds only Raft records. All other writes bypass it: they can be replayed from the Raft log, or
+//!    are flushed before anything relies on them.
 //! 2. A vote or entry is durable before it is acknowledged, and an entry before it is applied.
-//! 3. Any error is fatal: the driver drops the store, and the next open recovers it. A full disk is not an error.
-//! 4. The `now` passed with a Raft batch must be read after the batch arrived. The estimate of cluster time depends on
-//!    that.
+//! 3. Any error is fatal: the driver drops the store, and the next open recovers it. A full disk is not an
+//!    error.
+//! 4. The `now` passed with a Raft batch must be read after the batch arrived. The estimate of cluster time
+//!    depends on that.
 
 use nokv_db::{BuiltinIndex, Db, MemIndex, Result, Vfs};
 use nokv_proto::v1::{GroupMessage, RaftBatch, StoreIdentity, StoreInfo};
@@ -101,7 +102,8 @@ pub use self::outbox::Outbox;
 pub use self::raft_log::sync_counters::trust_disks;
 pub use crate::compat::store::*;
 
-/// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive it.
+/// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive
+/// it.
 pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     db: Db<V, I>,
     options: StoreOptions,
@@ -184,8 +186,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.run_queue.has_scheduled() || self.log.is_ready()
     }
 
-    /// Wraps `messages` in a Raft batch addressed to `store`. The batch also carries the sender's cluster, store and
-    /// disk ids, its clock readings, and the WAL sync counts that detect a disk that has lost writes.
+    /// Wraps `messages` in a Raft batch addressed to `store`. The batch also carries the sender's cluster,
+    /// store and disk ids, its clock readings, and the WAL sync counts that detect a disk that has lost
+    /// writes.
     pub fn batch_to(&self, store: u64, messages: Vec<GroupMessage>, now: Now) -> RaftBatch {
         RaftBatch {
             cluster: self.cluster(),

@@ -1,4 +1,5 @@
-//! The memory budget and the read pool that all groups of a store share. The driver sets them before the first request.
+//! The memory budget and the read pool that all groups of a store share. The driver sets them before the
+//! first request.
 
 use std::sync::Arc;
 

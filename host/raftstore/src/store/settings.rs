@@ -1,9 +1,10 @@
-//! Applies the cluster settings to this store. A value that an administrator has set replaces the store's own.
+//! Applies the cluster settings to this store. A value that an administrator has set replaces the store's
+//! own.
 //!
-//! 1. The control region's leader reads the settings from its replica, and ignores those of other stores. Only the
-//!    leader uses the GC lifetime, so the safe point never follows an outdated one.
-//! 2. The leader repeats the settings in every heartbeat. Other stores keep them in memory only, so a store that
-//!    restarts, joins or was cut off has them one heartbeat later.
+//! 1. The control region's leader reads the settings from its replica, and ignores those of other stores.
+//!    Only the leader uses the GC lifetime, so the safe point never follows an outdated one.
+//! 2. The leader repeats the settings in every heartbeat. Other stores keep them in memory only, so a store
+//!    that restarts, joins or was cut off has them one heartbeat later.
 
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::{Beat, Settings};

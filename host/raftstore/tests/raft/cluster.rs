@@ -1,7 +1,7 @@
 //! A simulated Raft group in one thread: its members, their disks, and the messages in flight.
 //!
-//! Tests without faults use [`Cluster::run`]. The random fault test calls the single steps in an order drawn from its
-//! seed.
+//! Tests without faults use [`Cluster::run`]. The random fault test calls the single steps in an order drawn
+//! from its seed.
 //!
 //! Every step checks that:
 //! 1. A term has at most one leader.
@@ -159,7 +159,8 @@ impl Cluster {
         }
     }
 
-    /// Takes a member's `Work` and sends the messages that need not wait for the disk. False if there is no work.
+    /// Takes a member's `Work` and sends the messages that need not wait for the disk. False if there is no
+    /// work.
     pub fn begin(&mut self, id: u64) -> bool {
         let Some(mut work) = self.raft(id).work() else { return false };
         self.note(format!("{id} stores {work:?}"));

@@ -1,8 +1,9 @@
-//! Seeded random fault injection: lost, duplicated and reordered messages, one-way partitions, crashes during writes,
-//! log compaction, snapshots, membership changes and leader transfers. [`Cluster`] checks every step. At the end the
-//! faults stop and the group must make progress.
+//! Seeded random fault injection: lost, duplicated and reordered messages, one-way partitions, crashes during
+//! writes, log compaction, snapshots, membership changes and leader transfers. [`Cluster`] checks every step.
+//! At the end the faults stop and the group must make progress.
 //!
-//! `NOKV_RAFT_SEEDS=1000` sets the number of seeds. A failure prints its seed; `NOKV_RAFT_SEED=7` runs only that one.
+//! `NOKV_RAFT_SEEDS=1000` sets the number of seeds. A failure prints its seed; `NOKV_RAFT_SEED=7` runs only
+//! that one.
 
 use std::collections::BTreeSet;
 use std::ops::AddAssign;
@@ -208,7 +209,8 @@ impl RandomRun {
         }
     }
 
-    /// Stops all faults. The group must elect a leader, finish its membership changes and catch up all members.
+    /// Stops all faults. The group must elect a leader, finish its membership changes and catch up all
+    /// members.
     fn recover(&mut self) {
         self.cluster.partitions.clear();
         while self.cluster.up().len() < self.cluster.members.len() {

@@ -1,5 +1,5 @@
-//! The size limits and version rules for data that enters a cluster in bulk: by promotion, restore, import or a master's
-//! snapshot. Callers check all data before they change anything.
+//! The size limits and version rules for data that enters a cluster in bulk: by promotion, restore, import or
+//! a master's snapshot. Callers check all data before they change anything.
 
 use nokv_client::PAIR_BYTES_MAX;
 use nokv_db::core::formats::redis::value::StoredValue;

@@ -1,4 +1,5 @@
-//! Ties the work of a gateway's other threads to the requests that it serves: their cancellation, and their memory.
+//! Ties the work of a gateway's other threads to the requests that it serves: their cancellation, and their
+//! memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -9,7 +10,8 @@ use nokv_redis::internal::{Cancellation, Meter};
 
 use crate::reader::CACHE_BYTES_MAX;
 
-/// The connection thread checks its clients ten times a second. Without a check for this long, it is paused or stuck.
+/// The connection thread checks its clients ten times a second. Without a check for this long, it is paused
+/// or stuck.
 const UNWATCHED_MS: u64 = 1000;
 
 /// When the connection thread last checked which clients have left.
@@ -24,7 +26,8 @@ impl Watched {
         self.0.store(now_ms, Ordering::Release);
     }
 
-    /// Returns `cluster` for a write that these `clients` share. If one leaves, it fails for all as after a conflict.
+    /// Returns `cluster` for a write that these `clients` share. If one leaves, it fails for all as after a
+    /// conflict.
     pub(crate) fn guard<N: Net>(&self, cluster: Cluster<N>, clients: Vec<Cancellation>) -> Cluster<N> {
         if clients.is_empty() {
             return cluster;
@@ -47,7 +50,8 @@ pub(crate) fn rows_of(meter: Arc<Meter>) -> RowMeter {
     Arc::new(move |bytes| meter.add_rows(bytes, CACHE_BYTES_MAX))
 }
 
-/// Limits the rows of a read that several clients share. If they are larger, each client reads and pays for its own.
+/// Limits the rows of a read that several clients share. If they are larger, each client reads and pays for
+/// its own.
 pub(crate) fn rows_up_to(bytes_max: usize) -> RowMeter {
     let read = AtomicUsize::new(0);
     Arc::new(move |bytes| read.fetch_add(bytes, Ordering::Relaxed) + bytes <= bytes_max)

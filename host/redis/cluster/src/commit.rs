@@ -1,7 +1,9 @@
 //! The commit of a gateway's transaction.
 //!
-//! 1. Keys that were read are checked for writes since the snapshot, and so are the ranges of keys that were scanned.
-//! 2. A transaction must commit before the earliest expiry among the live keys that it read. Otherwise it is retried.
+//! 1. Keys that were read are checked for writes since the snapshot, and so are the ranges of keys that were
+//!    scanned.
+//! 2. A transaction must commit before the earliest expiry among the live keys that it read. Otherwise it is
+//!    retried.
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +17,8 @@ use crate::flush::{flushed_spaces, is_flush};
 use crate::gateway::Gateway;
 use crate::layout::key_of;
 
-/// After a commit fails because disks are full, collections are not relocated next to their keys for this long.
+/// After a commit fails because disks are full, collections are not relocated next to their keys for this
+/// long.
 const FULL_MS: u64 = 60_000;
 
 impl<N: BlockingNet> Gateway<N> {
@@ -76,8 +79,8 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(commit)
     }
 
-    /// Converts a commit error. Full disks may have rejected only the relocation of a collection, so the first such
-    /// error is reported as a conflict, and the command is retried without relocation.
+    /// Converts a commit error. Full disks may have rejected only the relocation of a collection, so the
+    /// first such error is reported as a conflict, and the command is retried without relocation.
     fn refused(&self, error: ClusterError) -> CommitError {
         let now_ms = self.shared.now_ms();
         let is_first = matches!(error, ClusterError::DisksFull(_))
@@ -85,8 +88,8 @@ impl<N: BlockingNet> Gateway<N> {
         if is_first { CommitError::Conflict } else { failed(error) }
     }
 
-    /// Adds a delete for each key in `span` at timestamp `at`, until their names exceed `bytes_max`. Returns the rest of
-    /// the span.
+    /// Adds a delete for each key in `span` at timestamp `at`, until their names exceed `bytes_max`. Returns
+    /// the rest of the span.
     pub(crate) fn delete_range(
         &self,
         span: Span,
@@ -161,7 +164,8 @@ impl<N: BlockingNet> Gateway<N> {
         self.reader.wait_in_background(txn.commit()).map_err(|error| self.refused(error))
     }
 
-    /// Makes `txn` depend on the ranges that were scanned. Returns false if one has changed before `txn` began.
+    /// Makes `txn` depend on the ranges that were scanned. Returns false if one has changed before `txn`
+    /// began.
     fn check_ranges(&self, txn: &mut Txn<N>) -> Result<bool> {
         if planted::is(Bug::ScansAreNotValidated) {
             return Ok(true);

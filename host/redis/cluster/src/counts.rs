@@ -1,6 +1,7 @@
 //! Counts keys: from the regions' counters, or by a scan where those are not available.
 //!
-//! On the connection thread, a count is fetched like a missing row. A scan keeps no page, and only each page has a deadline.
+//! On the connection thread, a count is fetched like a missing row. A scan keeps no page, and only each page
+//! has a deadline.
 
 use nokv_client::internal::RegionTotals;
 use nokv_client::{BlockingNet, Cluster, Net, Span};
@@ -13,8 +14,8 @@ use nokv_redis::store::backend::Table;
 
 use crate::gateway::Gateway;
 
-/// Counters include expired keys until they are deleted. A database with up to this many keys is scanned if any of them
-/// may have expired.
+/// Counters include expired keys until they are deleted. A database with up to this many keys is scanned if
+/// any of them may have expired.
 const SCANNED_KEYS_MAX: i64 = 256;
 
 /// A timestamp, and the totals of each space with at least all commits up to it.

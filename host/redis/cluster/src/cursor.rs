@@ -52,8 +52,8 @@ impl<F: FnMut() -> Result<Option<Page>> + Send> Cursor for PageCursor<F> {
     fn entry(&self) -> Result<Stored> {
         let on_nothing = || Error::InvalidArgument("the cursor is not positioned on an entry".to_owned());
         let (_, value) = self.current.as_ref().ok_or_else(on_nothing)?;
-        // Do not cache home keys during a scan of Redis keys: it passes any number of collections and accesses none of
-        // their rows.
+        // Do not cache home keys during a scan of Redis keys: it passes any number of collections and
+        // accesses none of their rows.
         Ok(self.layout.open(self.table, self.key(), value.clone(), !matches!(self.table, Table::Keys(_))))
     }
 

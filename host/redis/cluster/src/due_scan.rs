@@ -64,7 +64,8 @@ impl<N: BlockingNet> Shared<N> {
         self.cluster().known_region(&entry.row).map(|region| region.id)
     }
 
-    /// Fetches the rows into the reader's cache. Returns the entries of the regions that are late, or miss the deadline.
+    /// Fetches the rows into the reader's cache. Returns the entries of the regions that are late, or miss
+    /// the deadline.
     fn fetch_by_region(
         &self,
         reader: &Reader<N>,

@@ -1,4 +1,5 @@
-//! The Redis coprocessor: executes Redis commands at a region's leader, with the region's rows as the storage backend.
+//! The Redis coprocessor: executes Redis commands at a region's leader, with the region's rows as the storage
+//! backend.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -90,8 +91,8 @@ impl Evaluator for Commands {
             return None;
         }
         let mut runner = RUNNER.take().unwrap_or_else(leader_runner);
-        // Catch panics: a bug in one command must not crash this store, and then every store at which the request is
-        // retried.
+        // Catch panics: a bug in one command must not crash this store, and then every store at which the
+        // request is retried.
         let ran = catch_unwind(AssertUnwindSafe(|| {
             run_batches(&mut runner, program, takes_field_expiry, takes_packed, start, rows)
         }))

@@ -1,14 +1,14 @@
-//! Carries events (such as Pub/Sub messages) between Redis gateways, through the message bus at the leader of the
-//! control region. On the wire the bus is called `board`, and is identified by the leader's term.
+//! Carries events (such as Pub/Sub messages) between Redis gateways, through the message bus at the leader of
+//! the control region. On the wire the bus is called `board`, and is identified by the leader's term.
 //!
 //! 1. A gateway numbers its events. A receiver accepts each number once and in order.
-//! 2. The bus is lost when the leader changes. A gateway therefore keeps sent events for [`REPOST_MS`], and resends
-//!    them to the next bus.
-//! 3. Nothing is stored on disk. Events are lost if a receiver falls far behind, or if more than [`OUTBOX_BYTES_MAX`]
-//!    are queued.
-//! 4. The bus's member list also decides when rows may be co-located: only while all stores and all running gateways
-//!    support that. A new bus may not list every gateway yet, so the first co-located row waits until they have had
-//!    time to register.
+//! 2. The bus is lost when the leader changes. A gateway therefore keeps sent events for [`REPOST_MS`], and
+//!    resends them to the next bus.
+//! 3. Nothing is stored on disk. Events are lost if a receiver falls far behind, or if more than
+//!    [`OUTBOX_BYTES_MAX`] are queued.
+//! 4. The bus's member list also decides when rows may be co-located: only while all stores and all running
+//!    gateways support that. A new bus may not list every gateway yet, so the first co-located row waits
+//!    until they have had time to register.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
@@ -46,7 +46,8 @@ const BODY_BYTES_MAX: usize = 8 << 20;
 const ANSWERS_MAX: usize = 16;
 /// The time that gateways have to register with the new bus after a leader change.
 const GATHER_MS: u64 = 3000;
-/// The term of the first possible bus. A region starts in term 1 without a leader, so no bus precedes this one.
+/// The term of the first possible bus. A region starts in term 1 without a leader, so no bus precedes this
+/// one.
 const FIRST_BUS_TERM: u64 = 2;
 /// How long the last sequence number of a silent sender is remembered.
 const SENDER_MS: u64 = 600_000;
@@ -56,13 +57,15 @@ const PAUSE_MS: u64 = 1000;
 const DRAIN_MS: u64 = 300;
 /// The timeout of one attempt to enable co-located rows in the cluster.
 const ALLOW_MS: u64 = 2000;
-/// How long a command waits for the cluster version of field expiry, which a cluster reaches shortly after its upgrade.
+/// How long a command waits for the cluster version of field expiry, which a cluster reaches shortly after
+/// its upgrade.
 const VERSION_WAIT_MS: u64 = 8000;
 
 #[derive(Default)]
 struct Outbox {
     board: u64,
-    /// Events that the current bus has accepted, each with the time of acceptance. `waiting` holds the unsent events.
+    /// Events that the current bus has accepted, each with the time of acceptance. `waiting` holds the unsent
+    /// events.
     posted: VecDeque<(u64, Notice)>,
     waiting: VecDeque<Notice>,
     bytes: usize,
@@ -72,8 +75,8 @@ struct Outbox {
 }
 
 impl Outbox {
-    /// Handles a response from the bus of term `board`: requeues the sent events if that bus is new, and drops events
-    /// older than `REPOST_MS`.
+    /// Handles a response from the bus of term `board`: requeues the sent events if that bus is new, and
+    /// drops events older than `REPOST_MS`.
     fn follow(&mut self, board: u64, now_ms: u64) {
         if board > self.board {
             self.board = board;
@@ -265,8 +268,8 @@ impl<N: Net> Shared<N> {
                 }
                 Err(_) if self.answers.is_closed() => return,
                 Err(error) => {
-                    // Drop the events if retrying cannot help: stores of earlier releases have no bus, and a token may
-                    // lack access to it.
+                    // Drop the events if retrying cannot help: stores of earlier releases have no bus, and a
+                    // token may lack access to it.
                     if matches!(error, ClusterError::Invalid(_) | ClusterError::Denied { .. }) {
                         let outbox = &mut *self.outbox.lock();
                         outbox.posted = Default::default();
@@ -279,8 +282,8 @@ impl<N: Net> Shared<N> {
         }
     }
 
-    /// Returns whether the fence key that enables co-located rows exists. Writes that key if all gateways have had time
-    /// to register.
+    /// Returns whether the fence key that enables co-located rows exists. Writes that key if all gateways
+    /// have had time to register.
     async fn allow(&self, has_gathered: bool) -> Result<bool, ClusterError> {
         if has_gathered {
             self.cluster.allow_attached().await.map(|()| true)
@@ -326,7 +329,8 @@ impl<N: Net> Shared<N> {
             let all_pack = Feature::OptimizedFormat.is_in(level) && inbox.without_packing.is_empty();
             self.layout.packing.update(all_pack, inbox.has_gathered(now_ms));
             if Feature::RedisSpaces.is_in(level) && !std::mem::replace(&mut has_counted, true) {
-                // Regions keep counters from the first request on. If this one fails, the next `INFO` is the first.
+                // Regions keep counters from the first request on. If this one fails, the next `INFO` is the
+                // first.
                 let totals = crate::counts::totals(self.cluster.clone());
                 self.cluster.net().spawn(Box::pin(async { drop(totals.await) }));
             }
@@ -381,7 +385,8 @@ impl Inbox {
         self.position.board == FIRST_BUS_TERM || self.gathers_until_ms <= now_ms
     }
 
-    /// Extracts the member list and the new events from a bus response. Returns `None` while still skipping old events.
+    /// Extracts the member list and the new events from a bus response. Returns `None` while still skipping
+    /// old events.
     fn take(&mut self, response: v1::Heard, now_ms: u64) -> Option<BusUpdate> {
         let v1::Heard { board, next, more, notices, members_version, members, .. } = response;
         if board != self.position.board {

@@ -1,8 +1,8 @@
-//! Maintains the expiry index. Its entries are ordered by time, and tell gateways when to check an expiry row that is
-//! co-located with its key. The index serves only background deletion: no reply depends on it.
+//! Maintains the expiry index. Its entries are ordered by time, and tell gateways when to check an expiry row
+//! that is co-located with its key. The index serves only background deletion: no reply depends on it.
 //!
-//! A transaction writes its own index entries, as does a leader whose region holds them. Other leaders return the
-//! entries to the gateway, which writes them here in batches, after replying to its client.
+//! A transaction writes its own index entries, as does a leader whose region holds them. Other leaders return
+//! the entries to the gateway, which writes them here in batches, after replying to its client.
 //!
 //! | step | if the gateway dies after this step, or never gets the response |
 //! |---|---|
@@ -11,7 +11,8 @@
 //! | c. change or remove the expiry, and delete its row | The index entry is stale. The gateway that finds it deletes only the entry |
 //! | d. delete the index entry | Nothing is left over |
 //!
-//! Index updates that are reordered, or dropped because the queue is full, leave the same state as after step a or c.
+//! Index updates that are reordered, or dropped because the queue is full, leave the same state as after step
+//! a or c.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +33,8 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 const ENTRY_BYTES: usize = 64;
 /// A batch of index updates is closed once it reaches this size.
 const WRITE_BYTES: usize = 512 << 10;
-/// The delay for collecting more updates when less than a full batch is queued. `RETRY_MS` is the backoff after a
-/// failed write.
+/// The delay for collecting more updates when less than a full batch is queued. `RETRY_MS` is the backoff
+/// after a failed write.
 const GATHER_MS: u64 = 20;
 const RETRY_MS: u64 = 1000;
 /// How long a gateway that is shutting down waits for queued index updates to be written.
@@ -41,7 +42,8 @@ const DRAIN_MS: u64 = 2000;
 
 #[derive(Default)]
 struct Queue {
-    /// Pending updates: for each index key, whether the entry should exist. An update stays here until it is written.
+    /// Pending updates: for each index key, whether the entry should exist. An update stays here until it is
+    /// written.
     wanted: BTreeMap<Bytes, bool>,
     bytes: usize,
     is_writing: bool,
@@ -114,8 +116,8 @@ impl<N: Net> ExpiryIndex<N> {
         }
     }
 
-    /// Returns a transaction's index updates whose keys also have an older queued update. The older update may be
-    /// applied later, so the caller must queue these again after the commit.
+    /// Returns a transaction's index updates whose keys also have an older queued update. The older update
+    /// may be applied later, so the caller must queue these again after the commit.
     pub(crate) fn waiting(&self, mutations: &[Mutation]) -> Vec<(Bytes, bool)> {
         let wanted = &self.queue.lock().wanted;
         let entries = mutations.iter().filter(|entry| wanted.contains_key(&entry.key));
@@ -155,8 +157,8 @@ impl<N: Net> ExpiryIndex<N> {
         }
     }
 
-    /// Replaces the value of each index entry in a scanned page with the value of its expiry row. Entries without a row
-    /// are removed from the page and queued for deletion.
+    /// Replaces the value of each index entry in a scanned page with the value of its expiry row. Entries
+    /// without a row are removed from the page and queued for deletion.
     pub(crate) fn resolve(&self, pairs: &mut Vec<Pair>, read: Read<'_>) -> Result<()> {
         let entries: Vec<&mut Pair> = pairs.iter_mut().filter(|pair| attached::is_hint(&pair.key)).collect();
         let rows = entries.iter().map(|entry| Ok(Expiry::of(&attached::owner(&entry.key)[1..])?.colocated));
@@ -172,7 +174,8 @@ impl<N: Net> ExpiryIndex<N> {
         Ok(())
     }
 
-    /// Starts a background scan of the regions that report overdue expiries, and writes the missing index entries.
+    /// Starts a background scan of the regions that report overdue expiries, and writes the missing index
+    /// entries.
     pub(crate) fn find_lost(&self) {
         if std::mem::replace(&mut self.queue.lock().is_searching, true) {
             return;

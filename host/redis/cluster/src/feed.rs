@@ -1,7 +1,8 @@
 //! The changes of Redis keys, from the cluster's change feed, and the size of the data.
 //!
 //! 1. A batch holds whole transactions, so the sizes before and after it are those of two snapshots.
-//! 2. The size counts what [`sizes`] counts on an embedded database, including expired keys that are still stored.
+//! 2. The size counts what [`sizes`] counts on an embedded database, including expired keys that are still
+//!    stored.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +72,8 @@ pub(crate) struct RedisFeed<N: Net> {
 
 impl<N: Net> RedisFeed<N> {
     pub(crate) async fn open(cluster: Cluster<N>, after: u64, measures: bool) -> Result<Self> {
-        // One feed polls half as often as two. It skips the other column families, which lie between the two ranges.
+        // One feed polls half as often as two. It skips the other column families, which lie between the two
+        // ranges.
         let [first, last] = spans()?;
         let span = Span { end: last.end, ..first };
         let feed = cluster

@@ -1,16 +1,17 @@
 //! Decides when a cluster may store hashes with field expiries. Earlier releases cannot read them.
 //!
-//! 1. All stores must support `Feature::FieldExpiry`, and all gateways on the message bus must announce [`MARKER`].
-//! 2. A leader gives a hash its first field expiry only if the gateway's request starts with [`MARKER`]. Otherwise the
-//!    command falls back to a transaction, which waits for the answer.
+//! 1. All stores must support `Feature::FieldExpiry`, and all gateways on the message bus must announce
+//!    [`MARKER`].
+//! 2. A leader gives a hash its first field expiry only if the gateway's request starts with [`MARKER`].
+//!    Otherwise the command falls back to a transaction, which waits for the answer.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_redis::store::backend::{Stored, Table};
 use nokv_redis::store::field_expiry::first_of;
 
-/// The protobuf field 31 with the value `true`. It is written first in a `RedisCard` or `RedisProgram`, and decoders
-/// skip it.
+/// The protobuf field 31 with the value `true`. It is written first in a `RedisCard` or `RedisProgram`, and
+/// decoders skip it.
 pub(crate) const MARKER: &[u8] = &[0xf8, 0x01, 0x01];
 
 /// What a gateway has learned from the message bus.
@@ -26,8 +27,8 @@ impl Permission {
         self.is_given.load(Ordering::Relaxed)
     }
 
-    /// Takes a response of the bus. `all_know` is about the stores and the listed gateways; `has_gathered` says that the
-    /// list is complete.
+    /// Takes a response of the bus. `all_know` is about the stores and the listed gateways; `has_gathered`
+    /// says that the list is complete.
     pub(crate) fn update(&self, all_know: bool, has_gathered: bool) {
         if has_gathered || !all_know {
             self.is_given.store(all_know, Ordering::Relaxed);

@@ -120,7 +120,8 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(())
     }
 
-    /// The prefixes of the rows of the collections that are under construction, or that a flushed space still has.
+    /// The prefixes of the rows of the collections that are under construction, or that a flushed space still
+    /// has.
     fn used_collections(&self, changes: &Changes) -> Result<BTreeSet<Bytes>> {
         self.catch_up();
         let mut prefixes = BTreeSet::new();

@@ -1,7 +1,7 @@
 //! The Redis gateway: a storage backend that runs the Redis server on a cluster.
 //!
-//! The keys of Redis space 0 are the plain keys of the column family `default`, so Redis strings and the values of
-//! other clients are interchangeable.
+//! The keys of Redis space 0 are the plain keys of the column family `default`, so Redis strings and the
+//! values of other clients are interchangeable.
 //!
 //! 1. All reads of a transaction use one snapshot. A commit advances that snapshot to its commit timestamp.
 //! 2. An acknowledged write is durable on a majority of replicas, so `sync` has nothing to do.
@@ -165,7 +165,8 @@ pub struct Gateway<N: Net = Wire> {
 }
 
 impl Gateway {
-    /// A new gateway, and the same as a backend. Not generic, so that it is compiled with this package's optimisation level.
+    /// A new gateway, and the same as a backend. Not generic, so that it is compiled with this package's
+    /// optimisation level.
     #[doc(hidden)]
     #[inline(never)]
     pub fn on_wire(client: Client) -> (Arc<Self>, Arc<dyn Backend>) {
@@ -311,15 +312,16 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(values)
     }
 
-    /// Returns whether, as of `at`, each key is known not to have been written since the timestamp paired with it.
+    /// Returns whether, as of `at`, each key is known not to have been written since the timestamp paired
+    /// with it.
     pub(crate) fn are_unchanged(&self, at: u64, conditions: &[(Bytes, u64)]) -> Result<bool> {
         let keys: Vec<Bytes> = conditions.iter().map(|(key, _)| key.clone()).collect();
         let now = self.reader.stored(at, &keys)?;
         if now.iter().zip(conditions).any(|(value, (_, since))| value.version > *since) {
             return Ok(false);
         }
-        // A key without any version may have had its tombstone garbage-collected, unless `since` is still above the GC
-        // safe point.
+        // A key without any version may have had its tombstone garbage-collected, unless `since` is still
+        // above the GC safe point.
         let absent = now.iter().zip(conditions).filter(|(value, _)| value.version == 0);
         let (keys, times): (Vec<Bytes>, Vec<u64>) = absent.map(|(_, condition)| condition.clone()).unzip();
         let Some(since) = times.into_iter().min() else { return Ok(true) };

@@ -1,13 +1,14 @@
 //! The regions that are too slow for a gateway's common cleanup, each with its own queue of expired keys.
 //!
-//! 1. A region becomes *late* when it keeps the cleanup waiting. Scans of the expiry index then put its keys into its
-//!    queue and go on, so it delays no other region.
-//! 2. A queue is only a shortcut. When a region rejoins, the scans go back to the first key that they have left to it.
-//!    So a queue can drop any key.
+//! 1. A region becomes *late* when it keeps the cleanup waiting. Scans of the expiry index then put its keys
+//!    into its queue and go on, so it delays no other region.
+//! 2. A queue is only a shortcut. When a region rejoins, the scans go back to the first key that they have
+//!    left to it. So a queue can drop any key.
 //! 3. A region rejoins once its queue is empty, and is closed or has been idle.
 //!    Queues close when they are full or old, because only the common cleanup deletes large collections.
 //!    A region that promptly declines such a key does not wait for that.
-//! 4. If its leader has declined keys, transactions then wait for its reads for a while, however slow they are.
+//! 4. If its leader has declined keys, transactions then wait for its reads for a while, however slow they
+//!    are.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,12 +2,12 @@
 //!
 //! A collection's *home* is the Redis key that its co-located rows are stored next to.
 //!
-//! 1. A transaction reads a value that refers to a collection before it accesses the collection's rows, and so learns
-//!    the home.
-//! 2. An expiry has exactly one row, written together with its key. If that row is co-located, the time-ordered expiry
-//!    table holds only an index entry: see [`crate::expiry_index`].
-//! 3. A collection whose rows are not co-located has no co-located expiry. Gateways of earlier releases can modify such
-//!    a collection, and must find its expiry row.
+//! 1. A transaction reads a value that refers to a collection before it accesses the collection's rows, and
+//!    so learns the home.
+//! 2. An expiry has exactly one row, written together with its key. If that row is co-located, the
+//!    time-ordered expiry table holds only an index entry: see [`crate::expiry_index`].
+//! 3. A collection whose rows are not co-located has no co-located expiry. Gateways of earlier releases can
+//!    modify such a collection, and must find its expiry row.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,18 +27,20 @@ use parking_lot::Mutex;
 use crate::field_expiry::Permission;
 use crate::rows::{COLOCATED, CollectionRef, Expiry, HOMED_KIND, homed_kind, number_of_row};
 
-/// The longest element or score key that still fits the engine's key limit when prefixed with the longest home key.
+/// The longest element or score key that still fits the engine's key limit when prefixed with the longest
+/// home key.
 const ROW_BYTES_MAX: usize = 65_000;
 // The 4 extra bytes are two key space prefixes, the row tag, and one byte for a range bound.
 const _: () = assert!(HOME_BYTES_MAX + MARK.len() + ROW_BYTES_MAX + 4 <= KEY_BYTES_MAX);
 
-/// The batch size that commands plan for when they build a collection in pieces. A transaction may be twice as large.
+/// The batch size that commands plan for when they build a collection in pieces. A transaction may be twice
+/// as large.
 pub(crate) const BATCH_LIMIT: BatchLimit = BatchLimit { bytes: 32 << 20, writes: u64::MAX };
 /// The logical counter of a timestamp: the bits below its milliseconds.
 const COUNTER_MASK: u64 = (1 << 18) - 1;
 
-/// Converts wall time to microseconds. Cluster time has millisecond resolution, so the logical counter of `timestamp`
-/// orders the calls within a millisecond.
+/// Converts wall time to microseconds. Cluster time has millisecond resolution, so the logical counter of
+/// `timestamp` orders the calls within a millisecond.
 pub(crate) fn wall_us(wall_ms: u64, timestamp: u64) -> u64 {
     wall_ms.saturating_mul(1000).saturating_add((timestamp & COUNTER_MASK).min(999))
 }
@@ -67,7 +69,8 @@ pub(crate) fn key_of(table: Table, key: &[u8]) -> Result<Bytes> {
     })
 }
 
-/// Returns whether an element or score key is short enough to be stored. The limit applies only to co-located rows.
+/// Returns whether an element or score key is short enough to be stored. The limit applies only to co-located
+/// rows.
 pub(crate) fn fits(row: &[u8]) -> bool {
     row.len() <= ROW_BYTES_MAX || number_of_row(row).is_none()
 }
@@ -121,7 +124,8 @@ impl Layout {
         self.colocates() && key.len() <= HOME_BYTES_MAX
     }
 
-    /// Returns the number for a new collection at `key`, with the `COLOCATED` bit set if its rows will be co-located.
+    /// Returns the number for a new collection at `key`, with the `COLOCATED` bit set if its rows will be
+    /// co-located.
     pub(crate) fn assign_number(&self, number: u64, key: &[u8]) -> u64 {
         if !self.colocates_with(key) {
             return number;
@@ -140,8 +144,8 @@ impl Layout {
         look(self.homes.lock().get(&number).ok_or_else(unknown)?)
     }
 
-    /// Returns the cluster key of the home of a co-located element or score, and the row's tag. Returns `None` for any
-    /// other row.
+    /// Returns the cluster key of the home of a co-located element or score, and the row's tag. Returns
+    /// `None` for any other row.
     fn owner(&self, table: Table, row: &[u8]) -> Result<Option<(Bytes, u8)>> {
         let (tag, number) = match (table, number_of_row(row)) {
             (Table::Elements, Some(number)) => (attached::ELEMENT, number),
@@ -156,8 +160,8 @@ impl Layout {
         self.owner(table, key)?.map_or_else(|| key_of(table, key), |owner| Ok(join(&owner, key)))
     }
 
-    /// Translates a range of a table to a cluster key range. Also returns the length of the prefix before the table's
-    /// own keys. A range that starts in a co-located collection ends with that collection.
+    /// Translates a range of a table to a cluster key range. Also returns the length of the prefix before the
+    /// table's own keys. A range that starts in a co-located collection ends with that collection.
     pub(crate) fn span(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<(Span, usize)> {
         let span =
             Span { with_expired: true, with_attached: !matches!(table, Table::Keys(_)), ..Span::default() };
@@ -174,8 +178,8 @@ impl Layout {
         Ok((Span { start, end, ..span }, 1 + shared.len()))
     }
 
-    /// Decodes a stored value for the command code. With `learns`, caches the collection's home key, so that its rows
-    /// can be accessed afterwards.
+    /// Decodes a stored value for the command code. With `learns`, caches the collection's home key, so that
+    /// its rows can be accessed afterwards.
     pub(crate) fn open(&self, table: Table, key: &[u8], value: Value, learns: bool) -> Stored {
         let plain = collection_ref(table, key).and_then(|reference| reference.homed(&value)).map(
             |(number, home, plain)| {
@@ -279,7 +283,8 @@ impl Layout {
                 None => {}
             }
         }
-        // If a key already had the same expiry, that expiry has a separate row, which the co-located row now replaces.
+        // If a key already had the same expiry, that expiry has a separate row, which the co-located row now
+        // replaces.
         let owners = read(
             &added
                 .iter()
@@ -310,8 +315,8 @@ impl Layout {
     }
 }
 
-/// Builds the key of a co-located row. An oversized row key is truncated to one byte above the limit: no such row exists,
-/// so it is equivalent as a range bound.
+/// Builds the key of a co-located row. An oversized row key is truncated to one byte above the limit: no such
+/// row exists, so it is equivalent as a range bound.
 fn join((owner, tag): &(Bytes, u8), row: &[u8]) -> Bytes {
     attached::key(owner, *tag, &row[..row.len().min(ROW_BYTES_MAX + 1)]).into()
 }

@@ -1,7 +1,7 @@
 //! The Redis server of NoKV on a cluster. Use it as `nokv::cluster::redis`.
 //!
-//! [`Gateway`] is the storage backend of a Redis server whose data is in a cluster. [`Commands`] is the coprocessor that
-//! executes its commands at the leader of a region.
+//! [`Gateway`] is the storage backend of a Redis server whose data is in a cluster. [`Commands`] is the
+//! coprocessor that executes its commands at the leader of a region.
 //!
 //! ```text
 //! frontend       on the server's connection thread: routes units, and keeps the state that gateways share

@@ -11,7 +11,8 @@ use crate::packing::MARKER;
 /// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
 pub(crate) const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];
 
-/// The tag of field 83 of `RedisCard`, a `fixed64` right before [`KNOWS_ROLE`]: [`Peer::number`], unless that is 0.
+/// The tag of field 83 of `RedisCard`, a `fixed64` right before [`KNOWS_ROLE`]: [`Peer::number`], unless that
+/// is 0.
 const NUMBER: &[u8] = &[0x99, 0x05];
 
 /// The first byte of an event that is a signal of the Redis server. No protobuf message begins with it.

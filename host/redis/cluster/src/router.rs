@@ -24,11 +24,13 @@ use crate::layout::key_of;
 use crate::rows::name_of;
 use crate::services::{Bus, Fence, KeyFeed, Lease, Loader, Location, Router, Target, Transaction};
 
-/// The duration of a lease, and the limits up to which it takes single keys. A region refuses somewhat larger leases.
+/// The duration of a lease, and the limits up to which it takes single keys. A region refuses somewhat larger
+/// leases.
 const LEASE_MS: u64 = 1000;
 const LEASE_SPANS_MAX: usize = 48;
 const LEASE_BYTES_MAX: usize = 15 << 10;
-/// How long a scan waits for its cursor to be stored. The notes may be in a region that the scan does not need.
+/// How long a scan waits for its cursor to be stored. The notes may be in a region that the scan does not
+/// need.
 const NOTE_MS: u64 = 1000;
 
 impl<N: BlockingNet> Gateway<N> {

@@ -1,5 +1,5 @@
-//! What the frontend needs from a gateway. These traits erase the network type, so the frontend is compiled once for
-//! real and simulated networks.
+//! What the frontend needs from a gateway. These traits erase the network type, so the frontend is compiled
+//! once for real and simulated networks.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -19,8 +19,9 @@ use crate::messages::{BusEvent, BusUpdate};
 
 /// Runs units on a cluster.
 ///
-/// Gateways cache some state, such as the mapping of databases, and a unit names the version of it that it depends on.
-/// If that version is outdated, the unit's requests fail with [`nokv_db::Error::Conflict`] and have no effect.
+/// Gateways cache some state, such as the mapping of databases, and a unit names the version of it that it
+/// depends on. If that version is outdated, the unit's requests fail with [`nokv_db::Error::Conflict`] and
+/// have no effect.
 pub trait Router: Send + Sync {
     /// Monotonic time in milliseconds, for deadlines.
     fn now_ms(&self) -> u64;
@@ -31,8 +32,8 @@ pub trait Router: Send + Sync {
     /// Obtains a timestamp, so that [`Router::shared_version`] and the backend's clock are current.
     fn synchronize(&self, deadline_ms: u64) -> Later<Result<()>>;
 
-    /// Makes a committed version of the shared state the current one. Returns false if the cluster's nodes are too old
-    /// to keep it, or if the gateway's token does not cover all keys.
+    /// Makes a committed version of the shared state the current one. Returns false if the cluster's nodes
+    /// are too old to keep it, or if the gateway's token does not cover all keys.
     fn announce(&self, version: u64, deadline_ms: u64) -> Later<Result<bool>>;
 
     /// Stores notes, as names and values, for `ttl_ms`. See [`Backend::read_note`].
@@ -47,9 +48,9 @@ pub trait Router: Send + Sync {
     /// Has a region's leader run a batch, at most once. The batch is queued by this call, not by its future.
     fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>>;
 
-    /// Begins a transaction, and fetches `keys` in the same round trip. It does not block until `allow_blocking`
-    /// is called. A key that cannot be fetched fails only the reads of that key. Rows that `meter` refuses fail
-    /// with [`nokv_db::Error::Conflict`].
+    /// Begins a transaction, and fetches `keys` in the same round trip. It does not block until
+    /// `allow_blocking` is called. A key that cannot be fetched fails only the reads of that key. Rows that
+    /// `meter` refuses fail with [`nokv_db::Error::Conflict`].
     fn begin(
         &self,
         keys: Vec<SpaceKey>,
@@ -76,8 +77,9 @@ pub trait Router: Send + Sync {
     /// The cached route of a key. `None` if commands on it are not forwarded at the moment.
     fn locate(&self, space: u8, key: &[u8]) -> Option<Location>;
 
-    /// Keeps other writers away from `spans` and the first of `keys` for a moment, after older leases have ended. It
-    /// extends `previous`, and keeps its age. A lease only avoids conflicts, so failures are ignored.
+    /// Keeps other writers away from `spans` and the first of `keys` for a moment, after older leases have
+    /// ended. It extends `previous`, and keeps its age. A lease only avoids conflicts, so failures are
+    /// ignored.
     fn lease(
         &self,
         previous: Option<Lease>,
@@ -92,8 +94,8 @@ pub trait Router: Send + Sync {
     /// A backend for moving data in.
     fn loader(&self, fence: Option<Fence>) -> Arc<dyn Loader>;
 
-    /// Keeps counting the followers that have this gateway's finished writes, while `report` returns true. Counts of at
-    /// least `wanted` are not refreshed.
+    /// Keeps counting the followers that have this gateway's finished writes, while `report` returns true.
+    /// Counts of at least `wanted` are not refreshed.
     fn count_copies(&self, wanted: u32, report: Box<dyn FnMut(u32) -> bool>) -> Later<()>;
 
     /// The message bus between gateways.
@@ -144,8 +146,8 @@ pub trait Bus {
 
 /// The changes of all keys of a cluster, in commit order.
 pub trait KeyFeed {
-    /// Returns the next changes without waiting for new ones. Fails with [`nokv_db::Error::Conflict`] if they were
-    /// garbage-collected. After any error, or if the future is dropped, the feed must not be used again.
+    /// Returns the next changes without waiting for new ones. Fails with [`nokv_db::Error::Conflict`] if they
+    /// were garbage-collected. After any error, or if the future is dropped, the feed must not be used again.
     fn next(&mut self) -> NextChanges<'_>;
 }
 
@@ -167,10 +169,12 @@ pub struct KeyChanges {
 
 /// A backend that reads one snapshot of a cluster, and caches what it has read.
 pub trait Transaction: Backend {
-    /// From now on reads wait for the cluster. Before, a read of an uncached row fails with [`nokv_db::Error::WouldBlock`].
+    /// From now on reads wait for the cluster. Before, a read of an uncached row fails with
+    /// [`nokv_db::Error::WouldBlock`].
     fn allow_blocking(&self);
 
-    /// Fetches all rows whose reads have failed with [`nokv_db::Error::WouldBlock`], concurrently. `None` if there are none.
+    /// Fetches all rows whose reads have failed with [`nokv_db::Error::WouldBlock`], concurrently. `None` if
+    /// there are none.
     fn fetch_missing(self: Arc<Self>) -> Option<Later<()>>;
 
     /// The commit timestamp of a row of [`nokv_redis::store::backend::Table::System`]; 0 if there is none.
@@ -179,14 +183,15 @@ pub trait Transaction: Backend {
     /// As for any other read.
     fn version_of(&self, key: &[u8]) -> Result<u64>;
 
-    /// Calls `run` until it has read only real rows, and fetches what each call misses in one round. Only the last call
-    /// counts, so each must start from nothing. Reads must be allowed to block.
+    /// Calls `run` until it has read only real rows, and fetches what each call misses in one round. Only the
+    /// last call counts, so each must start from nothing. Reads must be allowed to block.
     ///
     /// # Errors
     /// A fetch failed or was slow. The caller may still run without speculation.
     fn speculate(&self, run: &mut dyn FnMut()) -> Result<()>;
 
-    /// Makes the current call of `run` in [`Transaction::speculate`] the last one: its reads wait for real rows.
+    /// Makes the current call of `run` in [`Transaction::speculate`] the last one: its reads wait for real
+    /// rows.
     fn stop_guessing(&self);
 
     /// The ranges of keys that it has scanned.
@@ -198,11 +203,12 @@ pub trait Transaction: Backend {
     /// The keys that it has read, each after the commit timestamp of its last write or delete.
     fn versions_read(&self) -> Vec<(u64, SpaceKey)>;
 
-    /// From now on, a commit fails with a conflict if one of `clients` leaves first. Not for the connection thread.
+    /// From now on, a commit fails with a conflict if one of `clients` leaves first. Not for the connection
+    /// thread.
     fn commit_for(&self, clients: Vec<Cancellation>);
 
-    /// From now on, scans of the expiry index leave out the keys of [`Router::late_regions`], and give no values for
-    /// entries that are not due.
+    /// From now on, scans of the expiry index leave out the keys of [`Router::late_regions`], and give no
+    /// values for entries that are not due.
     fn skip_late_regions(&self);
 
     /// Lets this transaction write into the ranges of a lease.
@@ -245,7 +251,8 @@ pub struct Target<'k> {
     pub client: Option<Cancellation>,
 }
 
-/// A row of [`nokv_redis::store::backend::Table::System`], and the value that it must have for a commit to succeed.
+/// A row of [`nokv_redis::store::backend::Table::System`], and the value that it must have for a commit to
+/// succeed.
 #[derive(Debug, Clone)]
 pub struct Fence {
     /// The row.
@@ -268,8 +275,8 @@ pub enum Releases {
     Current,
 }
 
-/// A blocking backend for one thread. The caller supplies the time, so it can read and write expired keys. With a
-/// [`Fence`], every commit is conditional on it, including each step of a flush.
+/// A blocking backend for one thread. The caller supplies the time, so it can read and write expired keys.
+/// With a [`Fence`], every commit is conditional on it, including each step of a flush.
 pub trait Loader: Backend {
     /// Begins a transaction with the same fence. It does not block until `allow_blocking` is called.
     ///

@@ -1,16 +1,17 @@
-//! Begins transactions for many clients at once. All that wait share one timestamp request, and then one read of their
-//! declared keys per region.
+//! Begins transactions for many clients at once. All that wait share one timestamp request, and then one read
+//! of their declared keys per region.
 //!
-//! 1. Each transaction gets a start timestamp of its own, and all read at one timestamp above those. A write between the
-//!    two makes the commit conflict, so a transaction that commits has read the state at its start.
-//! 2. The timestamps are requested after all transactions of the batch have arrived, so each sees every write that was
-//!    acknowledged before it.
-//! 3. Regions are read independently. If a shared read fails, is large, or is slow, as behind a lock whose primary is unavailable,
-//!    each transaction repeats its own part, so that it waits only for its own keys.
-//! 4. The next batch starts when the reads of this one have ended, or after [`PACE_MS`]. Otherwise batches shrink under
-//!    load until every key has a request of its own.
-//! 5. A transaction that begins alone asks for its timestamps and its keys in one request, if one store has both. After
-//!    [`PACE_MS`] that request no longer delays the next batch.
+//! 1. Each transaction gets a start timestamp of its own, and all read at one timestamp above those. A write
+//!    between the two makes the commit conflict, so a transaction that commits has read the state at its
+//!    start.
+//! 2. The timestamps are requested after all transactions of the batch have arrived, so each sees every write
+//!    that was acknowledged before it.
+//! 3. Regions are read independently. If a shared read fails, is large, or is slow, as behind a lock whose
+//!    primary is unavailable, each transaction repeats its own part, so that it waits only for its own keys.
+//! 4. The next batch starts when the reads of this one have ended, or after [`PACE_MS`]. Otherwise batches
+//!    shrink under load until every key has a request of its own.
+//! 5. A transaction that begins alone asks for its timestamps and its keys in one request, if one store has
+//!    both. After [`PACE_MS`] that request no longer delays the next batch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! One snapshot of all Redis tables, for a dump. The first scan takes it, because the connection thread must not wait.
+//! One snapshot of all Redis tables, for a dump. The first scan takes it, because the connection thread must
+//! not wait.
 
 use std::sync::Once;
 

@@ -1,14 +1,16 @@
 //! The memory budget of one request: a command, a script, or a whole transaction.
 //!
-//! Code that builds something whose size does not follow from the size of the request charges it here, piece by piece.
+//! Code that builds something whose size does not follow from the size of the request charges it here, piece
+//! by piece.
 //!
-//! 1. Replies, working data, pending writes and the values of a script share one limit. Replies for the client
-//!    count against its output limits as well.
+//! 1. Replies, working data, pending writes and the values of a script share one limit. Replies for the
+//!    client count against its output limits as well.
 //! 2. A refusal is final: every later charge fails, and the request does not commit, even if a script or a
 //!    handler drops the error.
-//! 3. The limit grows by the arguments of a script or transaction, and is never below the largest single value:
-//!    whatever can be stored can be read and written.
-//! 4. A budget may draw on memory that all requests share. If that runs out, the attempt fails as after a conflict.
+//! 3. The limit grows by the arguments of a script or transaction, and is never below the largest single
+//!    value: whatever can be stored can be read and written.
+//! 4. A budget may draw on memory that all requests share. If that runs out, the attempt fails as after a
+//!    conflict.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,8 +21,8 @@ use crate::resp::reply::Reply;
 use crate::store::embedded::NONBLOCKING_ROWS_MAX;
 
 /// The memory limit of a request, unless `maxmemory-clients` raises it. A reply is copied into the client's
-/// buffer and pending writes into a batch, so a request just below the limit takes twice as much for a moment:
-/// still less than 1 GiB.
+/// buffer and pending writes into a batch, so a request just below the limit takes twice as much for a
+/// moment: still less than 1 GiB.
 pub const REQUEST_BYTES: usize = 384 << 20;
 /// Memory overhead of a reply element.
 pub const ITEM_BYTES: usize = 64;
@@ -71,7 +73,8 @@ pub struct Budget {
     largest_value: usize,
     pending_writes: usize,
     script_values: usize,
-    /// Total bytes of large values that the running command has read. `reread` counts only the repeated reads.
+    /// Total bytes of large values that the running command has read. `reread` counts only the repeated
+    /// reads.
     read: usize,
     reread: usize,
     read_keys: BTreeSet<Vec<u8>>,
@@ -104,8 +107,9 @@ impl Budget {
         }
     }
 
-    /// Lowers the limit for a tentative attempt: a first run of the request that must stay short. Exceeding the limit
-    /// then fails with [`nokv_core::Error::WouldBlock`], and the request runs again elsewhere, with its full budget.
+    /// Lowers the limit for a tentative attempt: a first run of the request that must stay short. Exceeding
+    /// the limit then fails with [`nokv_core::Error::WouldBlock`], and the request runs again elsewhere, with
+    /// its full budget.
     #[must_use]
     #[inline]
     pub fn tentative(self, memory_max: usize) -> Self {
@@ -124,8 +128,8 @@ impl Budget {
         Self { source: Some(Backing { source, covered: 0 }), ..self }
     }
 
-    /// Makes the source cover the charges, and the copy of the reply in the client's buffer. The arguments are the
-    /// connection's to charge.
+    /// Makes the source cover the charges, and the copy of the reply in the client's buffer. The arguments
+    /// are the connection's to charge.
     #[doc(hidden)]
     pub fn draw(&mut self) -> Answer<()> {
         let bytes = self.total().saturating_sub(self.input).saturating_add(self.used.output);
@@ -141,8 +145,8 @@ impl Budget {
         self.check()
     }
 
-    /// Charges a reply that is one value, which its handler does not. A request that `writes` must not commit if the
-    /// reply would end its connection.
+    /// Charges a reply that is one value, which its handler does not. A request that `writes` must not commit
+    /// if the reply would end its connection.
     #[doc(hidden)]
     #[inline]
     pub fn reply_value(&mut self, bytes: usize, writes: bool) -> Answer<()> {
@@ -166,8 +170,8 @@ impl Budget {
         self
     }
 
-    /// Charges CPU work in advance, where neither memory nor the rows read account for it. `effort` is roughly in
-    /// nanoseconds. Only a tentative attempt has a limit.
+    /// Charges CPU work in advance, where neither memory nor the rows read account for it. `effort` is
+    /// roughly in nanoseconds. Only a tentative attempt has a limit.
     #[doc(hidden)]
     #[inline]
     pub fn spend(&mut self, effort: usize) -> Answer<()> {
@@ -190,7 +194,8 @@ impl Budget {
         self.effort_left
     }
 
-    /// Fails with `WouldBlock` if the attempt is tentative and a value of `bytes` would exceed its memory limit.
+    /// Fails with `WouldBlock` if the attempt is tentative and a value of `bytes` would exceed its memory
+    /// limit.
     #[doc(hidden)]
     pub const fn check_tentative(&self, bytes: usize) -> Answer<()> {
         if self.is_tentative && bytes > self.memory_max {
@@ -257,8 +262,8 @@ impl Budget {
         self.input += bytes;
     }
 
-    /// Records that the request handles a value of `bytes`, so that the limit is at least that large. Does nothing in a
-    /// tentative attempt.
+    /// Records that the request handles a value of `bytes`, so that the limit is at least that large. Does
+    /// nothing in a tentative attempt.
     pub fn note_value(&mut self, bytes: usize) {
         if !self.is_tentative {
             self.largest_value = self.largest_value.max(bytes.min(STRING_BYTES_MAX));
@@ -387,7 +392,8 @@ impl Budget {
         }
     }
 
-    /// Records a value read. Rereading a large value is charged, because the reply size does not reflect that work.
+    /// Records a value read. Rereading a large value is charged, because the reply size does not reflect that
+    /// work.
     #[inline]
     pub fn note_read(&mut self, key: &[u8], bytes: usize) -> Answer<()> {
         if bytes < LARGE_VALUE_BYTES {
@@ -402,8 +408,8 @@ impl Budget {
 
     /// Charges bytes that the command reads for the second time or more.
     pub fn read_again(&mut self, bytes: usize) -> Answer<()> {
-        // The limit is twice the memory limit, so a command that keeps the data it reads hits the memory limit
-        // first.
+        // The limit is twice the memory limit, so a command that keeps the data it reads hits the memory
+        // limit first.
         let most = 2 * self.memory_max;
         self.reread = self.reread.saturating_add(bytes);
         if self.reread > most {

@@ -1,13 +1,15 @@
 //! Numeric cursors for the `SCAN` family.
 //!
 //! A position is the name at which a scan resumes, and its cursor is a hash of that name and the scope. This
-//! module caches the positions of cursors. On a miss, as after a restart, the position is recovered by searching
-//! for the name with that hash (`commands/resume.rs`), so a scan stores nothing on disk.
+//! module caches the positions of cursors. On a miss, as after a restart, the position is recovered by
+//! searching for the name with that hash (`commands/resume.rs`), so a scan stores nothing on disk.
 //!
-//! 1. A cursor means the same position in every process and release. It has one of two forms, of 14 or 16 digits.
+//! 1. A cursor means the same position in every process and release. It has one of two forms, of 14 or 16
+//!    digits.
 //! 2. A position is a point in key order, so it stays valid after any write, even if its key is deleted.
 //! 3. The cache is bounded by count and by bytes. Consumed cursors are evicted first, then the oldest.
-//! 4. Two names collide with probability 1.1e-14. This matters only if the correct one is not cached, or if both are in use.
+//! 4. Two names collide with probability 1.1e-14. This matters only if the correct one is not cached, or if
+//!    both are in use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,7 +116,8 @@ impl std::panic::UnwindSafe for Cursors {}
 impl std::panic::RefUnwindSafe for Cursors {}
 
 impl Cursors {
-    /// Caches the position reached by a call with cursor `from` (0 for the first call). Returns the new cursor.
+    /// Caches the position reached by a call with cursor `from` (0 for the first call). Returns the new
+    /// cursor.
     pub fn hold(&self, scope: Scope, from: u64, position: Vec<u8>) -> u64 {
         self.hold_as(Form::Short, &scope, from, position)
     }

@@ -20,7 +20,8 @@ pub struct Encodings {
     pub zset: Small,
     /// Maximum members of an intset.
     pub intset: u64,
-    /// Maximum elements of a listpack list. A negative value selects a byte limit, from 4 KiB (-1) to 64 KiB (-5).
+    /// Maximum elements of a listpack list. A negative value selects a byte limit, from 4 KiB (-1) to 64 KiB
+    /// (-5).
     pub list: i64,
 }
 

@@ -1,6 +1,7 @@
 //! Patterns of KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-z]`, `[^a]`, `\x`.
 //!
-//! Matching is iterative. On a mismatch, the most recent `*` consumes one more byte; earlier ones never backtrack.
+//! Matching is iterative. On a mismatch, the most recent `*` consumes one more byte; earlier ones never
+//! backtrack.
 
 use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
@@ -12,8 +13,8 @@ const STEPS_PER_BYTE: usize = 8;
 const STEPS_PER_SHORT_BYTE: usize = 128;
 const SHORT_BYTES: usize = 256;
 
-/// Returns whether all of `text` matches `pattern`. Also false if the step budget runs out, so that permission
-/// rules fail closed. Commands that list matches report an error instead.
+/// Returns whether all of `text` matches `pattern`. Also false if the step budget runs out, so that
+/// permission rules fail closed. Commands that list matches report an error instead.
 pub fn matches(pattern: &[u8], text: &[u8], ignores_case: bool) -> bool {
     Matcher::new().matches(pattern, text, ignores_case).unwrap_or(false)
 }
@@ -36,7 +37,8 @@ impl Matcher {
         Self { steps_left: STEPS_MAX, is_tentative: false }
     }
 
-    /// Creates a matcher for a command. In a tentative attempt, the budget's remaining effort is the step limit.
+    /// Creates a matcher for a command. In a tentative attempt, the budget's remaining effort is the step
+    /// limit.
     pub(crate) const fn within(budget: &Budget) -> Self {
         match budget.effort_left() {
             Some(steps_left) => Self { steps_left, is_tentative: true },
@@ -44,8 +46,8 @@ impl Matcher {
         }
     }
 
-    /// Creates a matcher for testing one name against many patterns with [`Matcher::matches_again`]. The steps for the
-    /// name's length are credited once.
+    /// Creates a matcher for testing one name against many patterns with [`Matcher::matches_again`]. The
+    /// steps for the name's length are credited once.
     pub const fn for_name(name: &[u8]) -> Self {
         Self {
             steps_left: STEPS_MAX.saturating_add(name.len().saturating_mul(STEPS_PER_BYTE)),
@@ -63,7 +65,8 @@ impl Matcher {
         self.matches_again(pattern, text, ignores_case)
     }
 
-    /// As [`Matcher::matches`], but credits no steps for the full length of `text`, because the caller already has.
+    /// As [`Matcher::matches`], but credits no steps for the full length of `text`, because the caller
+    /// already has.
     pub fn matches_again(&mut self, pattern: &[u8], text: &[u8], ignores_case: bool) -> Answer<bool> {
         self.steps_left =
             self.steps_left.saturating_add((16 + text.len().min(SHORT_BYTES)) * STEPS_PER_SHORT_BYTE);

@@ -1,5 +1,5 @@
-//! The data of a Redis server: keys, types, and the commands that read and write them. Programs use it through
-//! `nokv::redis`.
+//! The data of a Redis server: keys, types, and the commands that read and write them. Programs use it
+//! through `nokv::redis`.
 //!
 //! ```text
 //! commands   what each command means: arguments in, a reply out
@@ -9,8 +9,8 @@
 //! unit       a command, transaction or script as a value, with what it needs to know of its caller
 //! ```
 //!
-//! Nothing here knows sockets, an async runtime or the state of a server, so a command can run on any thread and
-//! inside a storage node. What it needs from its executor comes through [`commands::Session`] and
+//! Nothing here knows sockets, an async runtime or the state of a server, so a command can run on any thread
+//! and inside a storage node. What it needs from its executor comes through [`commands::Session`] and
 //! [`commands::Host`].
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,9 @@
-//! Emulates the x86 `long double` (64-bit mantissa, 15-bit exponent) that `INCRBYFLOAT` and `HINCRBYFLOAT` use,
-//! so that `0.1 + 0.2` prints as `0.3`.
+//! Emulates the x86 `long double` (64-bit mantissa, 15-bit exponent) that `INCRBYFLOAT` and `HINCRBYFLOAT`
+//! use, so that `0.1 + 0.2` prints as `0.3`.
 //!
-//! Sums are computed exactly and then rounded to 64 bits, ties to even. Output has up to 17 decimal places and no
-//! trailing zeros. The exponent range is that of `long double`, so the longest output has about 5,000 digits.
+//! Sums are computed exactly and then rounded to 64 bits, ties to even. Output has up to 17 decimal places
+//! and no trailing zeros. The exponent range is that of `long double`, so the longest output has about 5,000
+//! digits.
 
 /// Maximum length of a number to parse.
 const TEXT_BYTES_MAX: usize = 5 << 10;
@@ -177,7 +178,8 @@ fn exponent_of(text: &[u8]) -> Option<i64> {
     Some(if is_negative { -size } else { size })
 }
 
-/// Rounds `big * 2^exponent` to a 64-bit mantissa. `is_more` is the sticky bit: the true value is slightly larger.
+/// Rounds `big * 2^exponent` to a 64-bit mantissa. `is_more` is the sticky bit: the true value is slightly
+/// larger.
 fn round(is_negative: bool, big: &Big, exponent: i64, is_more: bool) -> Option<LongDouble> {
     if big.is_zero() {
         return Some(LongDouble { is_negative: is_negative && is_more, ..LongDouble::ZERO });

@@ -21,7 +21,8 @@ pub const FROM: u64 = 4 * AT_ONCE;
 /// Encodes a cursor's current entry.
 pub type Write = fn(&dyn Cursor, &mut Vec<u8>) -> Result<()>;
 
-/// Examines the next element and writes it if it matches. Returns the number of items written, or `None` at the end.
+/// Examines the next element and writes it if it matches. Returns the number of items written, or `None` at
+/// the end.
 pub type Next = Box<dyn FnMut(Protocol, &mut Vec<u8>) -> Answer<Option<u64>> + Send>;
 
 /// Writes the name of an element: a member, a field.
@@ -117,7 +118,8 @@ impl Rest {
 }
 
 impl Call<'_> {
-    /// Returns whether a reply of `count` elements may be written in steps. Never inside `EXEC`, which has one reply.
+    /// Returns whether a reply of `count` elements may be written in steps. Never inside `EXEC`, which has
+    /// one reply.
     pub const fn may_step(&self, count: u64) -> bool {
         count >= FROM && !self.in_exec && self.session.may_stream
     }

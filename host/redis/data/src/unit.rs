@@ -1,4 +1,5 @@
-//! Self-contained requests (units) that can be sent from the connection thread to a worker or a region leader.
+//! Self-contained requests (units) that can be sent from the connection thread to a worker or a region
+//! leader.
 //!
 //! A *unit* is a request that runs atomically: a command, a `MULTI` or a script.
 
@@ -60,8 +61,8 @@ impl Unit {
     }
 }
 
-/// A script or function library that the units call, sent along because the executing interpreter may not have loaded
-/// it.
+/// A script or function library that the units call, sent along because the executing interpreter may not
+/// have loaded it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Code {
     /// The SHA-1 of a script in hexadecimal; `None` for a library of functions.
@@ -77,8 +78,8 @@ pub struct Audience {
     pub channels: Vec<(Listeners, Vec<u8>, usize)>,
     /// Patterns with the number of their subscribers. They apply to channels that are not listed.
     pub patterns: Vec<(Vec<u8>, usize)>,
-    /// Whether the lists are exhaustive: unlisted channels have no direct subscribers, and `patterns` has every
-    /// pattern.
+    /// Whether the lists are exhaustive: unlisted channels have no direct subscribers, and `patterns` has
+    /// every pattern.
     pub is_complete: bool,
 }
 

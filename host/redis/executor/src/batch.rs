@@ -25,7 +25,8 @@ pub struct UnitBatch<U = Unit> {
 }
 
 impl<U: Borrow<Unit>> UnitBatch<U> {
-    /// The number of collection ids that the region leader reserves for this batch: one per collection it may create.
+    /// The number of collection ids that the region leader reserves for this batch: one per collection it may
+    /// create.
     pub fn numbers(&self) -> u64 {
         /// Collection ids reserved per script. A script that creates more must run in a gateway transaction.
         const PER_SCRIPT: usize = 16;
@@ -39,8 +40,8 @@ impl<U: Borrow<Unit>> UnitBatch<U> {
 /// Why the unit after the last reply has no reply.
 #[derive(Debug, Default)]
 pub enum Stop {
-    /// The request was full, or the unit met a lock that is gone now. Send it again. Also used when every unit
-    /// has a reply.
+    /// The request was full, or the unit met a lock that is gone now. Send it again. Also used when every
+    /// unit has a reply.
     #[default]
     Resend,
     /// The unit needs a row of another region, or exceeds the budget of a region leader.

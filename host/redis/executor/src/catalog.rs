@@ -1,5 +1,5 @@
-//! Commands by name. The server fills the catalog, because the executor must also recognise the commands that only
-//! the server can run.
+//! Commands by name. The server fills the catalog, because the executor must also recognise the commands that
+//! only the server can run.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -25,7 +25,8 @@ pub struct Spec {
     pub is_subcommand: bool,
     /// The number of its subcommands, which follow it in the catalog.
     pub subcommands: usize,
-    /// The implementation of a data command; `None` for a script command or one that needs the server's state.
+    /// The implementation of a data command; `None` for a script command or one that needs the server's
+    /// state.
     pub data: Option<&'static Command>,
 }
 
@@ -117,7 +118,8 @@ impl Catalog {
         self.specs.push(spec);
     }
 
-    /// Applies `rename-command`, given (old, new) pairs. An empty new name disables the command. The names are leaked.
+    /// Applies `rename-command`, given (old, new) pairs. An empty new name disables the command. The names
+    /// are leaked.
     pub fn rename(&mut self, names: &[(String, String)]) {
         let places: Vec<_> = names.iter().map(|(old, _)| self.by_name.remove(old.as_bytes())).collect();
         for ((_, new), place) in names.iter().zip(places) {

@@ -1,4 +1,5 @@
-//! Conversions for the former interface between a server and a cluster, whose leaders ran only single commands.
+//! Conversions for the former interface between a server and a cluster, whose leaders ran only single
+//! commands.
 
 use nokv_core::formats::redis::SPACES;
 use nokv_redis_data::cluster::{Batch, Report};

@@ -1,9 +1,10 @@
 //! The executor: runs a unit (a command, a `MULTI` or a script) in a transaction. Every route uses it.
 //!
-//! 1. The executor does not commit, and publishes nothing. Effects stay in the keyspace, the session and the journal,
-//!    so a unit can be dropped and run again.
-//! 2. Data commands and scripts run anywhere. A server command needs [`Site::Server`]. Elsewhere it fails the unit with
-//!    [`Error::WouldBlock`], as a cache miss or a spent budget does, and the caller chooses another route.
+//! 1. The executor does not commit, and publishes nothing. Effects stay in the keyspace, the session and the
+//!    journal, so a unit can be dropped and run again.
+//! 2. Data commands and scripts run anywhere. A server command needs [`Site::Server`]. Elsewhere it fails the
+//!    unit with [`Error::WouldBlock`], as a cache miss or a spent budget does, and the caller chooses another
+//!    route.
 
 use std::ops::Deref;
 use std::time::Instant;
@@ -104,8 +105,8 @@ pub struct Executor<'e> {
     pub site: Site<'e>,
     /// The database of the next command.
     pub db: u8,
-    /// The remaining script budget, in slices of [`crate::scripts::run::STEPS`] interpreter steps. At 0 the attempt is
-    /// abandoned.
+    /// The remaining script budget, in slices of [`crate::scripts::run::STEPS`] interpreter steps. At 0 the
+    /// attempt is abandoned.
     pub slices_left: Option<u32>,
 }
 
@@ -138,8 +139,9 @@ impl Executor<'_> {
     /// Runs a command of a transaction or script, and records it in the journal.
     pub(crate) fn nested(&mut self, spec: &'static Spec, args: &[&[u8]], origin: Origin) -> Answer<Reply> {
         self.keys.budget().spend(COMMAND_EFFORT + args.len() * ARG_EFFORT)?;
-        // Validate the key names before running: a failed command does not roll back the transaction's earlier writes.
-        // Finding the keys allocates, so do it only if some argument would be an invalid name.
+        // Validate the key names before running: a failed command does not roll back the transaction's
+        // earlier writes. Finding the keys allocates, so do it only if some argument would be an invalid
+        // name.
         if args.iter().any(|arg| check_name(arg).is_err()) {
             let keys = spec.keys.positions(args).unwrap_or_default();
             for key in keys.iter().filter_map(|at| args.get(*at)) {
@@ -298,8 +300,8 @@ pub fn is_use(command: &str, flags: Flags, is_no_touch: bool) -> bool {
     !flags.has(Flags::NO_TOUCH) && (!is_no_touch || command == "touch")
 }
 
-/// Returns whether a blocked command has to run again when its key holds `kind`. A consumer of a group is also
-/// woken when its stream is gone.
+/// Returns whether a blocked command has to run again when its key holds `kind`. A consumer of a group is
+/// also woken when its stream is gone.
 fn waits_for(command: &Spec, kind: Option<Kind>) -> bool {
     let wanted = match command.group {
         "sorted-set" => Kind::SortedSet,

@@ -57,7 +57,8 @@ pub struct Journal {
     pub traces: Vec<Trace>,
     pub slow: Vec<(&'static Spec, Args, Duration)>,
     pub logs: Vec<(u8, String)>,
-    /// Includes the unit's own command. The server takes these records when it knows the result of the commit.
+    /// Includes the unit's own command. The server takes these records when it knows the result of the
+    /// commit.
     pub audited: Vec<Audited>,
     bytes: usize,
 }
@@ -140,7 +141,8 @@ impl Journal {
         }
     }
 
-    /// Records an administrative command. A script can repeat commands without limit, so its repetitions are counted.
+    /// Records an administrative command. A script can repeat commands without limit, so its repetitions are
+    /// counted.
     pub(crate) fn audit(&mut self, spec: &Spec, mut call: Audited, in_script: bool) {
         if in_script {
             if self.audited.len() >= AUDITED_MAX {

@@ -2,9 +2,10 @@
 //!
 //! Only a store of a cluster calls this, with a [`backend::Backend`] over the rows of one region.
 //!
-//! 1. The store's thread runs the units, so their budgets are small and hard. The Raft log holds their results, so
-//!    scripts need not be deterministic.
-//! 2. Each unit commits to the backend by itself. One that cannot finish here leaves nothing, and ends its batch.
+//! 1. The store's thread runs the units, so their budgets are small and hard. The Raft log holds their
+//!    results, so scripts need not be deterministic.
+//! 2. Each unit commits to the backend by itself. One that cannot finish here leaves nothing, and ends its
+//!    batch.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -28,8 +29,8 @@ use crate::store::backend;
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
 
-/// The replies of a write batch are stored with its writes, for retries. The reads between two writes may add this many
-/// bytes, which costs about as much as the two rounds that ending the batch would take.
+/// The replies of a write batch are stored with its writes, for retries. The reads between two writes may add
+/// this many bytes, which costs about as much as the two rounds that ending the batch would take.
 const STORED_READS_BYTES_MAX: usize = 16 << 10;
 /// After the last write, a read with a longer reply ends the batch, and is resent in a read-only one.
 const LAST_READ_BYTES_MAX: usize = 128;
@@ -37,10 +38,11 @@ const LAST_READ_BYTES_MAX: usize = 128;
 const REPLY_BYTES: usize = 120;
 /// The memory limit of one unit, including its scripts.
 const UNIT_BYTES_MAX: usize = 4 << 20;
-/// Maximum size of one unit's reply and effects. A request also stops running units once its reports total this size.
+/// Maximum size of one unit's reply and effects. A request also stops running units once its reports total
+/// this size.
 const REPORT_BYTES_MAX: usize = 1 << 20;
-/// Script budgets, in slices of [`crate::scripts::run::STEPS`] interpreter steps: the limit of one unit, and the total
-/// after which a request runs no more units.
+/// Script budgets, in slices of [`crate::scripts::run::STEPS`] interpreter steps: the limit of one unit, and
+/// the total after which a request runs no more units.
 const UNIT_SLICES_MAX: u32 = 8;
 const REQUEST_SLICES_MAX: u32 = 16;
 /// Approximate overhead per report item.
@@ -78,8 +80,9 @@ impl Runner {
         self.report_bytes = 0;
     }
 
-    /// Runs the units of a batch at the time `now`. Stops early once `has_room` returns false. New collections take
-    /// their ids from `numbers`. `keys` is reset first: the batches of a request share it only to reuse its buffers.
+    /// Runs the units of a batch at the time `now`. Stops early once `has_room` returns false. New
+    /// collections take their ids from `numbers`. `keys` is reset first: the batches of a request share it
+    /// only to reuse its buffers.
     pub fn run_units(
         &mut self,
         batch: &UnitBatch,
@@ -159,7 +162,8 @@ impl Runner {
         if needs_server.get() {
             return Err(Stop::NeedsServer);
         }
-        // On a storage error, fall back to a transaction on the gateway, which reports the error to the client.
+        // On a storage error, fall back to a transaction on the gateway, which reports the error to the
+        // client.
         let uses_local_state = journal.calls.iter().any(|(spec, _)| spec.flags.has(Flags::LOCAL));
         if uses_local_state
             || keys.txn().backend().failure().is_some()
@@ -168,8 +172,8 @@ impl Runner {
             return Err(Stop::NeedsTransaction);
         }
         if let Some(wait) = session.wait {
-            // `XREADGROUP` records its consumer before it blocks. A leader commits nothing for a blocked unit, so
-            // such a write needs a transaction.
+            // `XREADGROUP` records its consumer before it blocks. A leader commits nothing for a blocked
+            // unit, so such a write needs a transaction.
             let is_read_only = keys.txn().changes().is_empty();
             return Err(if is_read_only { Stop::Blocks(wait) } else { Stop::NeedsTransaction });
         }

@@ -1,5 +1,5 @@
-//! Runs a Redis unit (a command, a `MULTI` or a script) in a transaction: on the server's connection thread, on a
-//! worker, or at the leader of a region. Only NoKV's own packages may use it; it changes freely.
+//! Runs a Redis unit (a command, a `MULTI` or a script) in a transaction: on the server's connection thread,
+//! on a worker, or at the leader of a region. Only NoKV's own packages may use it; it changes freely.
 //!
 //! ```text
 //! leader       runs a `batch` at the leader of a region

@@ -1,5 +1,5 @@
-//! `EXEC`: the queued commands as one transaction. A watched key is a precondition of it: nobody has written the key
-//! since `WATCH`, and it has not expired.
+//! `EXEC`: the queued commands as one transaction. A watched key is a precondition of it: nobody has written
+//! the key since `WATCH`, and it has not expired.
 
 use nokv_redis_data::unit::{Args, Multi, Watched};
 
@@ -36,8 +36,8 @@ impl Executor<'_> {
     /// Makes the commit depend on a watched key. Returns false if the key has changed already.
     fn require(&mut self, watched: &Watched) -> Answer<bool> {
         let Watched { db, condition, existed, is_dirty } = watched;
-        // The key also counts as changed if `SWAPDB` made its name refer to a different key, or if it has expired but
-        // is not deleted yet.
+        // The key also counts as changed if `SWAPDB` made its name refer to a different key, or if it has
+        // expired but is not deleted yet.
         let is_unchanged = !is_dirty
             && condition.table == Table::Keys(self.keys.space(*db))
             // Earlier units that share this transaction may have written the key.
@@ -76,7 +76,8 @@ impl Executor<'_> {
                     Reply::Error(line.into())
                 }
             };
-            // Release the command's temporary memory from the budget. Only its reply and its writes stay charged.
+            // Release the command's temporary memory from the budget. Only its reply and its writes stay
+            // charged.
             self.keys.budget().release(before);
             self.keys.charge_pending()?;
             replies.push(self.keys.budget().reply(reply)?);

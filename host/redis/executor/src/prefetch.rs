@@ -5,7 +5,8 @@ use nokv_redis_data::commands::reads::Reads;
 use crate::catalog::Spec;
 use crate::store::keyspace::Keyspace;
 
-/// On a cluster: fetches a command's keys in one round trip and its members in another, instead of one by one.
+/// On a cluster: fetches a command's keys in one round trip and its members in another, instead of one by
+/// one.
 pub(crate) fn for_command(keys: &Keyspace, db: u8, spec: &Spec, args: &[&[u8]]) {
     if args.len() <= 3 {
         return;

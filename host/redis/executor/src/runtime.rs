@@ -1,5 +1,5 @@
-//! What a worker or leader keeps between units: compiled scripts and parsed users. It is only a cache, because every
-//! [`Caller`] brings its code and its ACL rules along.
+//! What a worker or leader keeps between units: compiled scripts and parsed users. It is only a cache,
+//! because every [`Caller`] brings its code and its ACL rules along.
 
 use std::rc::Rc;
 
@@ -29,13 +29,15 @@ impl Runtime {
         Self { cache, libraries, parse_user, users: Vec::new() }
     }
 
-    /// Compiles the caller's code, and returns its user. [`WOULD_BLOCK`] if the code or the rules are not accepted here.
+    /// Compiles the caller's code, and returns its user. [`WOULD_BLOCK`] if the code or the rules are not
+    /// accepted here.
     pub fn prepare(&mut self, caller: &Caller) -> Answer<Option<Rc<dyn Permissions>>> {
         self.cache.install(&caller.code, &mut self.libraries).map_err(|_| WOULD_BLOCK)?;
         caller.user.as_ref().map(|rules| self.user(rules).ok_or(WOULD_BLOCK)).transpose()
     }
 
-    /// Shrinks the caches to their limits. A worker calls it after a job, because it may then be idle for long.
+    /// Shrinks the caches to their limits. A worker calls it after a job, because it may then be idle for
+    /// long.
     pub fn trim(&mut self) {
         self.cache.trim();
         if self.libraries.exceed(self.cache.detached_bytes_max()) {

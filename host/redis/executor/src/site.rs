@@ -23,8 +23,8 @@ use crate::scripts::{Paused, ScriptCache, Scripts};
 use crate::store::effects::Listeners;
 use crate::store::keyspace::Keyspace;
 
-/// Maximum total size of a published message's copies on a worker or region leader. A larger fan-out is left to the
-/// connection thread, which checks it against the server's limits.
+/// Maximum total size of a published message's copies on a worker or region leader. A larger fan-out is left
+/// to the connection thread, which checks it against the server's limits.
 const FAN_OUT_BYTES_MAX: usize = 16 << 20;
 
 /// Where a unit runs.
@@ -94,14 +94,15 @@ pub struct Detached<'d> {
     pub libraries: &'d mut Libraries,
     /// See [`Scripts::lacks_room`].
     pub lacks_room: bool,
-    /// The server rejects writes now. A script that tries to write must rerun on the connection thread to get the
-    /// error.
+    /// The server rejects writes now. A script that tries to write must rerun on the connection thread to get
+    /// the error.
     pub denies_writes: bool,
     /// The caller's rights; `None` if they are unrestricted.
     pub user: Option<&'d dyn Permissions>,
     /// The server's `SCAN` cursors; `None` on a region leader.
     pub cursors: Option<&'d Cursors>,
-    /// Lets the connection thread watch and kill scripts. `None` on a region leader, where a step budget limits them.
+    /// Lets the connection thread watch and kill scripts. `None` on a region leader, where a step budget
+    /// limits them.
     pub control: Option<&'d ScriptControl>,
     pub is_no_touch: bool,
     pub tracks_reads: bool,
@@ -207,8 +208,8 @@ impl Site<'_> {
         }
     }
 
-    /// Checks a command of a transaction again, because the user may have changed since it was queued. A transaction
-    /// leaves the connection thread only after all its commands have passed this check.
+    /// Checks a command of a transaction again, because the user may have changed since it was queued. A
+    /// transaction leaves the connection thread only after all its commands have passed this check.
     pub(crate) fn check_queued(&mut self, spec: &Spec, args: &[&[u8]]) -> Answer<()> {
         match self {
             Self::Server(server) => server.check_access(spec, args, Origin::Multi),

@@ -149,7 +149,8 @@ impl Acl {
         }
         let rules: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
         if name == DEFAULT {
-            // The default user always exists. Reset it, because a line of the file describes a user completely.
+            // The default user always exists. Reset it, because a line of the file describes a user
+            // completely.
             let fresh = self.fresh(DEFAULT);
             self.users.insert(DEFAULT.to_owned(), Rc::new(fresh));
         }
@@ -203,7 +204,8 @@ impl Acl {
         self.users = users.into_iter().map(|user| (user.name.clone(), Rc::new(user))).collect();
     }
 
-    /// Builds a disabled user with no permissions, except the channel access that `acl-pubsub-default` grants.
+    /// Builds a disabled user with no permissions, except the channel access that `acl-pubsub-default`
+    /// grants.
     fn fresh(&self, name: &str) -> User {
         let mut user = User::nothing(name);
         user.root.all_channels = self.all_channels;
@@ -240,8 +242,8 @@ impl Acl {
         self.users.values().all(|user| !user.is_on || !user.takes_any_password)
     }
 
-    /// Logs a denial, keeping `max` entries. As in Redis, it is merged into a matching entry of the last minute
-    /// if that is among the newest ten.
+    /// Logs a denial, keeping `max` entries. As in Redis, it is merged into a matching entry of the last
+    /// minute if that is among the newest ten.
     pub fn note(&mut self, mut refusal: Refusal, max: usize) {
         let bytes_of = |entry: &Refusal| entry.object.len() + entry.user.len() + entry.client.len();
         let is_same = |old: &Refusal| {

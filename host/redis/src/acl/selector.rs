@@ -237,8 +237,8 @@ fn checked(pattern: &[u8]) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Parses the target of a `+command` or `-command` rule. The command must exist in this server or in Redis; a rule for
-/// a command that only Redis has is accepted and has no effect.
+/// Parses the target of a `+command` or `-command` rule. The command must exist in this server or in Redis; a
+/// rule for a command that only Redis has is accepted and has no effect.
 fn which_command(text: &str, is_allowed: bool) -> Result<Which, String> {
     let (name, rest) = text.split_once('|').map_or((text, None), |(name, rest)| (name, Some(rest)));
     let command = Table::shared().find(name.as_bytes());

@@ -252,7 +252,8 @@ fn rights(selector: &Selector) -> [(Reply, Reply); 3] {
     ]
 }
 
-/// The path of `aclfile`. If the file is inside the server's directory, the path follows a rename of that directory.
+/// The path of `aclfile`. If the file is inside the server's directory, the path follows a rename of that
+/// directory.
 fn acl_file(call: &Call<'_>) -> Answer<std::path::PathBuf> {
     let config = &call.state.config;
     let file = config.acl_file.as_ref().ok_or(NO_FILE)?;

@@ -1,4 +1,5 @@
-//! Runs data commands against the server's state: builds their session and host, and applies their side effects.
+//! Runs data commands against the server's state: builds their session and host, and applies their side
+//! effects.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -38,7 +39,8 @@ pub(super) fn commands() -> impl Iterator<Item = (&'static Command, &'static dat
     COMMANDS.iter().zip(data::all())
 }
 
-/// The handler of all data commands, for programs that call handlers themselves. The executor does not use it.
+/// The handler of all data commands, for programs that call handlers themselves. The executor does not use
+/// it.
 fn run(call: &mut Call<'_>) -> Answer<Reply> {
     let table = call.state.table;
     let is_same = |entry: &&Entry| {
@@ -56,8 +58,8 @@ impl Call<'_> {
         self.in_session(&data::Command::NEW, work).0
     }
 
-    /// Runs `work` as the data command `command`, then applies its session's side effects to the server. A request to
-    /// block is returned instead of applied.
+    /// Runs `work` as the data command `command`, then applies its session's side effects to the server. A
+    /// request to block is returned instead of applied.
     pub(crate) fn in_session<T>(
         &mut self,
         command: &'static data::Command,
@@ -100,8 +102,8 @@ impl Call<'_> {
         session.wait
     }
 
-    /// Returns `reply`, or blocks the client if the command asked to block. A closing client gets the timeout reply at
-    /// once.
+    /// Returns `reply`, or blocks the client if the command asked to block. A closing client gets the timeout
+    /// reply at once.
     pub(crate) fn reply_or_block(&self, reply: Reply, wait: Option<Wait>) -> Reply {
         let Some(wait) = wait else { return reply };
         if self.client.borrow().close.is_some() {
@@ -148,7 +150,8 @@ impl State {
     }
 }
 
-/// The server as the host of a client's data commands. The client must not be borrowed mutably while they run.
+/// The server as the host of a client's data commands. The client must not be borrowed mutably while they
+/// run.
 pub(crate) struct ServerHost<'a> {
     pub(crate) state: &'a mut State,
     pub(crate) client: &'a ClientRef,
@@ -160,8 +163,9 @@ impl Host for ServerHost<'_> {
     }
 
     fn subscribers(&self, to: Listeners, channel: &[u8], message_bytes: usize) -> Answer<usize> {
-        /// Channel names up to this length skip the check of pattern-matching cost. Only a pathological pattern is too
-        /// expensive for them, and its subscriber then gets the error instead of the publisher.
+        /// Channel names up to this length skip the check of pattern-matching cost. Only a pathological
+        /// pattern is too expensive for them, and its subscriber then gets the error instead of the
+        /// publisher.
         const SHORT_CHANNEL_BYTES: usize = 256;
         let state = &*self.state;
         let bytes = channel.len() + message_bytes;

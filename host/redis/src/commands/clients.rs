@@ -369,7 +369,8 @@ fn kill(call: &mut Call<'_>) -> Answer<Reply> {
     if own > 0 || call.order_peers() > 0 { Ok(Reply::Ok) } else { Err(Fail::of("ERR No such client")) }
 }
 
-/// Counts the clients of this server that `CLIENT KILL args` matches, and closes them if `acts`. `me` is the caller.
+/// Counts the clients of this server that `CLIENT KILL args` matches, and closes them if `acts`. `me` is the
+/// caller.
 pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: bool) -> Answer<usize> {
     let end = |client: &mut Client| {
         if acts {

@@ -14,7 +14,8 @@ use crate::server::{descriptors, oom, room};
 use crate::settings::noted::HIDDEN;
 use crate::settings::{self, Setting};
 
-/// Names a file in which `CONFIG SET` records its changes. Python's `serve` includes it when it restarts the server.
+/// Names a file in which `CONFIG SET` records its changes. Python's `serve` includes it when it restarts the
+/// server.
 const CHANGES_FILE_VARIABLE: &str = "NOKV_CONFIG_CHANGES_FILE";
 
 const ADMIN: Flags =

@@ -254,7 +254,8 @@ pub(super) fn traffic(call: &Call<'_>, out: &mut String) {
 }
 
 pub(super) fn cpu(_: &mut Call<'_>, out: &mut String) -> Answer<()> {
-    // utime, stime, cutime and cstime are fields 14 to 17, in hundredths of a second; the name before may hold blanks.
+    // utime, stime, cutime and cstime are fields 14 to 17, in hundredths of a second; the name before may
+    // hold blanks.
     let seconds = |file: &str| -> Option<[f64; 4]> {
         let text = read_proc(file)?;
         let mut fields = text.rsplit(')').next()?.split_whitespace().skip(11);

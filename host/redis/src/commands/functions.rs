@@ -137,8 +137,8 @@ fn refresh(call: &mut Call<'_>) -> Answer<()> {
     txn.require(Unchanged { table: Table::System, key: GUARD.to_vec(), since: txn.since() });
     txn.delete(Table::System, GUARD);
     libraries.restore(txn.backend().as_ref())?;
-    // The snapshot may be older than the cached libraries, so mark the cache for reloading even if the command
-    // fails.
+    // The snapshot may be older than the cached libraries, so mark the cache for reloading even if the
+    // command fails.
     libraries.is_changed = true;
     Ok(())
 }

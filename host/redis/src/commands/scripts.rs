@@ -109,7 +109,8 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// The handler of all commands that run scripts. The executor does not call it, because it runs scripts itself.
+/// The handler of all commands that run scripts. The executor does not call it, because it runs scripts
+/// itself.
 pub(super) fn run(call: &mut Call<'_>) -> Answer<Reply> {
     let command = call.command;
     let args = call.args;

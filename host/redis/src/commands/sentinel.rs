@@ -1,10 +1,10 @@
 //! `SENTINEL`: every server is its own Sentinel, for clients that are configured to ask one.
 //!
-//! 1. All gateways name the one that has run longest as the master, and the others as replicas. All of them serve all
-//!    keys, so a brief disagreement is harmless. A server that follows a master names that master.
+//! 1. All gateways name the one that has run longest as the master, and the others as replicas. All of them
+//!    serve all keys, so a brief disagreement is harmless. A server that follows a master names that master.
 //! 2. A gateway that is cut off from its cluster names no master, so clients ask the next Sentinel.
-//! 3. Gateways publish `+switch-master` to their own subscribers when the master changes. They also do when any other
-//!    gateway leaves, because clients may still use a former master.
+//! 3. Gateways publish `+switch-master` to their own subscribers when the master changes. They also do when
+//!    any other gateway leaves, because clients may still use a former master.
 
 use super::topology::{self, Address};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
@@ -13,8 +13,8 @@ use crate::server::remote::{Event, Peer};
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
-/// Ticks until `+switch-master` is published. A client's search for the master often reveals the departure, and ioredis
-/// stops reconnecting for good if the message arrives during that search.
+/// Ticks until `+switch-master` is published. A client's search for the master often reveals the departure,
+/// and ioredis stops reconnecting for good if the message arrives during that search.
 const SWITCH_DELAY_TICKS: u8 = 2;
 const SWITCH_CHANNEL: &[u8] = b"+switch-master";
 const UNKNOWN_MASTER: Fail = Fail::of("ERR No such master with that name");
@@ -130,8 +130,8 @@ fn is_our_name(call: &Call<'_>) -> bool {
 /// This server and the other gateways.
 fn servers(call: &Call<'_>) -> (Address, Vec<Address>) {
     let (own, mut others) = topology::servers(call, &call.state.sentinel.gateways);
-    // Every gateway acts as a Sentinel, and all must report the same address for this one, so prefer its announced
-    // address.
+    // Every gateway acts as a Sentinel, and all must report the same address for this one, so prefer its
+    // announced address.
     let announced = topology::address_for(&call.client.borrow(), &call.state.remote_status.own);
     let own = match announced {
         Some(announced) if !others.is_empty() => announced,
@@ -260,15 +260,16 @@ fn sentinels(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(others.iter().map(|other| instance(&other.run_id, other, "sentinel", &[])).collect()))
 }
 
-/// The host and port in a gateway's member info. If the gateway has a plaintext and a TLS port, `is_tls` selects one.
+/// The host and port in a gateway's member info. If the gateway has a plaintext and a TLS port, `is_tls`
+/// selects one.
 fn address_of(peer: &Peer, is_tls: bool) -> Option<(String, u16)> {
     let port = if peer.port == 0 || (is_tls && peer.tls_port != 0) { peer.tls_port } else { peer.port };
     (port != 0 && !peer.host.is_empty()).then(|| (peer.host.clone(), port))
 }
 
 impl State {
-    /// Updates the list of the other gateways, and queues `+switch-master` if the master changed or a gateway left.
-    /// `own` is this gateway.
+    /// Updates the list of the other gateways, and queues `+switch-master` if the master changed or a gateway
+    /// left. `own` is this gateway.
     pub(crate) fn announce_departures(&mut self, own: &Peer, gateways: &[Peer]) {
         if self.sentinel.gateways == gateways {
             return;

@@ -1,4 +1,5 @@
-//! All commands by name: the executor's [`Catalog`], and an [`Entry`] with the handler and documentation of each.
+//! All commands by name: the executor's [`Catalog`], and an [`Entry`] with the handler and documentation of
+//! each.
 
 use std::sync::LazyLock;
 

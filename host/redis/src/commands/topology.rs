@@ -1,12 +1,13 @@
 //! The topology reported to Redis Cluster clients. Slots are unrelated to regions: every gateway serves every
 //! key.
 //!
-//! 1. A server reports itself as the master of all slots, and the other servers as its replicas. A client that asks
-//!    all masters, as for `SCAN`, thus gets each key once, and knows where to fail over when the server dies.
-//! 2. The slots are split into two shards with the same addresses, because `redis-benchmark` rejects a cluster with
-//!    one master.
-//! 3. A gateway that is cut off names another one as the master, and itself as failed. That one may be cut off too, so
-//!    the choice varies between connections.
+//! 1. A server reports itself as the master of all slots, and the other servers as its replicas. A client
+//!    that asks all masters, as for `SCAN`, thus gets each key once, and knows where to fail over when the
+//!    server dies.
+//! 2. The slots are split into two shards with the same addresses, because `redis-benchmark` rejects a
+//!    cluster with one master.
+//! 3. A gateway that is cut off names another one as the master, and itself as failed. That one may be cut
+//!    off too, so the choice varies between connections.
 
 use std::net::{IpAddr, SocketAddr};
 

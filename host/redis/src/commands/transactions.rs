@@ -85,8 +85,8 @@ fn discard(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
-/// The `EXEC` handler. The dispatcher runs a queued transaction itself, so it calls this only for `EXEC` without
-/// `MULTI`.
+/// The `EXEC` handler. The dispatcher runs a queued transaction itself, so it calls this only for `EXEC`
+/// without `MULTI`.
 fn exec(call: &mut Call<'_>) -> Answer<Reply> {
     let multi = take_multi(call.client, call.command).ok_or(Fail::of("ERR EXEC without MULTI"))?;
     call.with_executor(|executor| executor.multi(&multi))
@@ -123,7 +123,8 @@ fn unwatch(call: &mut Call<'_>) -> Answer<Reply> {
 mod tests {
     use crate::testing::Bench;
 
-    /// A key, field or member that is too long is the error of its command; the others of the transaction are done.
+    /// A key, field or member that is too long is the error of its command; the others of the transaction are
+    /// done.
     #[test]
     fn oversized_name_fails_only_its_own_command() {
         let long = "n".repeat(65_501);

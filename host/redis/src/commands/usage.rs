@@ -183,8 +183,8 @@ impl Argument {
         }
     }
 
-    /// Describes the argument for `COMMAND DOCS`. `key_at` is the next key spec index; each key argument advances
-    /// it.
+    /// Describes the argument for `COMMAND DOCS`. `key_at` is the next key spec index; each key argument
+    /// advances it.
     pub fn to_reply(&self, key_at: &mut i64) -> Reply {
         let kind = self.kind();
         let mut pairs = vec![

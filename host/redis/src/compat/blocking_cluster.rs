@@ -1,5 +1,5 @@
-//! Attaches a server to a backend that offers only the former [`Cluster`] interface. Its units run on the connection
-//! thread and block it. Only messages, wake-ups and expiries are shared with the other servers.
+//! Attaches a server to a backend that offers only the former [`Cluster`] interface. Its units run on the
+//! connection thread and block it. Only messages, wake-ups and expiries are shared with the other servers.
 
 use std::cell::Cell;
 use std::future::{pending, ready};

@@ -31,7 +31,8 @@ pub(crate) use sources::Source;
 use sources::Sources;
 pub(crate) use users::user_lines;
 
-/// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110 KiB.
+/// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110
+/// KiB.
 const BYTES_MAX: usize = 16 << 20;
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// Maximum total size of the `save` lines, because each new line reparses all earlier ones.
@@ -39,7 +40,8 @@ const SAVE_BYTES_MAX: usize = 1024;
 /// Parsing stops after this many invalid lines.
 pub(crate) const ERRORS_MAX: usize = 100;
 
-/// Reads a configuration or ACL file within the total size limit, of which earlier files have used `bytes_before`.
+/// Reads a configuration or ACL file within the total size limit, of which earlier files have used
+/// `bytes_before`.
 pub(crate) fn read_bounded(path: &Path, bytes_before: usize) -> io::Result<Vec<u8>> {
     let left = BYTES_MAX.saturating_sub(bytes_before);
     let mut bytes = Vec::new();
@@ -241,7 +243,8 @@ impl<'c> Reader<'c> {
     }
 }
 
-/// Describes an unknown setting. In a line such as `requirepass=secret`, the name includes the value, which is left out.
+/// Describes an unknown setting. In a line such as `requirepass=secret`, the name includes the value, which
+/// is left out.
 fn unknown(name: &str) -> String {
     let option = name.split_once('=').map_or(name, |(start, _)| start);
     if nokv_db::OPTION_FIELDS.iter().any(|field| field.name == option) {

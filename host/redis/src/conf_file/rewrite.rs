@@ -109,8 +109,8 @@ pub(super) fn setting_line(setting: &settings::Setting, config: &Config) -> Stri
     format!("{} {value}", setting.name)
 }
 
-/// Records the current values of the settings `names` in `file`, and keeps its other lines. A server that includes the
-/// file after its own settings starts with these values.
+/// Records the current values of the settings `names` in `file`, and keeps its other lines. A server that
+/// includes the file after its own settings starts with these values.
 pub(crate) fn record(file: &Path, config: &Config, names: &[&str]) -> io::Result<()> {
     let old = match fs::read_to_string(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),

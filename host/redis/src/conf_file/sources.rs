@@ -1,12 +1,14 @@
 //! The source of each setting, from which `CONFIG REWRITE` decides what to store.
 //!
-//! [`Config`] is released with all its fields, so the records are one entry of [`Config::noted`]. Only this file knows it:
+//! [`Config`] is released with all its fields, so the records are one entry of [`Config::noted`]. Only this
+//! file knows it:
 //!
 //! ```text
 //! entry  = { source " " record "\n" }      for each setting or user, the oldest first
 //! record = line-of-redis.conf | "user:" name " " file
 //! ```
-//! A field that is assigned directly, as by `--port` or `REPLICAOF`, gets no record. Its value shows the change.
+//! A field that is assigned directly, as by `--port` or `REPLICAOF`, gets no record. Its value shows the
+//! change.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -133,7 +135,8 @@ impl Config {
         !matches!(Sources::of(self).current(name), Source::Default | Source::Derived)
     }
 
-    /// Lets `assign` give the setting `name` a value that the user has not chosen. `CONFIG REWRITE` keeps the previous one.
+    /// Lets `assign` give the setting `name` a value that the user has not chosen. `CONFIG REWRITE` keeps the
+    /// previous one.
     pub(crate) fn derive(&mut self, name: &str, assign: impl FnOnce(&mut Self)) {
         if Sources::of(self).current(name) != Source::Derived
             && let Some(setting) = settings::find(name)

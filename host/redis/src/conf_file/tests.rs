@@ -73,7 +73,8 @@ fn rewrite_keeps_comments_and_round_trips() {
     assert_eq!((again.timeout, again.password), (6, config.password));
 }
 
-/// Names of files that start at a relative `dir` lead to the same files after a rewrite, and after another one.
+/// Names of files that start at a relative `dir` lead to the same files after a rewrite, and after another
+/// one.
 #[test]
 fn files_in_a_relative_directory_read_back() {
     let text = "dir ./r1/\nlogfile l.log\naclfile /a/users\n";
@@ -91,8 +92,8 @@ fn files_in_a_relative_directory_read_back() {
     }
 }
 
-/// `ACL SETUSER q on nopass ~a"b`, and a pattern that is no UTF-8: the first made a file that could not be read, the
-/// second another user.
+/// `ACL SETUSER q on nopass ~a"b`, and a pattern that is no UTF-8: the first made a file that could not be
+/// read, the second another user.
 #[test]
 fn users_with_quotes_and_bytes_read_back() {
     let rules: [&[u8]; 6] = [b"on", b"nopass", b"~a\"b", b"~\xff*", b"~it's", b"+get"];
@@ -210,7 +211,8 @@ proptest! {
     }
 }
 
-/// The settings that the `redis.conf` of Redis 7 has, with those values that say something else than the default here.
+/// The settings that the `redis.conf` of Redis 7 has, with those values that say something else than the
+/// default here.
 #[test]
 fn settings_without_effect_are_accepted_and_reported() {
     let mut config = Config::default();

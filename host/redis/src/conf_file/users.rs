@@ -8,10 +8,12 @@ use crate::acl::{Acl, DEFAULT, User};
 use crate::config::Config;
 use crate::settings;
 
-/// Returns the arguments of a `user` line for each of `users` that needs one. `running` has all users of the server.
+/// Returns the arguments of a `user` line for each of `users` that needs one. `running` has all users of the
+/// server.
 ///
 /// # Errors
-/// A user of another file was changed or deleted. No line can store that, because a user is defined only once.
+/// A user of another file was changed or deleted. No line can store that, because a user is defined only
+/// once.
 pub(crate) fn user_lines(
     config: &Config,
     running: &Acl,

@@ -1,4 +1,5 @@
-//! A dump on the database's disk asks for its space as a write does: garbage yields to it, and the reserve does not.
+//! A dump on the database's disk asks for its space as a write does: garbage yields to it, and the reserve
+//! does not.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

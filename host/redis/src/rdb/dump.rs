@@ -31,7 +31,8 @@ pub struct Source {
     pub stream_db: Option<u8>,
     /// The kind of server that must be able to load the file, which decides the RDB dialect.
     pub target: Target,
-    /// Expired keys are written too. Other replicas still have them, so a promoted replica must send their deletion.
+    /// Expired keys are written too. Other replicas still have them, so a promoted replica must send their
+    /// deletion.
     pub(crate) is_for_replica: bool,
     view: Box<dyn View>,
     pub(crate) backend: Arc<dyn Backend>,
@@ -195,8 +196,8 @@ fn written_type(stored: &Stored, target: Target) -> Answer<Option<u8>> {
     Ok(type_of(kind_of(stored)?))
 }
 
-/// The oldest RDB version that can hold the data. The file header needs it before any key is written, so this makes
-/// an extra pass over the keys.
+/// The oldest RDB version that can hold the data. The file header needs it before any key is written, so this
+/// makes an extra pass over the keys.
 fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
     let mut libraries = source.view.scan(Table::System, SYSTEM_FUNCTION, None)?;
     let has_libraries = libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION);
@@ -207,8 +208,8 @@ fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
             if stop.load(Ordering::Relaxed) {
                 return Err(STOPPED);
             }
-            // Only hashes and streams can need a newer RDB version, depending on their contents. Other values may
-            // be large, so they are not loaded.
+            // Only hashes and streams can need a newer RDB version, depending on their contents. Other values
+            // may be large, so they are not loaded.
             if matches!(Kind::from_byte(cursor.measure()?.kind), Some(Kind::Hash | Kind::Stream)) {
                 let of = written_type(&cursor.entry()?, source.target)
                     .map_err(|fail| of_key(db, cursor.key(), fail))?;

@@ -3,8 +3,8 @@
 //! ```text
 //! fingerprint := SHA-256 of (length u64, first 4 KiB, last 4 KiB)      the value of the system row `started`
 //! ```
-//! A dump starts with its time and ends with its checksum. A load stores the fingerprint in its last batch, and a save
-//! after its rename. A crash between those two steps causes only a needless warning.
+//! A dump starts with its time and ends with its checksum. A load stores the fingerprint in its last batch,
+//! and a save after its rename. A crash between those two steps causes only a needless warning.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -34,8 +34,8 @@ pub(super) fn fingerprint(path: &Path) -> Answer<Vec<u8>> {
 }
 
 impl Server {
-    /// Stores the fingerprint of a dump; an empty one only marks the database as used. A failure is logged: a server
-    /// with a full disk must still start and save.
+    /// Stores the fingerprint of a dump; an empty one only marks the database as used. A failure is logged: a
+    /// server with a full disk must still start and save.
     pub(super) fn record_dump(&mut self, fingerprint: Vec<u8>) {
         self.begin();
         self.keys.txn().set(Table::System, SYSTEM_STARTED, fingerprint);
@@ -44,8 +44,8 @@ impl Server {
         }
     }
 
-    /// For a start that loads nothing: returns a warning if `dir` has an unknown dump, and keeps later starts from
-    /// loading it.
+    /// For a start that loads nothing: returns a warning if `dir` has an unknown dump, and keeps later starts
+    /// from loading it.
     pub(crate) fn ignore_dump(&mut self) -> Answer<Option<String>> {
         let path = self.state.config.dir.join(&self.state.config.dump_file);
         if self.state.config.dir.as_os_str().is_empty() || !path.is_file() {

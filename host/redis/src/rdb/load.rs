@@ -69,8 +69,8 @@ pub fn load(
     load_from(input, 0, keys, (now, expired), loaded, look)
 }
 
-/// As [`load`], but skips the records before the offset `from`. To resume a load, pass the last progress that `look`
-/// received as `loaded`, and its `bytes` as `from`.
+/// As [`load`], but skips the records before the offset `from`. To resume a load, pass the last progress that
+/// `look` received as `loaded`, and its `bytes` as `from`.
 ///
 /// # Errors
 /// As [`load`].
@@ -88,7 +88,8 @@ pub fn load_from(
     let mut loader = Loader { keys, now: at, expired, pending: 0, has_libraries: false, loaded };
     let result = loader.all(&mut input, from, look);
     let committed = match &result {
-        // Do not commit after these errors: the batch may end in the middle of a key, or may be committed already.
+        // Do not commit after these errors: the batch may end in the middle of a key, or may be committed
+        // already.
         Err(Trouble::Taker(Fail::Store(
             Error::Unavailable(_) | Error::OutcomeUnknown(_) | Error::Conflict,
         ))) => Ok(()),

@@ -175,7 +175,8 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let now = keys.now();
     let Some(mut source) = Source::new(keys, now)? else { return Ok(false) };
     source.target = state.config.rdb_target();
-    // Several gateways may share one `dir`, so each uses its own temporary file. An embedded database has one server.
+    // Several gateways may share one `dir`, so each uses its own temporary file. An embedded database has one
+    // server.
     let suffix = if keys.is_shared() { format!(".{}.tmp", state.run_id) } else { ".tmp".to_owned() };
     if !keys.is_shared() {
         note_started(keys)?;

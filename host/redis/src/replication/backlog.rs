@@ -1,4 +1,5 @@
-//! The part of the replication backlog that is in memory. `retention` decides how much is kept, and `spill` has the rest.
+//! The part of the replication backlog that is in memory. `retention` decides how much is kept, and `spill`
+//! has the rest.
 
 use std::collections::VecDeque;
 

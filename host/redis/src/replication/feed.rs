@@ -1,4 +1,5 @@
-//! Fills a replica's output buffer, one piece at a time: first from its dump, then from its cursor in the backlog.
+//! Fills a replica's output buffer, one piece at a time: first from its dump, then from its cursor in the
+//! backlog.
 //!
 //! Its connection asks only when the buffer is empty, so a slow replica takes no more memory than a fast one.
 
@@ -75,7 +76,8 @@ impl Client {
 }
 
 impl State {
-    /// Ready once the replica's client has new output, or is closing. The caller may stop polling at any time.
+    /// Ready once the replica's client has new output, or is closing. The caller may stop polling at any
+    /// time.
     pub(crate) fn poll_feed(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<()> {
         if client.close.is_some() {
             return Poll::Ready(());

@@ -2,8 +2,8 @@
 //!
 //! 1. `State::loading` is set before the first write and cleared only when the data is complete, so clients
 //!    get `LOADING` and never partial data. After a failed load it stays set until the process ends.
-//! 2. A master's snapshot replaces the data only if this server can store and use every key and function in it,
-//!    except for the keys that `nokv-skip-unsupported` skips. Keys of unsupported types in `dump.rdb` are
+//! 2. A master's snapshot replaces the data only if this server can store and use every key and function in
+//!    it, except for the keys that `nokv-skip-unsupported` skips. Keys of unsupported types in `dump.rdb` are
 //!    treated alike.
 
 use std::path::{Path, PathBuf};
@@ -31,8 +31,8 @@ use crate::server::room;
 use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
 
-/// Rejects snapshot records that this server could store but not use: a function library that does not load, or a
-/// `repl-stream-db` above 15.
+/// Rejects snapshot records that this server could store but not use: a function library that does not load,
+/// or a `repl-stream-db` above 15.
 fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
     match record {
         Record::Function(code) => libraries.load(code, false).map(drop).map_err(|fail| {
@@ -47,8 +47,8 @@ fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
     }
 }
 
-/// Reads a master's snapshot to its end, and refuses it unless all of it can be stored and used. With `skips`, keys of
-/// unsupported types are logged instead.
+/// Reads a master's snapshot to its end, and refuses it unless all of it can be stored and used. With
+/// `skips`, keys of unsupported types are logged instead.
 pub fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(), String> {
     let mut libraries = Libraries::default();
     let mut accept =

@@ -76,8 +76,8 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
             "ip-address" => replica.address = Some(String::from_utf8_lossy(value).into_owned()),
             "capa" if is(value, "psync2") => replica.knows_names = true,
             "capa" if is(value, "eof") => replica.knows_marks = true,
-            // Detect the replica's RDB dialect: only Redis 8 offers this capability, and only Valkey sends its
-            // version.
+            // Detect the replica's RDB dialect: only Redis 8 offers this capability, and only Valkey sends
+            // its version.
             "capa" if is(value, "rdb-channel-repl") => replica.target = Some(Target::Redis),
             "version" => replica.target = Some(Target::Valkey),
             "rdb-only" => replica.is_rdb_only = *value == b"1",

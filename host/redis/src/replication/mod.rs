@@ -215,8 +215,8 @@ impl State {
         let queued =
             queue.iter().filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
         let flags = queued.chain([own]);
-        // The check includes commands that `MULTI` queued before the load began. A gateway allows `REPLICAOF` while
-        // loading; otherwise a cluster that lost its master would stay in `LOADING` forever.
+        // The check includes commands that `MULTI` queued before the load began. A gateway allows `REPLICAOF`
+        // while loading; otherwise a cluster that lost its master would stay in `LOADING` forever.
         let ends_load = self.is_gateway() && is_replicaof(command);
         let needs_data = !ends_load && flags.clone().any(|flags| !flags.has(Flags::LOADING));
         let writes = flags.clone().any(|flags| flags.has(Flags::WRITE));

@@ -1,6 +1,7 @@
 //! Loads the cold keys of the master's next commands together, off the connection thread.
 //!
-//! It rehearses them as a connection does after a miss. That is only a hint: `apply` reads whatever is still missing.
+//! It rehearses them as a connection does after a miss. That is only a hint: `apply` reads whatever is still
+//! missing.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -17,7 +18,8 @@ use crate::server::exec::{Clock, Server};
 
 const BATCH_COMMANDS: usize = 128;
 const BATCH_BYTES: usize = 256 << 10;
-/// After this many commands without a miss, rehearsals pause for [`PAUSE_FACTOR`] times the duration of the last one.
+/// After this many commands without a miss, rehearsals pause for [`PAUSE_FACTOR`] times the duration of the
+/// last one.
 const WARM_COMMANDS: usize = 64;
 const PAUSE_FACTOR: u32 = 32;
 

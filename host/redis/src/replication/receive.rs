@@ -6,7 +6,8 @@
 //! c. rename it to `replica.rdb`                the same
 //! d. load it into the database                 crash: repeated before serving, see `rdb::start`
 //! ```
-//! From c on, the server answers `LOADING`, and nothing but its end cancels the sync: partial data is useless.
+//! From c on, the server answers `LOADING`, and nothing but its end cancels the sync: partial data is
+//! useless.
 
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
@@ -72,7 +73,8 @@ pub(super) async fn full_sync(shared: &Rc<Shared>, wire: &mut Wire, id: &str, of
     wire.meanwhile(filled).await?.map_err(|error| error.to_string())?
 }
 
-/// Syncs the file, and checks that its keys can replace `old_bytes` of data. They take at least about its own size.
+/// Syncs the file, and checks that its keys can replace `old_bytes` of data. They take at least about its own
+/// size.
 fn finish(out: Compressed, old_bytes: u64) -> io::Result<()> {
     let admitted = out.finish()?.into_inner().map_err(|error| error.into_error())?;
     let file = &admitted.out.file;

@@ -30,7 +30,8 @@ pub(super) enum Stage {
     /// It waits for the first bytes of its dump.
     Dumping,
     Sending,
-    /// It finds the dump's end only if nothing follows the mark, so the stream waits for its first acknowledgement.
+    /// It finds the dump's end only if nothing follows the mark, so the stream waits for its first
+    /// acknowledgement.
     Loading,
     /// It receives the stream.
     Online,
@@ -271,8 +272,8 @@ impl State {
         Some(wanted.reply(self.count_acked(&wanted)))
     }
 
-    /// Unblocks the `WAIT` or `WAITAOF` clients that now have enough acknowledgements. `offsets` is the range that one
-    /// replica has just acknowledged.
+    /// Unblocks the `WAIT` or `WAITAOF` clients that now have enough acknowledgements. `offsets` is the range
+    /// that one replica has just acknowledged.
     pub(super) fn serve_acked(&mut self, is_for_sync: bool, offsets: std::ops::RangeInclusive<u64>) {
         let waiting = &self.replication.waiting;
         let (first, last) = offsets.into_inner();

@@ -61,7 +61,8 @@ impl Retention {
         }
     }
 
-    /// Absent replicas follow the new master from now on. If that is this server, it keeps the stream from `offset` for them.
+    /// Absent replicas follow the new master from now on. If that is this server, it keeps the stream from
+    /// `offset` for them.
     pub(super) fn note_new_role(&mut self, is_master: bool, offset: u64) {
         self.absent.clear();
         if is_master {

@@ -1,9 +1,10 @@
 //! Changes of the role and of the replication id, and the position that outlives the process.
 //!
-//! 1. Only the server that drew an id adds to its stream, and only until it stops or becomes a replica. So a master takes
-//!    a new id at each start and promotion, and copies of one database never write two histories under one id.
-//! 2. A replica stores its position with each commit, and both roles do at a clean stop. A master deletes it before its
-//!    first write. [`crate::store::position`] covers other programs.
+//! 1. Only the server that drew an id adds to its stream, and only until it stops or becomes a replica. So a
+//!    master takes a new id at each start and promotion, and copies of one database never write two histories
+//!    under one id.
+//! 2. A replica stores its position with each commit, and both roles do at a clean stop. A master deletes it
+//!    before its first write. [`crate::store::position`] covers other programs.
 //! 3. Replicas downstream are disconnected at each new id, which they learn when they reconnect.
 
 use std::time::Instant;
@@ -39,9 +40,11 @@ struct StartPoint {
 /// What the replication id and offset do not say about the data.
 #[derive(Default)]
 pub(crate) struct Lineage {
-    /// Clients may have written to this replica since its last full sync. Nobody may continue from it as a master.
+    /// Clients may have written to this replica since its last full sync. Nobody may continue from it as a
+    /// master.
     pub has_local_writes: bool,
-    /// The position that this master has started from, and the store's seq then, until a replica learns the new id.
+    /// The position that this master has started from, and the store's seq then, until a replica learns the
+    /// new id.
     start: Option<StartPoint>,
 }
 
@@ -78,7 +81,8 @@ impl State {
         Ok(())
     }
 
-    /// Ends the connection to the master. Its task applies nothing more, and connects again if this is a replica.
+    /// Ends the connection to the master. Its task applies nothing more, and connects again if this is a
+    /// replica.
     pub(crate) fn end_link(&mut self) {
         let link = &mut self.replication.link;
         link.state = LinkState::Down;
@@ -148,8 +152,9 @@ impl Server {
         }
     }
 
-    /// For a server that is no master any more. If it has written nothing since its start, it returns to the id that others
-    /// know. Under Sentinel, a former master starts as a master, and only relays messages until it is demoted.
+    /// For a server that is no master any more. If it has written nothing since its start, it returns to the
+    /// id that others know. Under Sentinel, a former master starts as a master, and only relays messages
+    /// until it is demoted.
     pub(super) fn undo_unused_history(&mut self) {
         if let Some(StartPoint { position, seq }) = self.state.resync.lineage.start.take()
             && seq == self.keys.txn().backend().seq()

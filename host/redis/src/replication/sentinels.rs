@@ -1,8 +1,8 @@
 //! Redis Sentinel as the manager of this server.
 //!
-//! Sentinel finds replicas in their master's `INFO`, and never forgets one. If one becomes a master without its order,
-//! it makes it a replica again, and the full sync erases all writes since. A server obeys, as Redis does, because a
-//! failover needs that. A cluster takes no part in failovers, so it refuses.
+//! Sentinel finds replicas in their master's `INFO`, and never forgets one. If one becomes a master without
+//! its order, it makes it a replica again, and the full sync erases all writes since. A server obeys, as
+//! Redis does, because a failover needs that. A cluster takes no part in failovers, so it refuses.
 
 use super::is_replicaof;
 use crate::commands::Command;
@@ -29,8 +29,8 @@ impl State {
         (self.config.text_of("replica-announce-ip"), port)
     }
 
-    /// Refuses Sentinel's order to make a cluster a replica. This happens before the command is queued, so that the
-    /// `CLIENT KILL` in the same transaction does not run either.
+    /// Refuses Sentinel's order to make a cluster a replica. This happens before the command is queued, so
+    /// that the `CLIENT KILL` in the same transaction does not run either.
     #[inline]
     pub(crate) fn check_demotion(&self, client: &ClientRef, command: &Command) -> Answer<()> {
         if self.is_gateway() && is_replicaof(command) && !self.is_replica() && is_sentinel(client) {

@@ -1,4 +1,5 @@
-//! The temporary files of replication. Each has a name of its own, so a cancelled task cannot touch its successor's.
+//! The temporary files of replication. Each has a name of its own, so a cancelled task cannot touch its
+//! successor's.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
 //! Commands of a master that write a type which this server does not store. They stop the stream, unless
-//! `nokv-skip-unsupported` is set. Other unknown commands always stop it: they may write a key that is stored here.
+//! `nokv-skip-unsupported` is set. Other unknown commands always stop it: they may write a key that is stored
+//! here.
 
 use std::collections::HashSet;
 
@@ -29,8 +30,8 @@ pub fn refusal(args: &[&[u8]]) -> Option<Fail> {
     type_of(args).map(|of| crate::rdb::file::refusal(&format!("the type {of} is not supported")))
 }
 
-/// The command to run when the master has renamed a key that this replica skipped: the destination must not keep
-/// its old value.
+/// The command to run when the master has renamed a key that this replica skipped: the destination must not
+/// keep its old value.
 pub fn after_failure<'a>(args: &[&'a [u8]], fail: &Fail) -> Option<[&'a [u8]; 2]> {
     let [name, _, destination] = args else { return None };
     let is_skipped = (is(name, "rename") || is(name, "renamenx")) && fail.line() == Fail::NO_SUCH_KEY.line();

@@ -26,7 +26,8 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Connects, and checks that the port speaks the Redis protocol. No password is sent before that is known.
+    /// Connects, and checks that the port speaks the Redis protocol. No password is sent before that is
+    /// known.
     pub(super) async fn open(
         host: &str,
         port: u16,
@@ -103,7 +104,8 @@ impl Wire {
         self.line().await
     }
 
-    /// Asks whether the master is a node of a Redis Cluster. One that refuses `INFO` counts as a single server.
+    /// Asks whether the master is a node of a Redis Cluster. One that refuses `INFO` counts as a single
+    /// server.
     pub(super) async fn is_shard(&mut self) -> Followed<bool> {
         let header = self.call(&[b"INFO", b"cluster"]).await?;
         let Some(Ok(length)) = header.strip_prefix('$').map(str::parse::<usize>) else { return Ok(false) };

@@ -268,8 +268,8 @@ fn number(text: &[u8]) -> Option<i64> {
     Some(if is_negative { -value } else { value })
 }
 
-/// Splits a line into words: blanks between them, `"` with escapes (`\n \r \t \b \a \xNN`, others stand for themselves)
-/// and `'` with `\'`. `None` if quotes do not end, or something follows a closing one.
+/// Splits a line into words: blanks between them, `"` with escapes (`\n \r \t \b \a \xNN`, others stand for
+/// themselves) and `'` with `\'`. `None` if quotes do not end, or something follows a closing one.
 pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut words = Vec::new();
     let mut rest = line;

@@ -1,4 +1,5 @@
-//! The server's scripts and functions. [`nokv_redis_executor::scripts`] runs them, and its modules are re-exported.
+//! The server's scripts and functions. [`nokv_redis_executor::scripts`] runs them, and its modules are
+//! re-exported.
 
 use std::rc::Rc;
 
@@ -44,7 +45,8 @@ impl Scripts {
     /// Compiles and caches a script, and returns its SHA-1.
     ///
     /// # Errors
-    /// The shebang is invalid, the script does not compile, or the loaded scripts have reached their memory limit.
+    /// The shebang is invalid, the script does not compile, or the loaded scripts have reached their memory
+    /// limit.
     pub fn load(&mut self, body: &[u8]) -> Answer<sha1::Name> {
         self.cache.load(body)
     }

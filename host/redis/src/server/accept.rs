@@ -25,7 +25,8 @@ pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 impl State {
-    /// Checks `maxclients` and the memory. Sending the refusal is best effort: the send buffer is empty, so it should fit.
+    /// Checks `maxclients` and the memory. Sending the refusal is best effort: the send buffer is empty, so
+    /// it should fit.
     pub(super) fn admit_connection(&mut self) -> Result<(), &'static [u8]> {
         if self.clients.len() < self.config.clients_max && self.has_memory_for_client() {
             return Ok(());

@@ -1,8 +1,8 @@
 //! The audit records of the Redis port.
 //!
 //! 1. A denial is recorded at once.
-//! 2. An administrative command waits in its unit's journal until the last attempt has ended. So it is recorded once,
-//!    with the result of the commit, and under the user that ran it.
+//! 2. An administrative command waits in its unit's journal until the last attempt has ended. So it is
+//!    recorded once, with the result of the commit, and under the user that ran it.
 //! 3. The commands of a master's replication stream are not recorded: the master does that.
 
 use nokv_core::Error;
@@ -112,7 +112,8 @@ pub(super) fn finished(client: &ClientRef, entry: &Entry, args: &[&[u8]], reply:
 }
 
 impl State {
-    /// Records the administrative commands of a unit after its last attempt. With a `failure`, the unit did not commit.
+    /// Records the administrative commands of a unit after its last attempt. With a `failure`, the unit did
+    /// not commit.
     #[cold]
     pub(super) fn audit(
         &self,

@@ -1,8 +1,9 @@
-//! Serves blocked clients: their commands run again when one of their keys is written, or when the keys are counted.
+//! Serves blocked clients: their commands run again when one of their keys is written, or when the keys are
+//! counted.
 //!
-//! A blocked command that has to leave the connection thread keeps its position in the wait queues. One task per key
-//! retries that key's clients in order, and other writers of the key wait meanwhile. On a cluster, readers wait too.
-//! Keys that share blocked clients are served one at a time, in write order.
+//! A blocked command that has to leave the connection thread keeps its position in the wait queues. One task
+//! per key retries that key's clients in order, and other writers of the key wait meanwhile. On a cluster,
+//! readers wait too. Keys that share blocked clients are served one at a time, in write order.
 
 use std::rc::Rc;
 
@@ -26,7 +27,8 @@ pub(crate) fn class_of(command: &Command, args: &[&[u8]]) -> Class {
     match command.group {
         "list" => Class::List,
         "sorted-set" => Class::SortedSet,
-        // `XREADGROUP` with `CLAIM` may find entries even if the previous consumer found none, so it is always tried.
+        // `XREADGROUP` with `CLAIM` may find entries even if the previous consumer found none, so it is
+        // always tried.
         "stream" if command.flags.has(Flags::WRITE) && !args.iter().any(|arg| is(arg, "claim")) => {
             let group = args.windows(2).find(|pair| is(pair[0], "group"));
             group.map_or(Class::Each, |pair| Class::Group(pair[1].to_vec()))
@@ -88,8 +90,8 @@ impl Server {
         }
     }
 
-    /// Queues `key` for serving, behind the other keys on which its first clients are blocked. Keys that share a client
-    /// are thus served in write order.
+    /// Queues `key` for serving, behind the other keys on which its first clients are blocked. Keys that
+    /// share a client are thus served in write order.
     fn wake_turn(&self, scheduler: &Scheduler, key: &Key) -> Ticket {
         let space = self.keys.space(key.0);
         let mut progress = Progress::default();
@@ -120,8 +122,8 @@ impl Server {
         true
     }
 
-    /// The next blocked client to try for a key. A client whose command is in flight is skipped; it rechecks the
-    /// key when that command returns.
+    /// The next blocked client to try for a key. A client whose command is in flight is skipped; it rechecks
+    /// the key when that command returns.
     fn next_blocked(&self, key: &Key, progress: &mut Progress) -> Option<ClientRef> {
         let waiting = &self.state.common.waiting;
         let mut clients =
@@ -161,8 +163,8 @@ impl Server {
         client.answer(&reply);
         if client.blocked.is_none() {
             client.wake.notify_one();
-            // Enforce `maxmemory-clients` here: one write can answer many clients before any of their connection
-            // tasks runs.
+            // Enforce `maxmemory-clients` here: one write can answer many clients before any of their
+            // connection tasks runs.
             self.state.note_bytes(&mut client);
             drop(client);
             self.state.shed_clients();

@@ -1,9 +1,9 @@
-//! Scripts that run for longer than `busy-reply-threshold`. As in Redis, other clients then get `BUSY`, except for the
-//! commands that end the script or touch no key.
+//! Scripts that run for longer than `busy-reply-threshold`. As in Redis, other clients then get `BUSY`,
+//! except for the commands that end the script or touch no key.
 //!
-//! A script on a worker just keeps running. A script on the connection thread, which needs the server's state or has a
-//! backend without snapshots, *pauses* every few milliseconds with its transaction open. [`Server::go_on_with_script`]
-//! resumes it. Meanwhile nothing expires and no blocked client is served.
+//! A script on a worker just keeps running. A script on the connection thread, which needs the server's state
+//! or has a backend without snapshots, *pauses* every few milliseconds with its transaction open.
+//! [`Server::go_on_with_script`] resumes it. Meanwhile nothing expires and no blocked client is served.
 //!
 //! Nothing of a script is written before it ends, so it leaves no trace if the server stops.
 
@@ -31,13 +31,14 @@ pub struct Busy {
     entry: &'static Entry,
     multi: Option<Multi>,
     db: u8,
-    /// The state of the paused unit; `None` if a scheduler task owns that state and resumes the script itself.
+    /// The state of the paused unit; `None` if a scheduler task owns that state and resumes the script
+    /// itself.
     execution: Option<Execution>,
     started: Instant,
 }
 
-// This impl is part of the released API. It is sound because a panic in a command stops the server, so nothing observes
-// a broken `Execution`.
+// This impl is part of the released API. It is sound because a panic in a command stops the server, so
+// nothing observes a broken `Execution`.
 impl std::panic::UnwindSafe for Busy {}
 impl std::panic::RefUnwindSafe for Busy {}
 
@@ -84,8 +85,8 @@ impl Server {
         self.state.busy.as_ref().is_some_and(|busy| busy.is_of(client))
     }
 
-    /// While a slow script is running, refuses the command with `BUSY`, or runs it beside the paused script. `None`
-    /// means that normal admission continues.
+    /// While a slow script is running, refuses the command with `BUSY`, or runs it beside the paused script.
+    /// `None` means that normal admission continues.
     pub(super) fn while_busy(
         &mut self,
         client: &ClientRef,

@@ -228,13 +228,14 @@ pub struct Client {
     pub socket: Option<Socket>,
     /// The `WAIT` or `WAITAOF` in which it is blocked.
     pub(crate) awaited_acks: Option<crate::replication::replicas::Waiting>,
-    /// Set if the client was unblocked while its command was in flight. Holds the reply to send, or `None` for the
-    /// command's timeout reply.
+    /// Set if the client was unblocked while its command was in flight. Holds the reply to send, or `None`
+    /// for the command's timeout reply.
     pub(crate) unblocked: Option<Option<Reply>>,
     /// On a cluster: the retry deadline, and whether units may share a transaction.
     #[doc(hidden)]
     pub routing: Routing,
-    /// On a cluster: the other gateways' answers, by query, for the command in flight (such as `CLIENT LIST`).
+    /// On a cluster: the other gateways' answers, by query, for the command in flight (such as
+    /// `CLIENT LIST`).
     #[doc(hidden)]
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
     #[doc(hidden)]
@@ -490,7 +491,8 @@ impl Client {
         self.tracks.as_ref().is_some_and(|tracks| tracks.notes_reads())
     }
 
-    /// Returns whether tracking gives the client's current command any effect that another client's would not have.
+    /// Returns whether tracking gives the client's current command any effect that another client's would not
+    /// have.
     #[doc(hidden)]
     pub fn uses_tracking(&self) -> bool {
         self.tracks.as_ref().is_some_and(|tracks| {

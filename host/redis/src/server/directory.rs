@@ -1,11 +1,12 @@
-//! The directory of the setting `dir`, where dumps are written. Like Redis, which makes it its working directory, the
-//! server stays with the directory that it found at startup.
+//! The directory of the setting `dir`, where dumps are written. Like Redis, which makes it its working
+//! directory, the server stays with the directory that it found at startup.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 pub(crate) struct Directory {
-    /// `None` if there was none at startup. Windows does not rename a directory with open files, and needs no handle.
+    /// `None` if there was none at startup. Windows does not rename a directory with open files, and needs no
+    /// handle.
     #[cfg(unix)]
     handle: Option<std::fs::File>,
 }
@@ -16,7 +17,8 @@ impl Directory {
         Self { handle: std::fs::File::open(configured).ok() }
     }
 
-    /// Returns the directory's present path. Fails if it was deleted, or has moved and the system cannot say where.
+    /// Returns the directory's present path. Fails if it was deleted, or has moved and the system cannot say
+    /// where.
     pub(crate) fn locate(&self, configured: &Path) -> io::Result<PathBuf> {
         use std::os::fd::AsRawFd;
         use std::os::unix::fs::MetadataExt;

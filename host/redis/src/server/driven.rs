@@ -41,8 +41,8 @@ impl Driven {
         Self::start_with_workers(backend, spawn, |work| work(), timeout).await
     }
 
-    /// As [`Driven::start`], but hands blocking work to `start_worker` to run concurrently, instead of running it
-    /// synchronously.
+    /// As [`Driven::start`], but hands blocking work to `start_worker` to run concurrently, instead of
+    /// running it synchronously.
     ///
     /// # Errors
     /// As [`Driven::start`].

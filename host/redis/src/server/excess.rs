@@ -12,8 +12,8 @@ use crate::eviction::Policy;
 
 const COUNTING: &str =
     "each key and each element counts as its bytes plus 32, often several times its size in Redis";
-/// A small excess is reported after this many ticks without an eviction. A condition also outlasts its cause by as
-/// many, so that data near the limit does not flood the log.
+/// A small excess is reported after this many ticks without an eviction. A condition also outlasts its cause
+/// by as many, so that data near the limit does not flood the log.
 const SETTLE_TICKS: u32 = 20;
 /// An excess above this fraction of the limit is reported at once.
 const LARGE_PARTS: u64 = 8;
@@ -39,7 +39,8 @@ impl Excess {
 }
 
 impl Server {
-    /// The size of the data, if it is limited and known. During a load, the bytes read so far are a low estimate.
+    /// The size of the data, if it is limited and known. During a load, the bytes read so far are a low
+    /// estimate.
     pub(super) fn limited_size(&mut self) -> Option<u64> {
         if self.state.config.eviction.bytes_max == 0 {
             return None;
@@ -53,7 +54,8 @@ impl Server {
 }
 
 impl State {
-    /// Compares `size` with `maxmemory`, and reports all conditions. Called on each tick, and at the end of a load.
+    /// Compares `size` with `maxmemory`, and reports all conditions. Called on each tick, and at the end of a
+    /// load.
     pub(crate) fn report_with_size(&mut self, size: Option<u64>) {
         let limit = self.config.eviction.bytes_max;
         let size = size.unwrap_or(0);

@@ -80,8 +80,8 @@ impl Server {
         !self.is_busy() && self.may_expire() && !self.state.excludes_writers()
     }
 
-    /// Deletes expired keys on this thread if that needs neither the disk nor the network, and otherwise on a worker.
-    /// `delete` returns whether it has deleted all.
+    /// Deletes expired keys on this thread if that needs neither the disk nor the network, and otherwise on a
+    /// worker. `delete` returns whether it has deleted all.
     fn delete_or_clean_up(
         &mut self,
         met: Vec<SpaceKey>,

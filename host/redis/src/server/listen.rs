@@ -117,8 +117,8 @@ impl Bound {
         Self::checked(config).map(drop)
     }
 
-    /// Sets the host under which other gateways list this one, unless `cluster-announce-ip` is set. The default is the
-    /// address that it listens on.
+    /// Sets the host under which other gateways list this one, unless `cluster-announce-ip` is set. The
+    /// default is the address that it listens on.
     #[doc(hidden)]
     pub fn set_host(&mut self, host: Option<String>) {
         self.host = host;
@@ -195,7 +195,8 @@ impl Bound {
         })
     }
 
-    /// Lowers the memory limit of one request. The effective limit is still at least an eighth of `maxmemory-clients`.
+    /// Lowers the memory limit of one request. The effective limit is still at least an eighth of
+    /// `maxmemory-clients`.
     #[doc(hidden)]
     pub fn limit_requests(&mut self, bytes: usize) {
         self.request_bytes = self.request_bytes.min(bytes);
@@ -207,7 +208,8 @@ impl Bound {
         self.loan = Some(CacheLoan::new(caches, self.config.clients_limit()));
     }
 
-    /// Reserves `count` file descriptors for the rest of the process. Clients get fewer if the limit cannot be raised.
+    /// Reserves `count` file descriptors for the rest of the process. Clients get fewer if the limit cannot
+    /// be raised.
     #[doc(hidden)]
     pub fn keep_descriptors(&mut self, count: usize) {
         self.descriptors_kept = count;
@@ -541,7 +543,8 @@ impl Server {
     }
 }
 
-/// Opens the keys in the stored format that the settings ask for, and takes the database's own default for chunks.
+/// Opens the keys in the stored format that the settings ask for, and takes the database's own default for
+/// chunks.
 fn open_keyspace(backend: &Arc<dyn Backend>, config: &mut Config) -> Result<Keyspace, ServeError> {
     let optimizes = config.optimizes_format();
     let formats_new = optimizes != Some(false) && start::is_new(&**backend)?;

@@ -29,8 +29,8 @@ const MIGRATE_OPTIONS: &[CommandOption] = &[
     ("keys", usize::MAX, false),
 ];
 
-/// Parses the options from the argument `first` on, and returns for each argument whether it is secret. After a syntax
-/// error, all are.
+/// Parses the options from the argument `first` on, and returns for each argument whether it is secret. After
+/// a syntax error, all are.
 fn logins(args: &[&[u8]], first: usize, options: &[CommandOption]) -> Vec<bool> {
     let mut are_secret = vec![false; first];
     while let Some(arg) = args.get(are_secret.len()) {
@@ -65,8 +65,8 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
         } else if is(0, "acl") && is(1, "setuser") {
             at >= 2
         } else if is(0, "config") && is(1, "set") {
-            // The arguments are name-value pairs. Redact by name, even if the setting is unknown here or exists only in
-            // Redis.
+            // The arguments are name-value pairs. Redact by name, even if the setting is unknown here or
+            // exists only in Redis.
             at >= 3 && at % 2 == 1 && args.get(at - 1).is_some_and(|name| is_secret(name))
         } else {
             logins.get(at) == Some(&true)
@@ -104,7 +104,8 @@ fn push_escaped(line: &mut String, byte: u8) {
 }
 
 impl State {
-    /// Shows a command to the clients of `MONITOR`. The line does not wait for the command's writes to be durable.
+    /// Shows a command to the clients of `MONITOR`. The line does not wait for the command's writes to be
+    /// durable.
     pub fn feed_monitors(&self, client: &ClientRef, command: &Command, args: &[&[u8]]) {
         let peer = client.borrow().peer.clone();
         let db = client.borrow().db;

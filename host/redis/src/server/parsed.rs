@@ -1,4 +1,5 @@
-//! Parsed requests. A request is parsed once, by its connection or by an I/O thread, and all reading ahead uses the result.
+//! Parsed requests. A request is parsed once, by its connection or by an I/O thread, and all reading ahead
+//! uses the result.
 
 use std::ops::Range;
 

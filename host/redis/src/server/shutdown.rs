@@ -5,8 +5,8 @@
 //! b. wait until the replicas have them all      not with NOW; at most shutdown-timeout
 //! c. write a dump                               only with SAVE
 //! ```
-//! If c fails without `FORCE`, the command fails and the server goes on. After a signal it ends with an error instead:
-//! its data is durable without the dump.
+//! If c fails without `FORCE`, the command fails and the server goes on. After a signal it ends with an error
+//! instead: its data is durable without the dump.
 
 use std::time::{Duration, Instant};
 

@@ -131,7 +131,8 @@ impl AsyncRead for Socket {
 impl AsyncWrite for Socket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.with(|stream| stream.poll_write(cx, bytes)) {
-            // A socket takes more data long before it is reported as writable. That shows that its client still reads.
+            // A socket takes more data long before it is reported as writable. That shows that its client
+            // still reads.
             Poll::Pending => match self.plain().socket().send(bytes) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
                 sent => Poll::Ready(sent),

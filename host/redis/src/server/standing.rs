@@ -1,4 +1,5 @@
-//! What the program that runs `nokv-backup` needs to know, to tell whether this server should write the backup.
+//! What the program that runs `nokv-backup` needs to know, to tell whether this server should write the
+//! backup.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -57,7 +57,8 @@ impl Tls {
     fn read(config: &TlsConfig) -> io::Result<TlsAcceptor> {
         let cert = named("tls-cert-file", &config.cert)?;
         let key = named("tls-key-file", &config.key)?;
-        // ORDER: read the CA file first. Its revocations must apply even if the server's own files are invalid.
+        // ORDER: read the CA file first. Its revocations must apply even if the server's own files are
+        // invalid.
         let ca = if config.clients != TlsClients::No { config.ca_cert.as_deref() } else { None };
         let ca = ca.map(|ca| pem::trusted(PemFile("tls-ca-cert-file", ca)));
         let identity = pem::server_identity(cert, key)?;
@@ -90,7 +91,8 @@ impl Tls {
         Ok(stream)
     }
 
-    /// Returns a future that completes when the client's certificate is revoked; `None` if it has presented none.
+    /// Returns a future that completes when the client's certificate is revoked; `None` if it has presented
+    /// none.
     pub(super) fn revocation(stream: &TlsStream<Socket>) -> Option<impl Future<Output = ()> + use<>> {
         let chain: Vec<CertificateDer<'static>> = stream.get_ref().1.peer_certificates()?.to_vec();
         Some(async move { until_revoked(&chain).await })

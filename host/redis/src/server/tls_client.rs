@@ -1,7 +1,8 @@
 //! TLS for outgoing connections: to a master, and to the target of `MIGRATE`.
 //!
-//! Each connection reads the files again, so it uses renewed certificates. Unlike Redis, it also checks that the peer's
-//! certificate names the host. `no_tls_client.rs` replaces this file in a build without the feature `tls`.
+//! Each connection reads the files again, so it uses renewed certificates. Unlike Redis, it also checks that
+//! the peer's certificate names the host. `no_tls_client.rs` replaces this file in a build without the
+//! feature `tls`.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
-//! The wait queues: the clients blocked on each key, in arrival order. Every client references the queues, so any code
-//! that closes a client can dequeue it. Keep borrows short.
+//! The wait queues: the clients blocked on each key, in arrival order. Every client references the queues, so
+//! any code that closes a client can dequeue it. Keep borrows short.
 //!
-//! Clients of one `Class` compete for the same elements. Once one of them finds nothing, the rest are not tried, so
-//! waking a client costs the same however many wait.
+//! Clients of one `Class` compete for the same elements. Once one of them finds nothing, the rest are not
+//! tried, so waking a client costs the same however many wait.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -33,14 +33,16 @@ pub struct Waiting {
     by_key: RefCell<BTreeMap<Key, BTreeMap<Class, Queue>>>,
     /// The class, the order of arrival and the time of arrival of each client.
     clients: RefCell<HashMap<u64, (Class, u64, u32)>>,
-    /// The arrival time given to the next blocked client: the low 32 bits of the store's clock, in milliseconds.
+    /// The arrival time given to the next blocked client: the low 32 bits of the store's clock, in
+    /// milliseconds.
     pub(crate) now_ms: Cell<u32>,
     /// The queues whose first client has changed; `None` if no other server needs to know.
     pub(crate) new_heads: RefCell<Option<BTreeSet<(Key, Class)>>>,
     arrivals: Cell<u64>,
     /// Keys that were written since their clients were last tried.
     ready: RefCell<VecDeque<Key>>,
-    /// For each key of in-flight blocking commands: the number of such commands, and a count of writes to the key.
+    /// For each key of in-flight blocking commands: the number of such commands, and a count of writes to the
+    /// key.
     expected: RefCell<HashMap<Key, (usize, u64)>>,
     /// Clients that wait until the keys are counted.
     for_count: RefCell<BTreeSet<u64>>,
@@ -51,14 +53,16 @@ pub struct Waiting {
 /// An iteration's position among the clients blocked on one key.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// For each class, the order of arrival from which its clients are untried. `None` before the first client.
+    /// For each class, the order of arrival from which its clients are untried. `None` before the first
+    /// client.
     untried: Option<BTreeSet<(u64, Class)>>,
     /// The class of the client tried last, and the order of arrival from which its clients are untried.
     last: Option<(u64, Class)>,
 }
 
 impl Progress {
-    /// Skips the remaining clients of the last client's class: it found no element, so they would find none either.
+    /// Skips the remaining clients of the last client's class: it found no element, so they would find none
+    /// either.
     pub(crate) fn found_nothing(&mut self) {
         self.last.take_if(|(_, class)| *class != Class::Each);
     }
@@ -193,8 +197,8 @@ impl Waiting {
         self.ready.borrow_mut().pop_front()
     }
 
-    /// Starts counting writes to the keys of a blocking command that leaves the connection thread, so that a write made
-    /// before its result arrives is not missed.
+    /// Starts counting writes to the keys of a blocking command that leaves the connection thread, so that a
+    /// write made before its result arrives is not missed.
     pub(crate) fn expect(&self, keys: &[Key]) -> Expected {
         let mut expected = self.expected.borrow_mut();
         let expect = |key: &Key| {
@@ -212,8 +216,8 @@ impl Waiting {
         }
     }
 
-    /// Ends the counting begun by `expect`. If the command blocked, marks the keys that were written meanwhile as
-    /// ready.
+    /// Ends the counting begun by `expect`. If the command blocked, marks the keys that were written
+    /// meanwhile as ready.
     pub(crate) fn arrived(&self, keys: Expected, is_blocked: bool) {
         let mut expected = self.expected.borrow_mut();
         for (key, before) in keys {

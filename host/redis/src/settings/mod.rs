@@ -54,8 +54,8 @@ pub struct Setting {
     pub alias: &'static str,
     /// Help text: the purpose, and any difference from Redis.
     pub help: &'static str,
-    /// The setting affects the replies of commands, so all gateways of a cluster must agree on it. `CONFIG SET`
-    /// stores it in the cluster.
+    /// The setting affects the replies of commands, so all gateways of a cluster must agree on it.
+    /// `CONFIG SET` stores it in the cluster.
     pub is_shared: bool,
     how: How,
 }

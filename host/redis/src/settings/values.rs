@@ -88,8 +88,8 @@ pub(super) fn number(text: &str, min: i64, max: i64) -> Result<i64, String> {
     Err(format!("argument must be between {min} and {max} inclusive"))
 }
 
-/// Parses a size: `1k` is 1000 bytes and `1kb`, `1ki` or `1kib` is 1024; likewise `m`, `g` and `t`. The binary units
-/// take fractions.
+/// Parses a size: `1k` is 1000 bytes and `1kb`, `1ki` or `1kib` is 1024; likewise `m`, `g` and `t`. The
+/// binary units take fractions.
 ///
 /// # Errors
 /// The size is malformed or out of range.

@@ -8,7 +8,8 @@ fn words(count: usize, word: impl Fn(usize) -> String) -> String {
     (0..count).map(word).collect::<Vec<_>>().join(" ")
 }
 
-/// Writes one key of each form into the selected database. Their names end with `tag`, which is also in their values.
+/// Writes one key of each form into the selected database. Their names end with `tag`, which is also in their
+/// values.
 pub(super) fn fill(bench: &mut Bench, tag: &str) {
     let text = |n: usize| format!("{tag}{n}-").repeat(400);
     let mut commands = vec![

@@ -1,4 +1,5 @@
-//! Small requests that would take much memory or time are refused with the limit that applies, and change nothing.
+//! Small requests that would take much memory or time are refused with the limit that applies, and change
+//! nothing.
 
 use crate::server::client::Close;
 use crate::testing::{Bench, replies};

@@ -1,6 +1,7 @@
 //! The cost of a command follows what it changes or returns, not the size of the database.
 //!
-//! Each operation runs on a database of N and of 10 N keys, and then the background work ends. All costs are counts.
+//! Each operation runs on a database of N and of 10 N keys, and then the background work ends. All costs are
+//! counts.
 
 use std::sync::Arc;
 
@@ -26,9 +27,11 @@ enum Cost {
     Linear,
 }
 
-/// Steps, their cost in bytes read, bytes written and rows written, and the percentage of the data that may stay stored.
+/// Steps, their cost in bytes read, bytes written and rows written, and the percentage of the data that may
+/// stay stored.
 ///
-/// A step with `#` runs for 20 keys, and one with `%` for all. `$` is a value. The steps in lower case are no commands.
+/// A step with `#` runs for 20 keys, and one with `%` for all. `$` is a value. The steps in lower case are no
+/// commands.
 const OPERATIONS: &[(&str, [Cost; 3], u64)] = &[
     ("pass", [Nothing; 3], 100),
     ("DBSIZE;INFO everything;MEMORY STATS", [Nothing; 3], 100),

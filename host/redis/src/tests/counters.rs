@@ -1,4 +1,5 @@
-//! The stored counters equal a recount after any crash, and are not trusted after another program has written.
+//! The stored counters equal a recount after any crash, and are not trusted after another program has
+//! written.
 
 use std::sync::Arc;
 

@@ -2,7 +2,8 @@ use nokv_testkit::Rng;
 
 use crate::testing::Bench;
 
-/// With the real sizes and commands: a server that runs them in transactions answers as one that runs them alone and walks.
+/// With the real sizes and commands: a server that runs them in transactions answers as one that runs them
+/// alone and walks.
 #[test]
 fn commands_in_a_transaction_see_the_ranks_that_a_walk_finds() {
     let (mut indexed, mut walks) = (Bench::new(), Bench::new());

@@ -48,7 +48,8 @@ fn stored(keys: &mut Keyspace) -> (usize, usize, usize) {
         .into()
 }
 
-/// A removal of more than a batch, its reply, what tells how many are left, and how many scores each of them has.
+/// A removal of more than a batch, its reply, what tells how many are left, and how many scores each of them
+/// has.
 fn removes(make: impl Fn(&mut Bench), remove: &str, reply: &str, len: &str, left: usize, scores: usize) {
     let (mut bench, _fs) = bench();
     make(&mut bench);

@@ -1,16 +1,17 @@
-//! Checks leases (locks with a TTL) and key expiry. Times are the simulator's true time in milliseconds, never cluster
-//! time.
+//! Checks leases (locks with a TTL) and key expiry. Times are the simulator's true time in milliseconds,
+//! never cluster time.
 //!
-//! A history covers one key, whose value is the id of the lease owner. An owner acquires the key when it is absent and
-//! renews it while holding it, always with the same TTL. The key is never deleted, and owner ids are not reused.
+//! A history covers one key, whose value is the id of the lease owner. An owner acquires the key when it is
+//! absent and renews it while holding it, always with the same TTL. The key is never deleted, and owner ids
+//! are not reused.
 //!
-//! 1. The key lives for at least its TTL, counted from when the write was sent. No other owner acquires it in that
-//!    time.
+//! 1. The key lives for at least its TTL, counted from when the write was sent. No other owner acquires it in
+//!    that time.
 //! 2. The key expires at most one second late, plus any time during which the control region had no leader.
 //! 3. Once a read has seen an owner's key expired, that owner never holds the key again.
 //!
-//! Rules 1 and 2 do not apply across the loss of a majority, because the cluster measures that downtime with wall
-//! clocks.
+//! Rules 1 and 2 do not apply across the loss of a majority, because the cluster measures that downtime with
+//! wall clocks.
 
 use std::ops::Range;
 
@@ -47,11 +48,11 @@ pub(crate) struct Read {
 pub(crate) struct Write {
     pub owner: u64,
     pub sent: u64,
-    /// The simulated time, in milliseconds, by which the client had obtained this write's timestamp. The key's TTL
-    /// counts from that timestamp.
+    /// The simulated time, in milliseconds, by which the client had obtained this write's timestamp. The
+    /// key's TTL counts from that timestamp.
     pub stamped: u64,
-    /// The pair (simulated time of the acknowledgement in milliseconds, commit timestamp). `None` if the write's
-    /// outcome is unknown.
+    /// The pair (simulated time of the acknowledgement in milliseconds, commit timestamp). `None` if the
+    /// write's outcome is unknown.
     pub committed: Option<(u64, u64)>,
 }
 

@@ -1,4 +1,5 @@
-//! Consistency checkers for client histories: [`is_linearizable`] for a single key, [`lists`] for transactions.
+//! Consistency checkers for client histories: [`is_linearizable`] for a single key, [`lists`] for
+//! transactions.
 //!
 //! Times may be in any unit, but must come from one clock. Two operations that share a point in time count as
 //! concurrent.

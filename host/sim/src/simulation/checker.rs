@@ -7,11 +7,12 @@ use super::{Part, STALL_MS_MAX, Simulation, Violation};
 use crate::history::{OpKind, is_linearizable, lists};
 use crate::replicas;
 
-/// Simulated milliseconds that the cluster may take to clean up after the last fault. This includes moving all replicas
-/// off a store that is still draining.
+/// Simulated milliseconds that the cluster may take to clean up after the last fault. This includes moving
+/// all replicas off a store that is still draining.
 const CLEANUP_MS: u64 = 120_000;
 
-/// Simulated milliseconds that the cluster may take to correct its wall time estimate once all wall clocks agree.
+/// Simulated milliseconds that the cluster may take to correct its wall time estimate once all wall clocks
+/// agree.
 const CORRECTION_MS: u64 = 10_000;
 
 impl Simulation {
@@ -34,8 +35,8 @@ impl Simulation {
         self.wait_until("clients do not finish", STALL_MS_MAX, |simulation| {
             Ok(simulation.clients.is_busy().then(String::new))
         })?;
-        // With a short GC lifetime, the stores must resolve abandoned transaction locks on their own. Otherwise readers
-        // resolve the locks that they encounter.
+        // With a short GC lifetime, the stores must resolve abandoned transaction locks on their own.
+        // Otherwise readers resolve the locks that they encounter.
         let world = &self.clients.world;
         let is_short = self.plan.has(Part::ShortHistory);
         let sweeps =
@@ -61,8 +62,8 @@ impl Simulation {
         self.check_time()
     }
 
-    /// Checks key expiry and the cluster's wall time estimate against the simulator's true time. Accuracy is not
-    /// checked in runs that include older NoKV builds, which do not guarantee it.
+    /// Checks key expiry and the cluster's wall time estimate against the simulator's true time. Accuracy is
+    /// not checked in runs that include older NoKV builds, which do not guarantee it.
     fn check_time(&mut self) -> Result<(), Violation> {
         let keeps_time = !self.plan.has(Part::OldBuilds);
         for lease in self.recorder.observed().leases.values() {
@@ -91,8 +92,8 @@ impl Simulation {
         }
     }
 
-    /// Advances the simulation until the callback `open` reports no remaining problem (`None`). Fails with `symptom`
-    /// after `ms` milliseconds.
+    /// Advances the simulation until the callback `open` reports no remaining problem (`None`). Fails with
+    /// `symptom` after `ms` milliseconds.
     fn wait_until(
         &mut self,
         symptom: &'static str,

@@ -1,8 +1,8 @@
-//! The cold start fault: all stores lose power and restart one by one, in random order, with random seed addresses.
-//! Some restart at a new address.
+//! The cold start fault: all stores lose power and restart one by one, in random order, with random seed
+//! addresses. Some restart at a new address.
 //!
-//! One store keeps its address. Every store can therefore find the others from its disk alone, even with wrong seed
-//! addresses.
+//! One store keeps its address. Every store can therefore find the others from its disk alone, even with
+//! wrong seed addresses.
 
 use nokv_proto::v1::StoreInfo;
 
@@ -13,7 +13,8 @@ use crate::world::World;
 #[derive(Default)]
 pub(super) struct ColdStart {
     down: Vec<u64>,
-    /// The id of the one store that is guaranteed to restart at its old address after the cluster-wide power failure.
+    /// The id of the one store that is guaranteed to restart at its old address after the cluster-wide power
+    /// failure.
     anchor: Option<u64>,
 }
 
@@ -40,8 +41,8 @@ impl ColdStart {
             return;
         }
         let id = self.down.swap_remove(rng.below(self.down.len() as u64) as usize);
-        // Skip a store whose disk the simulator has rolled back to an older copy, because the cluster may have rejected
-        // it as stale. That store restarts when the simulator restores its current disk.
+        // Skip a store whose disk the simulator has rolled back to an older copy, because the cluster may
+        // have rejected it as stale. That store restarts when the simulator restores its current disk.
         if !world.is_on_older_disk(id) {
             let hints = hints(&world.stores(), rng);
             world.start_with_hints(id, hints);
@@ -55,8 +56,8 @@ impl ColdStart {
     }
 }
 
-/// Generates seed addresses: none, or a mix of `--peer` and `--join` entries that are correct, unreachable, or point to
-/// a random store (possibly the starting one).
+/// Generates seed addresses: none, or a mix of `--peer` and `--join` entries that are correct, unreachable,
+/// or point to a random store (possibly the starting one).
 fn hints(stores: &[StoreInfo], rng: &mut Rng) -> Vec<StoreInfo> {
     let thousandths = [0, 500, 1000][rng.below(3) as usize];
     let mut hints = Vec::new();

@@ -1,7 +1,8 @@
-//! The fault of copied nodes: stores start on old copies of the disks at other addresses, beside the real ones.
+//! The fault of copied nodes: stores start on old copies of the disks at other addresses, beside the real
+//! ones.
 //!
-//! The copies are old enough for every real store to know that. A current copy of a store that is down is that store at
-//! a new address, so only handwritten scenarios use one.
+//! The copies are old enough for every real store to know that. A current copy of a store that is down is
+//! that store at a new address, so only handwritten scenarios use one.
 
 use nokv_proto::v1::StoreInfo;
 use nokv_vfs_mem::MemFs;
@@ -33,8 +34,8 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// Copies all disks, runs the cluster until the copies are stale, and starts some of them. They run in isolation
-    /// for a while, so that their history diverges.
+    /// Copies all disks, runs the cluster until the copies are stale, and starts some of them. They run in
+    /// isolation for a while, so that their history diverges.
     pub fn new(clients: &mut Clients, rng: Rng, stores: u64, recorder: &Recorder) -> Self {
         clients.run(DISCOVERY_MS);
         let mut copies = Self { rng, disks: (1..=stores).map(|id| clients.world.copy_disk(id)).collect() };

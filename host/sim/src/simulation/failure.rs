@@ -4,8 +4,8 @@ use std::fmt;
 
 use super::{Plan, Report};
 
-/// The number of seeds tried with each smaller plan. Any change of the plan changes the execution, so the original seed
-/// alone would seldom fail again.
+/// The number of seeds tried with each smaller plan. Any change of the plan changes the execution, so the
+/// original seed alone would seldom fail again.
 const TRIES: u64 = 10;
 
 /// A violation found by a simulation run.
@@ -15,14 +15,14 @@ pub struct Failure {
     pub plan: Plan,
     /// A short description of the failure, identical for all simulation failures of the same kind.
     pub symptom: &'static str,
-    /// The failure report: the observation that violated a check, the last simulation events, and the state of all
-    /// replicas.
+    /// The failure report: the observation that violated a check, the last simulation events, and the state
+    /// of all replicas.
     pub details: String,
 }
 
 impl Failure {
-    /// Greedily reduces the plan's operation count and its enabled workloads and faults while the same symptom still
-    /// occurs. `run` must be the function that produced this failure.
+    /// Greedily reduces the plan's operation count and its enabled workloads and faults while the same
+    /// symptom still occurs. `run` must be the function that produced this failure.
     #[must_use]
     pub fn shrunk(mut self, run: impl Fn(&Plan) -> Result<Report, Self>) -> Self {
         while self.plan.operations > 50 && self.try_with(&run, |plan| plan.operations /= 2) {}
@@ -51,8 +51,8 @@ impl Failure {
         format!("\n#[test]\nfn {name}_{seed}() {{\n    holds({seed}, {operations}, &{parts:?});\n}}\n")
     }
 
-    /// Appends [`Failure::test`] to the source file at `path`, unless the file already contains it. The file must
-    /// define the function `holds` that the test calls.
+    /// Appends [`Failure::test`] to the source file at `path`, unless the file already contains it. The file
+    /// must define the function `holds` that the test calls.
     ///
     /// # Errors
     /// Returns the I/O error if the file cannot be read or written.

@@ -1,5 +1,5 @@
-//! Injects and repairs faults, with up to three active at a time. Faults may take down a majority, and one store may
-//! have several faults of different kinds.
+//! Injects and repairs faults, with up to three active at a time. Faults may take down a majority, and one
+//! store may have several faults of different kinds.
 
 use nokv_vfs_mem::MemFs;
 
@@ -12,8 +12,8 @@ use crate::faults::Disk;
 use crate::world::World;
 
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
-/// Milliseconds to run after copying the disks, so that the copies are detectably stale: every store has then synced
-/// again, and the other stores have recorded its progress on their disks.
+/// Milliseconds to run after copying the disks, so that the copies are detectably stale: every store has then
+/// synced again, and the other stores have recorded its progress on their disks.
 pub(super) const SYNC_RECORDED_MS: u64 = 7_500;
 /// Milliseconds to run before injecting faults, so that all stores of a new cluster have exchanged messages.
 pub(super) const DISCOVERY_MS: u64 = 2_000;
@@ -74,8 +74,8 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Injects or repairs one fault. If a store has just begun an operation such as a split, `phase` holds the
-    /// operation's name and the store's id.
+    /// Injects or repairs one fault. If a store has just begun an operation such as a split, `phase` holds
+    /// the operation's name and the store's id.
     pub fn step(&mut self, world: &mut World, phase: Option<(&str, u64)>) {
         self.cold_start.start_one(world, &mut self.rng);
         let is_full = self.active.len() >= self.at_once;
@@ -89,8 +89,8 @@ impl<'a> FaultInjector<'a> {
             Some((_, store)) if self.rng.chance(700) => store,
             _ => any,
         };
-        // Restore an old disk copy on only one store at a time: two such stores could not detect that the other's disk
-        // is stale.
+        // Restore an old disk copy on only one store at a time: two such stores could not detect that the
+        // other's disk is stale.
         let is_unseen = part == Part::OlderDisk
             && (self.older.is_empty() || self.active.iter().any(|(other, _)| *other == part));
         let mut there = self.active.iter().filter(|(_, target)| *target == store).peekable();
@@ -143,7 +143,8 @@ impl<'a> FaultInjector<'a> {
                     }
                 }
             }
-            // The cluster trusts the majority of the wall clocks, so only store 1 ever gets a large clock error.
+            // The cluster trusts the majority of the wall clocks, so only store 1 ever gets a large clock
+            // error.
             Part::ClockJump if store == 1 => {
                 world.skew(store, if rng.chance(500) { YEAR_MS } else { -YEAR_MS })
             }

@@ -40,8 +40,8 @@ impl Plan {
     }
 }
 
-/// Takes part in the message bus as a gateway does, and keeps the time until which it is ready. Ends with the last other
-/// owner of that time.
+/// Takes part in the message bus as a gateway does, and keeps the time until which it is ready. Ends with the
+/// last other owner of that time.
 async fn listen(id: u64, cluster: Cluster<SimNet>, ready_until_ms: Arc<AtomicU64>) {
     let mut position = Listen { member: Some(Member { id, ..Member::default() }), ..Listen::default() };
     while Arc::strong_count(&ready_until_ms) > 1 {
@@ -102,7 +102,8 @@ impl Simulation {
         let mut user = client.clone();
         let ready_until_ms = Arc::<AtomicU64>::default();
         self.clients.spawn(listen(id, cluster.clone(), ready_until_ms.clone()));
-        // A disk shows its fault only under load. Errors are expected here, and the histories record the outcomes.
+        // A disk shows its fault only under load. Errors are expected here, and the histories record the
+        // outcomes.
         self.clients.spawn(async move {
             while cluster.net().now_ms() < end_ms {
                 let _ = futures_util::future::join(user.clone().scan_all(), user.write_key()).await;

@@ -45,8 +45,9 @@ pub use self::workload::{Workload, WorkloadContext};
 
 /// A cluster without faults must answer a request within this many simulated milliseconds.
 const PROGRESS_MS: u64 = 15_000;
-/// The simulator repairs all injected faults when no operation has succeeded for this many simulated milliseconds.
-/// Message loss and delay continue, so a run fails only after the longer `STALL_MS_MAX` without progress.
+/// The simulator repairs all injected faults when no operation has succeeded for this many simulated
+/// milliseconds. Message loss and delay continue, so a run fails only after the longer `STALL_MS_MAX` without
+/// progress.
 const REPAIR_AFTER_MS: u64 = 3_500;
 const STALL_MS_MAX: u64 = 60_000;
 
@@ -316,8 +317,9 @@ impl Simulation {
         Ok(())
     }
 
-    /// Runs the simulation for a random time or number of operations before the next fault. With [`Part::Aim`], may
-    /// return early with the phase (such as a split) that a store has just entered, and that store's id.
+    /// Runs the simulation for a random time or number of operations before the next fault. With
+    /// [`Part::Aim`], may return early with the phase (such as a split) that a store has just entered, and
+    /// that store's id.
     fn wait_for_next_fault(&mut self) -> Option<(&'static str, u64)> {
         let end = self.clients.world.time() + 50 + self.rng.below(2_000);
         let enough = self.answered() + 10 + self.rng.below(250);

@@ -1,5 +1,5 @@
-//! The configuration of a simulation run. Each seed enables a different subset of workloads and faults (swarm testing),
-//! because a fault that is always on hides bugs that occur only without it.
+//! The configuration of a simulation run. Each seed enables a different subset of workloads and faults (swarm
+//! testing), because a fault that is always on hides bugs that occur only without it.
 
 use crate::Rng;
 
@@ -70,14 +70,15 @@ parts! {
         HungDisk,
         /// A store's flushes and compactions hang.
         StalledDisk,
-        /// A store restarts on a disk copy taken before fault injection. Ignored with [`Part::OldBuilds`], which cannot
-        /// detect this.
+        /// A store restarts on a disk copy taken before fault injection. Ignored with [`Part::OldBuilds`],
+        /// which cannot detect this.
         OlderDisk,
         /// A store's disk is full or nearly full.
         FullDisk,
         /// All wall clocks are permanently set forward or back, by seconds or by an hour.
         ClockStep,
-        /// All stores lose power and restart in random order with random seed addresses, some at a new address.
+        /// All stores lose power and restart in random order with random seed addresses, some at a new
+        /// address.
         ColdStart,
     }
     CONDITIONS {
@@ -91,8 +92,8 @@ parts! {
         LostCalls,
         /// Occasional disk syncs are slow.
         SlowSyncs,
-        /// Faults target a store just as it splits, merges, changes membership, installs a snapshot or raises the
-        /// cluster version.
+        /// Faults target a store just as it splits, merges, changes membership, installs a snapshot or raises
+        /// the cluster version.
         Aim,
         /// Some stores run an older build until their next start.
         OldBuilds,
@@ -131,8 +132,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// From this seed on, replicas cache almost no applied entries, and followers catch up from the log on disk instead
-    /// of by snapshots. It is not a [`Part`], because that enum is released and exhaustive.
+    /// From this seed on, replicas cache almost no applied entries, and followers catch up from the log on
+    /// disk instead of by snapshots. It is not a [`Part`], because that enum is released and exhaustive.
     pub const TINY_LOG_CACHE_SEEDS: u64 = 1_000_000;
 
     /// Creates a plan whose workloads, faults and conditions are chosen at random from `seed`.

@@ -19,8 +19,8 @@ pub(super) struct Observations {
     pub transfers: BTreeMap<u64, (u64, u64)>,
     /// The highest timestamp that any client has received.
     pub timestamp: u64,
-    /// The values of acknowledged writes, by commit timestamp and key. The next field holds the same for the writes
-    /// that the change feed delivered.
+    /// The values of acknowledged writes, by commit timestamp and key. The next field holds the same for the
+    /// writes that the change feed delivered.
     pub written: BTreeMap<(u64, Bytes), u64>,
     pub feed_changes: BTreeMap<(u64, Bytes), u64>,
     /// The change feed has delivered all commits up to this timestamp.

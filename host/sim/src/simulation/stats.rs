@@ -19,7 +19,8 @@ impl Stats {
 
     /// Returns the counter named `what`, or 0 if there is none.
     pub fn get(&self, what: &str) -> u64 {
-        // Accept "all: storms", the former name of the counter of simulation runs, because existing programs use it.
+        // Accept "all: storms", the former name of the counter of simulation runs, because existing programs
+        // use it.
         let what = if what == "all: storms" { "all: simulation runs" } else { what };
         self.0.get(what).copied().unwrap_or(0)
     }

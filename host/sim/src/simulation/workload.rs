@@ -1,7 +1,7 @@
 //! Custom workloads: clients from other packages that run under fault injection and check their own results.
 //!
-//! A custom workload replaces most of the built-in clients. It must not touch their keys, which are those below `m` in
-//! the column family `default`.
+//! A custom workload replaces most of the built-in clients. It must not touch their keys, which are those
+//! below `m` in the column family `default`.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use super::recorder::Recorder;
 use super::{Failure, Part, Plan, Report, Simulation, options};
 use crate::clients::SimNet;
 
-/// The longest pause, in milliseconds, between operations of the built-in client that runs beside a custom workload.
+/// The longest pause, in milliseconds, between operations of the built-in client that runs beside a custom
+/// workload.
 const PAUSE_MS: u64 = 400;
 
 /// A custom workload for [`Plan::run_with`].
@@ -20,8 +21,8 @@ pub trait Workload {
     /// Returns the coprocessor that the stores use for this workload's requests.
     fn evaluator(&self) -> Arc<dyn Evaluator>;
 
-    /// Returns the workload's main task. That task and all tasks it spawns must end within a simulated minute after
-    /// [`WorkloadContext::is_over`] becomes true. They may leave only locks that a scan resolves.
+    /// Returns the workload's main task. That task and all tasks it spawns must end within a simulated minute
+    /// after [`WorkloadContext::is_over`] becomes true. They may leave only locks that a scan resolves.
     fn work(&self, context: WorkloadContext) -> Job;
 }
 
@@ -41,7 +42,8 @@ impl WorkloadContext {
         self.recorder.is_over()
     }
 
-    /// Advances the logical clock and returns it. Use the result as a time in a history, or as a unique value.
+    /// Advances the logical clock and returns it. Use the result as a time in a history, or as a unique
+    /// value.
     pub fn tick(&self) -> u64 {
         self.recorder.observed().tick()
     }
@@ -74,7 +76,8 @@ impl Plan {
     /// Returns the first violation found.
     pub fn run_with(&self, workload: &dyn Workload) -> Result<Report, Failure> {
         let mut plan = self.clone();
-        // The stores run the custom workload's coprocessor, so the built-in coprocessor requests would not work.
+        // The stores run the custom workload's coprocessor, so the built-in coprocessor requests would not
+        // work.
         plan.parts.retain(|part| *part != Part::Programs);
         plan.execute(Some(workload))
     }

@@ -1,7 +1,7 @@
 //! Address changes of stores, and the seed addresses that stores start with.
 //!
-//! A message arrives only if its sender knows the receiver's current address. Clients can reach a store at any address
-//! that it ever had.
+//! A message arrives only if its sender knows the receiver's current address. Clients can reach a store at
+//! any address that it ever had.
 
 use nokv_proto::v1::{RaftBatch, StoreInfo};
 use nokv_raftstore::store::Event;
@@ -10,8 +10,8 @@ use super::{Scheduled, World};
 use crate::node::Node;
 
 impl World {
-    /// Starts a store that is down, with `hints` as its only seed addresses. An entry with id 0 acts as a `--join`
-    /// address. In contrast, [`World::start`] passes the current addresses of all stores.
+    /// Starts a store that is down, with `hints` as its only seed addresses. An entry with id 0 acts as a
+    /// `--join` address. In contrast, [`World::start`] passes the current addresses of all stores.
     ///
     /// # Panics
     /// Panics if the store fails to open.
@@ -22,7 +22,8 @@ impl World {
         self.open_with(id, hints).unwrap_or_else(|error| panic!("store {id} failed to start: {error}"));
     }
 
-    /// Makes a store start without an id from now on. The simulated network requires that it is assigned the id `id`.
+    /// Makes a store start without an id from now on. The simulated network requires that it is assigned the
+    /// id `id`.
     pub fn omit_id(&mut self, id: u64) {
         self.nodes.entry(id).and_modify(|node| node.is_unnamed = true);
     }
@@ -49,8 +50,8 @@ impl World {
         known.is_some_and(|(_, address)| self.is_at(to, address))
     }
 
-    /// Delivers the discovery probes whose target store is really at the probed address. A real server would reject a
-    /// probe meant for another store.
+    /// Delivers the discovery probes whose target store is really at the probed address. A real server would
+    /// reject a probe meant for another store.
     pub(super) fn send_probes(&mut self, from: u64, probes: Vec<(String, RaftBatch)>) {
         for (address, batch) in probes {
             if self.nodes.get(&from).is_some_and(Node::has_crashed) {

@@ -1,4 +1,5 @@
-//! Simulated wall clocks, and tracking of the control region outages during which the expiry guarantees do not apply.
+//! Simulated wall clocks, and tracking of the control region outages during which the expiry guarantees do
+//! not apply.
 
 use nokv_raftstore::group::control;
 
@@ -16,14 +17,14 @@ pub(super) struct ControlWatch {
     outages: Outages,
     /// The simulated time in milliseconds at which a control region leader last ran an event loop iteration.
     led_ms: u64,
-    /// The number of store process terminations ([`super::Counts::deaths`]) when the simulator last checked the control
-    /// region for a lost majority.
+    /// The number of store process terminations ([`super::Counts::deaths`]) when the simulator last checked
+    /// the control region for a lost majority.
     deaths: u64,
 }
 
 impl ControlWatch {
-    /// Records that the control region has an active leader at `time`, in simulated milliseconds. A long gap since the
-    /// previous call is recorded as an outage.
+    /// Records that the control region has an active leader at `time`, in simulated milliseconds. A long gap
+    /// since the previous call is recorded as an outage.
     pub fn led(&mut self, time: u64) {
         if time - self.led_ms > GAP_MS {
             self.outages.leaderless.push(self.led_ms..time);
@@ -33,8 +34,8 @@ impl ControlWatch {
 }
 
 impl World {
-    /// Steps the wall clocks of all stores forward or back, as NTP might. A store's [skew](World::skew) is added on
-    /// top.
+    /// Steps the wall clocks of all stores forward or back, as NTP might. A store's [skew](World::skew) is
+    /// added on top.
     pub fn step_clocks(&mut self, ms: i64) {
         self.log(format!("all wall clocks are stepped by {ms} ms"));
         for node in self.nodes.values_mut() {
@@ -52,8 +53,9 @@ impl World {
         &self.control.outages
     }
 
-    /// Records an outage if the termination of a store has left the control region without a majority of running
-    /// replicas. A restarted store counts as down until it has learned the cluster time (the TSO's clock).
+    /// Records an outage if the termination of a store has left the control region without a majority of
+    /// running replicas. A restarted store counts as down until it has learned the cluster time (the TSO's
+    /// clock).
     pub(super) fn watch_full_stop(&mut self) {
         if std::mem::replace(&mut self.control.deaths, self.counts.deaths) == self.counts.deaths {
             return;

@@ -1,7 +1,7 @@
 //! Stores that run on copies of the real disks, at addresses of their own.
 //!
-//! The copies form a second [`World`], so clients and checkers see only the real stores. Raft batches cross between the
-//! two worlds by address. Snapshots do not.
+//! The copies form a second [`World`], so clients and checkers see only the real stores. Raft batches cross
+//! between the two worlds by address. Snapshots do not.
 
 use std::collections::BTreeSet;
 
@@ -46,8 +46,8 @@ fn copy_of(id: u64) -> Node {
 }
 
 impl World {
-    /// Starts a copy of store `id` on `disk`, or restarts it on its own disk. Its seed addresses are those of all
-    /// copies, and `hints`.
+    /// Starts a copy of store `id` on `disk`, or restarts it on its own disk. Its seed addresses are those of
+    /// all copies, and `hints`.
     ///
     /// # Errors
     /// Returns the error with which the copy fails to open.

@@ -10,15 +10,15 @@ use crate::faults::Disk;
 use crate::node::Node;
 
 impl World {
-    /// Adds `ms` milliseconds to the transit time of each later Raft batch and request. Without this, a batch takes
-    /// 1 ms and a request 1 or 2 ms. Responses arrive at once in either case.
+    /// Adds `ms` milliseconds to the transit time of each later Raft batch and request. Without this, a batch
+    /// takes 1 ms and a request 1 or 2 ms. Responses arrive at once in either case.
     #[doc(hidden)]
     pub const fn delay_messages(&mut self, ms: u64) {
         self.message_delay_ms = ms;
     }
 
-    /// Makes followers catch up from the log on disk, as on real nodes, with a log cache of `cache_bytes`. Without this,
-    /// a short outage leads to a snapshot.
+    /// Makes followers catch up from the log on disk, as on real nodes, with a log cache of `cache_bytes`.
+    /// Without this, a short outage leads to a snapshot.
     #[doc(hidden)]
     pub fn retain_logs(&mut self, cache_bytes: usize) {
         for node in self.nodes.values_mut() {
@@ -119,7 +119,8 @@ impl World {
         }
     }
 
-    /// Cuts a store's power and restarts it, with a second power failure scheduled during or soon after recovery.
+    /// Cuts a store's power and restarts it, with a second power failure scheduled during or soon after
+    /// recovery.
     ///
     /// # Panics
     /// Panics if the store fails to open.
@@ -147,8 +148,8 @@ impl World {
         }
     }
 
-    /// Restarts a store on an older copy of its disk, until [`World::restore_disk`]. If the store detects the stale
-    /// disk and exits, that is not reported by [`World::ended`].
+    /// Restarts a store on an older copy of its disk, until [`World::restore_disk`]. If the store detects the
+    /// stale disk and exits, that is not reported by [`World::ended`].
     pub fn roll_back_disk(&mut self, id: u64, older: MemFs) {
         let own = self.copy_disk(id);
         self.replace_disk(id, older);

@@ -5,7 +5,8 @@ use nokv_raftstore::internal::AutomaticSplits;
 use super::World;
 
 impl World {
-    /// Makes all stores treat the split thresholds of the world's options as defaults, not as explicit settings.
+    /// Makes all stores treat the split thresholds of the world's options as defaults, not as explicit
+    /// settings.
     #[doc(hidden)]
     pub fn use_automatic_splits(&mut self) {
         for node in self.nodes.values_mut() {

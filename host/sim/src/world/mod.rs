@@ -49,7 +49,8 @@ pub struct WorldOptions {
     pub replicas: u32,
     /// A region splits when it grows beyond this many bytes.
     pub split_bytes: u64,
-    /// A region splits when it receives more than this many commands per second. 0 disables load-based splits.
+    /// A region splits when it receives more than this many commands per second. 0 disables load-based
+    /// splits.
     pub split_load: u64,
     /// The zone of each store, if it has one.
     pub zones: Vec<String>,
@@ -57,8 +58,8 @@ pub struct WorldOptions {
     pub old_builds: Vec<u64>,
     /// The highest cluster version supported by the simulated stores that run an older build.
     pub old_level: u32,
-    /// The duration in milliseconds of one event loop iteration of a store, and of one log sync. Longer iterations
-    /// produce larger batches.
+    /// The duration in milliseconds of one event loop iteration of a store, and of one log sync. Longer
+    /// iterations produce larger batches.
     pub turn_ms: u64,
     /// The GC lifetime: how long a snapshot stays readable, in milliseconds.
     pub history_ms: u64,
@@ -119,11 +120,11 @@ pub struct Counts {
     pub slow_syncs: u64,
     /// Terminations of a store process, for any reason.
     pub deaths: u64,
-    /// Terminations of a store caused by a power failure in the middle of its disk operations, rather than between two
-    /// events.
+    /// Terminations of a store caused by a power failure in the middle of its disk operations, rather than
+    /// between two events.
     pub torn_steps: u64,
-    /// How many times a store exited on detecting that its disk was stale, after [`World::roll_back_disk`] had replaced
-    /// the disk with an older copy.
+    /// How many times a store exited on detecting that its disk was stale, after [`World::roll_back_disk`]
+    /// had replaced the disk with an older copy.
     pub refused_disks: u64,
 }
 
@@ -222,8 +223,8 @@ pub struct World {
     counts: Counts,
     /// The newest descriptor of each region seen at any leader.
     regions: BTreeMap<u64, Region>,
-    /// The name of the most recent operation during which a fault is worth injecting (such as a region split), and the
-    /// id of the store that began it.
+    /// The name of the most recent operation during which a fault is worth injecting (such as a region
+    /// split), and the id of the store that began it.
     phase: Option<(&'static str, u64)>,
     control: clocks::ControlWatch,
     /// See [`World::delay_messages`].
@@ -243,8 +244,8 @@ impl World {
             stores.truncate(world.options.founders as usize);
         }
         if stores.len() * 2 <= world.nodes.len() {
-            // The bootstrapping stores are not a majority of all stores. Bootstrap then requires a prior vote for the
-            // store that creates the cluster (the founder), so cast that vote for store 1.
+            // The bootstrapping stores are not a majority of all stores. Bootstrap then requires a prior vote
+            // for the store that creates the cluster (the founder), so cast that vote for store 1.
             let vote = Command::Form(Form { founder: 1, previous: 0 });
             let call = world.call(1, Request { command: Some(vote), ..Request::default() });
             world.wait(call, 60_000).expect("the first store answers");
@@ -331,8 +332,8 @@ impl World {
         self.nodes.get(&id).filter(|node| node.store.is_some()).map(|node| node.incarnation)
     }
 
-    /// Returns true if the simulator has another event due in the current millisecond and the clients have collected
-    /// all responses.
+    /// Returns true if the simulator has another event due in the current millisecond and the clients have
+    /// collected all responses.
     pub(crate) fn has_internal_event(&self) -> bool {
         self.answers.is_empty() && self.due.first_key_value().is_some_and(|(time, _)| *time == self.time)
     }
@@ -342,8 +343,8 @@ impl World {
         std::mem::take(&mut self.answers)
     }
 
-    /// Errors with which stores exited, and invariant violations such as two leaders in one term. Must be empty unless
-    /// a test corrupts a disk or a message.
+    /// Errors with which stores exited, and invariant violations such as two leaders in one term. Must be
+    /// empty unless a test corrupts a disk or a message.
     pub fn ended(&self) -> &[String] {
         &self.ended
     }
@@ -363,8 +364,9 @@ impl World {
         self.history.iter().map(String::as_str)
     }
 
-    /// Describes why the running stores have not converged yet, or returns `None` if they have. Possible reasons are a
-    /// lagging or missing replica, a gap or overlap between regions, or a leftover lock, row or snapshot file.
+    /// Describes why the running stores have not converged yet, or returns `None` if they have. Possible
+    /// reasons are a lagging or missing replica, a gap or overlap between regions, or a leftover lock, row or
+    /// snapshot file.
     ///
     /// # Errors
     /// Returns a description if replicas differ at the same applied index, or if a database cannot be read.
@@ -432,7 +434,8 @@ impl World {
         self.run_copies();
         let Some(mut entry) = self.due.first_entry().filter(|entry| *entry.key() <= end) else {
             self.time = end;
-            // While all real stores are down, this skips a long time. The caller may stop a copy before the next step.
+            // While all real stores are down, this skips a long time. The caller may stop a copy before the
+            // next step.
             self.run_copies();
             return false;
         };

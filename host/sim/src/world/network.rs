@@ -36,7 +36,8 @@ impl World {
         }
     }
 
-    /// Delivers the replies, Raft messages and snapshots in a store's outbox, and schedules its background work.
+    /// Delivers the replies, Raft messages and snapshots in a store's outbox, and schedules its background
+    /// work.
     pub(super) fn send(&mut self, from: u64, mut out: Outbox<MemFs>) -> Result<()> {
         if self.nodes.get(&from).is_some_and(Node::has_crashed) {
             return Ok(());
@@ -102,7 +103,8 @@ impl World {
         Ok(())
     }
 
-    /// Tells the other stores that their connections to store `id` have broken, as its kernel does when the process ends.
+    /// Tells the other stores that their connections to store `id` have broken, as its kernel does when the
+    /// process ends.
     pub(super) fn reset_connections(&mut self, id: u64) {
         let others =
             self.nodes.keys().copied().filter(|other| *other != id && !self.cuts.contains(&(id, *other)));
@@ -117,7 +119,8 @@ impl World {
         self.traffic.refused.insert((from, to));
     }
 
-    /// Limits the rate at which each connection between stores carries Raft entries. Later batches queue behind them.
+    /// Limits the rate at which each connection between stores carries Raft entries. Later batches queue
+    /// behind them.
     #[doc(hidden)]
     pub fn limit_bandwidth(&mut self, bytes_per_ms: Option<u64>) {
         self.log(format!("the links carry {bytes_per_ms:?} bytes per ms"));
@@ -175,7 +178,8 @@ impl World {
         is_lost
     }
 
-    /// Draws the extra delays of a message and of its duplicate. `None` means that this copy is not delivered.
+    /// Draws the extra delays of a message and of its duplicate. `None` means that this copy is not
+    /// delivered.
     pub(super) fn arrivals(&mut self, lost: u64) -> [Option<u64>; 2] {
         let faults = self.options.faults;
         let is_doubled = self.rng.chance(faults.doubled);

@@ -1,7 +1,7 @@
 //! Drives a store's event loop as the real server does. A *turn* is one iteration of that loop.
 //!
-//! The log writer runs beside the turns. Its append, its sync and its report are separate events, so a turn, a message or a crash can
-//! come before, between or after them.
+//! The log writer runs beside the turns. Its append, its sync and its report are separate events, so a turn,
+//! a message or a crash can come before, between or after them.
 
 use nokv_db::Result;
 use nokv_proto::Bytes;
@@ -32,7 +32,8 @@ impl World {
                 {
                     return Err(error);
                 }
-                // As in the real server, ticks that are missed during a slow iteration are coalesced into one.
+                // As in the real server, ticks that are missed during a slow iteration are coalesced into
+                // one.
                 if !node.inbox.iter().any(|event| matches!(**event, Event::Tick)) {
                     node.inbox.push_back(Box::new(Event::Tick));
                 }
@@ -206,7 +207,8 @@ impl World {
     }
 }
 
-/// Writes the data of a Raft snapshot to the store's disk. The data arrives before the snapshot's Raft message.
+/// Writes the data of a Raft snapshot to the store's disk. The data arrives before the snapshot's Raft
+/// message.
 fn receive(store: &Store<MemFs>, batch: &RaftBatch, frames: &[Bytes]) -> Result<()> {
     let Some(message) = batch.messages.first() else { return Ok(()) };
     let snapshot = message.message.as_ref().and_then(|message| message.snapshot.as_ref());

@@ -88,8 +88,8 @@ impl World {
         content
     }
 
-    /// Shortens the GC lifetime until the store has removed all versions of a deleted key. The other steps of a test
-    /// run under the default lifetime, so their snapshots do not expire on a loaded machine.
+    /// Shortens the GC lifetime until the store has removed all versions of a deleted key. The other steps of
+    /// a test run under the default lifetime, so their snapshots do not expire on a loaded machine.
     fn collect_garbage(&self, key: &[u8]) {
         let set_lifetime = |ms| self.client.wait(self.client.cluster().configure("gc-lifetime", ms));
         until("the cluster version supports settings", || set_lifetime(Some(SHORT_LIFETIME_MS)).ok());
@@ -117,7 +117,8 @@ fn interrupt<T>(work: impl FnOnce(&mut dyn FnMut(u64)) -> T) {
     assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err());
 }
 
-/// What a kill or a power cut leaves before each call of `work` that changes the disk, and a power cut after the last one.
+/// What a kill or a power cut leaves before each call of `work` that changes the disk, and a power cut after
+/// the last one.
 fn crashes(fs: &nokv_vfs_mem::MemFs, work: impl FnOnce()) -> Vec<nokv_vfs_mem::MemFs> {
     use nokv_vfs_mem::{CrashImage, CrashMode};
     let (disk, (images, taken)) = (fs.clone(), std::sync::mpsc::channel());

@@ -1,5 +1,5 @@
-//! Memory limits: messages that are oversized, expand when decoded or never end; clients that do not read; and heavy
-//! valid load.
+//! Memory limits: messages that are oversized, expand when decoded or never end; clients that do not read;
+//! and heavy valid load.
 
 use std::time::Duration;
 

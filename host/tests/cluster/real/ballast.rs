@@ -1,5 +1,5 @@
-//! Background load: keeps overwriting a fixed set of large values, to exercise Raft snapshots, compaction and the value
-//! log.
+//! Background load: keeps overwriting a fixed set of large values, to exercise Raft snapshots, compaction and
+//! the value log.
 
 use nokv::cluster::ReadFrom;
 use nokv_sim::Rng;

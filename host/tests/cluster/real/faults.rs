@@ -101,7 +101,8 @@ impl Fault {
             Partition => self.drop_packets(&[link(victims, &others), link(&others, victims)]),
             OneWay => {
                 let link = if form < 3 { link(victims, &others) } else { link(&others, victims) };
-                // TCP stalls both ways without acknowledgements, so most forms cut only what one side has dialled.
+                // TCP stalls both ways without acknowledgements, so most forms cut only what one side has
+                // dialled.
                 self.drop_packets(&[if form % 3 == 0 { link } else { format!("{link} tcp dport {PORT}") }])
             }
             Bridge => {

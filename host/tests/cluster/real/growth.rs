@@ -1,7 +1,7 @@
 //! Detects resource leaks of the server processes during a soak test.
 //!
-//! The first quarter of the run fills the caches. The median of the last quarter may exceed that of the second by a
-//! quarter plus a fixed slack, because replicas come and go.
+//! The first quarter of the run fills the caches. The median of the last quarter may exceed that of the
+//! second by a quarter plus a fixed slack, because replicas come and go.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,5 @@
-//! The operations on the keys of one round, and their history. Each round has new keys, which keeps lists short.
+//! The operations on the keys of one round, and their history. Each round has new keys, which keeps lists
+//! short.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

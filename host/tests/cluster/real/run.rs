@@ -1,5 +1,5 @@
-//! A run is a series of rounds on one cluster. Each round has load under faults, a liveness check and a consistency
-//! check.
+//! A run is a series of rounds on one cluster. Each round has load under faults, a liveness check and a
+//! consistency check.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -18,7 +18,8 @@ use super::record::{Record, Stats};
 use super::sandbox::Sandbox;
 use super::{in_seconds, replicas, setting, sleep_ms, until};
 
-/// So soon after a round's faults, every store answers, every client has written, and every region has taken a write.
+/// So soon after a round's faults, every store answers, every client has written, and every region has taken
+/// a write.
 const PROGRESS: Duration = Duration::from_secs(30);
 /// The keys of a round live through so many more. Then they are read and judged again, and deleted.
 const ROUNDS_KEPT: usize = 5;

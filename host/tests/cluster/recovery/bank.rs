@@ -1,4 +1,5 @@
-//! Bank transfers that leave a receipt beside each account, so that the data alone shows which of them are partial.
+//! Bank transfers that leave a receipt beside each account, so that the data alone shows which of them are
+//! partial.
 //!
 //! ```text
 //! account-NN         the balance; an account starts at 0
@@ -73,8 +74,8 @@ async fn read_all<N: Net>(cluster: &Cluster<N>) -> BTreeMap<String, String> {
 
 /// Reads all accounts, and checks that each balance is the sum of its receipts.
 ///
-/// A reader commits only the lock that it meets. So a transfer may have reached a balance but not its receipt, or the
-/// reverse. The report must then list the other one in `locks`.
+/// A reader commits only the lock that it meets. So a transfer may have reached a balance but not its
+/// receipt, or the reverse. The report must then list the other one in `locks`.
 pub async fn books<N: Net>(cluster: &Cluster<N>, locks: &CommittedLocks) -> Books {
     let (mut books, mut unexplained, mut parts) = (Books::default(), BTreeMap::new(), BTreeMap::new());
     let numbers = |value: &str| value.split(' ').map_while(|word| word.parse().ok()).collect::<Vec<i64>>();

@@ -390,7 +390,8 @@ fn assert_copies_need_level_6(write: &str, read: &str, replies: &str) {
     let mut follower = feed.follow(&world.client, false, &mut |_| {}).expect("a follower");
     server.connect().all(write);
     let at = follower.catch_up().expect("the changes");
-    // The second backup only inherits the key. Each then gets the format with which earlier releases write these rows.
+    // The second backup only inherits the key. Each then gets the format with which earlier releases write
+    // these rows.
     for number in 1..=2 {
         backups.take(&world.client, &mut |_| {}).expect("a backup");
         let file = path(&format!("backups/backup-00000{number}.manifest"));

@@ -1,4 +1,5 @@
-//! A model test of who may log in, under random edits of files, `ACL` and `CONFIG` commands, restarts and restores.
+//! A model test of who may log in, under random edits of files, `ACL` and `CONFIG` commands, restarts and
+//! restores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! The credentials that the manual's deployment gives an application, and the warning if one CA opens both ports.
+//! The credentials that the manual's deployment gives an application, and the warning if one CA opens both
+//! ports.
 
 use std::fs;
 use std::path::Path;
@@ -28,7 +29,8 @@ struct Deployment {
 }
 
 impl Deployment {
-    /// Runs the manual's commands up to the loop over the machines, and starts a node with the file that they write.
+    /// Runs the manual's commands up to the loop over the machines, and starts a node with the file that they
+    /// write.
     fn start(host: &str) -> Self {
         let (certs, native, redis) = (CertDir::empty(), free(host), free(&format!("{host}0")));
         let (_, script) = MANUAL.split_once("```sh\n").expect("an example");

@@ -1,5 +1,5 @@
-//! Certificates and keys as people make them, for the Redis server and for the cluster. Each is accepted, or refused
-//! with the reason and a command.
+//! Certificates and keys as people make them, for the Redis server and for the cluster. Each is accepted, or
+//! refused with the reason and a command.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -75,7 +75,8 @@ impl<'a> Redis<'a> {
         if has_ended { Err(certs.read("log")) } else { Ok(redis) }
     }
 
-    /// Returns whether OpenSSL's client gets an answer. It verifies the server, and permits itself weak certificates.
+    /// Returns whether OpenSSL's client gets an answer. It verifies the server, and permits itself weak
+    /// certificates.
     fn answers(&self, name: &str, ca: &str, flags: &str) -> bool {
         let line = format!(
             "s_client -quiet -connect 127.0.0.1:{} -verify_return_error -CAfile {ca}.pem -cipher DEFAULT@SECLEVEL=0 \

@@ -1,4 +1,5 @@
-//! TLS and tokens. Most certificates come from the program `openssl`, which also makes unusual and invalid ones.
+//! TLS and tokens. Most certificates come from the program `openssl`, which also makes unusual and invalid
+//! ones.
 
 use std::fmt::Debug;
 use std::path::PathBuf;

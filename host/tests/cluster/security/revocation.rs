@@ -31,7 +31,8 @@ fn is_admitted(certs: &CertDir, address: &str, cert: &str, key: &str) -> bool {
     talk(certs, address, &format!("-cert {cert} -key {key}"), "PING").contains("+PONG")
 }
 
-/// Subscribes with the certificate `name`, calls `revoke`, and waits until the server closes the idle connection.
+/// Subscribes with the certificate `name`, calls `revoke`, and waits until the server closes the idle
+/// connection.
 fn subscribe_until_closed(certs: &CertDir, address: &str, name: &str, revoke: impl FnOnce()) {
     let line = format!("s_client -quiet -connect {address} -cert {name}.pem -key {name}.key");
     let mut command = Command::new("openssl");

@@ -1,5 +1,5 @@
-//! Concurrent commands from the whole command table, on a few keys of two databases, with flushes, swaps, renames and
-//! expiry. No reply may report damage, and the stored data must pass the checker.
+//! Concurrent commands from the whole command table, on a few keys of two databases, with flushes, swaps,
+//! renames and expiry. No reply may report damage, and the stored data must pass the checker.
 //!
 //! The commands come from the table of the cost tests, which has a case for each data command.
 

@@ -1,4 +1,5 @@
-//! Takes backups during a simulation run. Afterwards, each is restored into a new cluster and its contents are checked.
+//! Takes backups during a simulation run. Afterwards, each is restored into a new cluster and its contents
+//! are checked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,8 @@ pub async fn rows(cluster: &Cluster<SimNet>, mut at: u64) -> Result<Rows> {
     Ok(rows)
 }
 
-/// The rows as a restore into a new cluster writes them: expiries keep their wall time, also those inside keys.
+/// The rows as a restore into a new cluster writes them: expiries keep their wall time, also those inside
+/// keys.
 fn at_wall_time(rows: Rows, offset: ClockOffset) -> Rows {
     let shift = |(key, value): (Bytes, Value)| {
         let (key, value) = fields_at_wall_time(&key, &value, offset).unwrap_or((key, value));
@@ -85,7 +87,8 @@ struct Writes {
 /// The backups, and what they must hold.
 pub struct Archive {
     backups: Backups<MemFs>,
-    /// The timestamp and the wall time of each finished backup, and a scan at it unless the history ended first.
+    /// The timestamp and the wall time of each finished backup, and a scan at it unless the history ended
+    /// first.
     taken: Mutex<Vec<(u64, u64, Option<Rows>)>>,
     ledger: Mutex<BTreeMap<Bytes, Writes>>,
 }

@@ -1,4 +1,5 @@
-//! Clients that cache under `CLIENT TRACKING`, and update a counter by `WATCH`, a read from their cache, and `EXEC`.
+//! Clients that cache under `CLIENT TRACKING`, and update a counter by `WATCH`, a read from their cache, and
+//! `EXEC`.
 
 use std::sync::Arc;
 
@@ -40,8 +41,8 @@ impl Cache {
         Ok(self.value.unwrap_or_default())
     }
 
-    /// Increments the key through `watcher`, or through the tracking connection. Returns whether `EXEC` has run, and the
-    /// new value. The outer error means that `EXEC` was not sent.
+    /// Increments the key through `watcher`, or through the tracking connection. Returns whether `EXEC` has
+    /// run, and the new value. The outer error means that `EXEC` was not sent.
     async fn increment(&mut self, mut watcher: Option<&mut Connection>) -> Answer<Answer<Option<u64>>> {
         watcher.as_deref_mut().unwrap_or(&mut self.reader).ask(format!("WATCH {}", self.key)).await?;
         let next = self.get().await? + 1;

@@ -28,7 +28,8 @@ fn request(command: &str) -> String {
 
 impl Target for OneStore {
     const NAME: &'static str = "cluster";
-    /// A lookup reads a block of several families and tables. A write also stores its commit record and the applied index.
+    /// A lookup reads a block of several families and tables. A write also stores its commit record and the
+    /// applied index.
     const CONSTANT: [u64; 2] = [64 * BLOCK_BYTES, 8 << 10];
 
     fn open() -> Self {

@@ -18,7 +18,8 @@ const SLACK: [u64; 3] = [512 << 10, 512 << 10, 200];
 enum Cost {
     /// At most twice as much for ten times the data.
     Constant,
-    /// At most three times as much. GC reads the tables with recent versions, whose levels the small cluster does not fill.
+    /// At most three times as much. GC reads the tables with recent versions, whose levels the small cluster
+    /// does not fill.
     UpperLevels,
     /// At most three times as much for each key. A larger tree has more levels.
     Linear,
@@ -26,7 +27,8 @@ enum Cost {
 
 /// Steps, and their cost in bytes read, bytes written and rows written.
 ///
-/// A step with `#` runs for 20 keys, and one with `%` for all. `$` is a value. The steps in lower case are no commands.
+/// A step with `#` runs for 20 keys, and one with `%` for all. `$` is a value. The steps in lower case are no
+/// commands.
 const OPERATIONS: &[(&str, [Cost; 3])] = &[
     ("SET a% $;SET k% $;collect;collect", [Linear; 3]),
     ("collect", [Constant; 3]),

@@ -11,8 +11,8 @@ const COUNT: u64 = COUNTERS;
 /// Databases 2 to 11 are swapped in pairs.
 const PAIRS: u64 = 5;
 
-/// One client at a time changes the current pair of databases. The first change puts a marker into one of them, and
-/// each later one swaps them.
+/// One client at a time changes the current pair of databases. The first change puts a marker into one of
+/// them, and each later one swaps them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Swaps {
     /// A change with an unknown outcome may take effect at any time, so the next pair is used after it.

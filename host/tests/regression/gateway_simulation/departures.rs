@@ -1,8 +1,11 @@
-//! Clients that time out at a cut-off or paused gateway, close their connections, and go on at another gateway.
+//! Clients that time out at a cut-off or paused gateway, close their connections, and go on at another
+//! gateway.
 //!
-//! Each such history is linearizable whatever becomes of the abandoned request, so the checks are an application's:
+//! Each such history is linearizable whatever becomes of the abandoned request, so the checks are an
+//! application's:
 //!
-//! 1. An abandoned write has no effect after its client has left, be it through a new attempt or a delayed one.
+//! 1. An abandoned write has no effect after its client has left, be it through a new attempt or a delayed
+//!    one.
 //! 2. A job that is pushed after its worker has left stays in its list.
 //! 3. A client that waits beside them gets true replies.
 
@@ -95,7 +98,8 @@ pub fn run(seed: u64, extra_ms: i64) -> Verdict {
         let at = rng.below(2) as usize;
         let (process, fault_ms) = (&gateways[at].0, 1200 + rng.below(if fault < 3 { 3000 } else { 8000 }));
         process.shift_expiries(extra_ms);
-        // With the leaders together, a gateway that was just used sends a write without asking for a timestamp.
+        // With the leaders together, a gateway that was just used sends a write without asking for a
+        // timestamp.
         lab.place_leaders(1 + rng.below(2));
         let warm = std::sync::Arc::new(Connection::to(&lab.ports[at]).expect("it listens").into());
         lab.pipeline(&warm, &["INCR a", "PING", "INCR a"]);

@@ -127,7 +127,8 @@ fn a_slow_region_deletes_its_keys_apart_from_the_others() {
     assert_eq!(["a", "b"].map(|prefix| events.count(prefix)), [3000; 2]);
 }
 
-/// Each gateway has a writer for each region, which sends its next `depth` commands as soon as it has the replies.
+/// Each gateway has a writer for each region, which sends its next `depth` commands as soon as it has the
+/// replies.
 fn write_without_pause(stores: u64, depth: usize, seconds: u64) {
     let cuts = (1..=stores).map(|region| key(&format!("k{region}")).into()).collect();
     let mut lab = Lab::with(WorldOptions {

@@ -1,7 +1,8 @@
 //! `FLUSHDB` beside writes, renames and moves: it must act as one atomic write that empties the database.
 //!
-//! The database is a register. A write stores its number under each prefix, and a fixed number of elements in lists.
-//! Other operations move these elements around. So a reader sees all of one write, or an empty database.
+//! The database is a register. A write stores its number under each prefix, and a fixed number of elements in
+//! lists. Other operations move these elements around. So a reader sees all of one write, or an empty
+//! database.
 
 use nokv_sim::history::{Op, OpKind};
 

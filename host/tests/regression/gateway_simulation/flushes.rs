@@ -1,5 +1,5 @@
-//! A flush by range tombstones looks like a delete of each key: to readers, snapshots, the change feed, transactions and
-//! recovery.
+//! A flush by range tombstones looks like a delete of each key: to readers, snapshots, the change feed,
+//! transactions and recovery.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -131,7 +131,8 @@ async fn flush(cluster: &Cluster<SimNet>) -> Result<u64, ClusterError> {
     txn.commit().await
 }
 
-/// Writes a run of neighboring keys, or single keys of several regions, or flushes. Faults may fail any of these.
+/// Writes a run of neighboring keys, or single keys of several regions, or flushes. Faults may fail any of
+/// these.
 async fn write_at_random(cluster: Cluster<SimNet>, mut rng: Rng, flushes: bool) {
     let row = |account: Bytes, n: u64| put([&account[..], &[n as u8]].concat(), "v");
     loop {

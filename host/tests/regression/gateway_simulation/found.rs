@@ -1,5 +1,5 @@
-//! Regression seeds: simulation runs that once failed, named after their symptoms. `.ci/campaigns gateways` appends new
-//! ones.
+//! Regression seeds: simulation runs that once failed, named after their symptoms. `.ci/campaigns gateways`
+//! appends new ones.
 
 use nokv_sim::simulation::Part::{self, *};
 use nokv_sim::simulation::Plan;

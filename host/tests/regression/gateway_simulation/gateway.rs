@@ -98,7 +98,8 @@ pub enum Failed {
 
 pub type Answer<T = Reply> = Result<T, Failed>;
 
-/// A client that yields to the simulator while it waits, which the blocking `nokv_testkit::resp::Client` cannot do.
+/// A client that yields to the simulator while it waits, which the blocking `nokv_testkit::resp::Client`
+/// cannot do.
 pub struct Connection {
     stream: BufReader<DuplexStream>,
     accepts_errors: bool,

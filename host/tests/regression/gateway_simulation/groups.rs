@@ -60,7 +60,8 @@ fn waiting_units_share_one_commit_and_its_rounds_in_the_order_of_arrival() {
     );
 }
 
-/// Sends each pipeline on its connection at once, with its index for `#`. Returns the answers and milliseconds of each.
+/// Sends each pipeline on its connection at once, with its index for `#`. Returns the answers and
+/// milliseconds of each.
 pub fn numbered(lab: &mut Lab, clients: &[Shared], pipelines: &[&[&str]]) -> Vec<(Vec<Answer>, u64)> {
     let sent = join_all(pipelines.iter().enumerate().map(|(at, commands)| {
         let commands = commands.iter().map(|command| command.replace('#', &at.to_string()));

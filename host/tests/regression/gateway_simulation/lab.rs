@@ -167,7 +167,8 @@ impl Lab {
     }
 }
 
-/// The same command for [`send`], in a `MULTI` with a server command. That makes it a transaction of the gateway.
+/// The same command for [`send`], in a `MULTI` with a server command. That makes it a transaction of the
+/// gateway.
 pub fn in_transaction(command: &str) -> String {
     format!("MULTI {command}")
 }

@@ -5,8 +5,8 @@ use super::lab::Lab;
 /// The transit time of a message. It dwarfs the simulated syncs, so that a duration gives a count.
 const HOP_MS: u64 = 20;
 
-/// For each list of requests: the round trips between stores, which a gateway in the leader's node waits for, and those
-/// of a gateway elsewhere. The control region is led by store 1.
+/// For each list of requests: the round trips between stores, which a gateway in the leader's node waits for,
+/// and those of a gateway elsewhere. The control region is led by store 1.
 fn round_trips<const N: usize>(leader: u64, cases: [&[&[&str]]; N]) -> [(u64, u64); N] {
     let mut lab = Lab::new();
     let (gateway, redis) = lab.gateway();

@@ -1,4 +1,5 @@
-//! Three nodes grow to six and shrink to four, while two gateways serve batches, scripts, a shared counter and sessions.
+//! Three nodes grow to six and shrink to four, while two gateways serve batches, scripts, a shared counter
+//! and sessions.
 
 use nokv_proto::v1::StoreState;
 use nokv_sim::WorldOptions;

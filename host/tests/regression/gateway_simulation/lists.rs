@@ -1,4 +1,5 @@
-//! Units that read lists, append to them and scan for their keys. Their history must be strictly serializable.
+//! Units that read lists, append to them and scan for their keys. Their history must be strictly
+//! serializable.
 
 use nokv_sim::history::lists::{End, Step, Txn};
 
@@ -64,7 +65,8 @@ impl WorkloadState {
         all(answers)
     }
 
-    /// Several connections at once send units that append to one list and use a second one, mostly in another region.
+    /// Several connections at once send units that append to one list and use a second one, mostly in another
+    /// region.
     pub async fn crowd_lists(&self) -> Answer<()> {
         let hot = self.first_list() + GROUPS - 1;
         let one = async |_| {
@@ -78,7 +80,8 @@ impl WorkloadState {
         all(futures_util::future::join_all((0..3).map(one)).await)
     }
 
-    /// Several connections at once append to two lists each, by `MULTI` or a pipeline. No two use the same list.
+    /// Several connections at once append to two lists each, by `MULTI` or a pipeline. No two use the same
+    /// list.
     pub async fn append_unrelated(&self) -> Answer<()> {
         let first = self.first_list();
         let one = async |list: u64| -> Answer<()> {
@@ -102,7 +105,8 @@ impl WorkloadState {
             all(answers)
         };
         all(futures_util::future::join_all((first..first + GROUPS).map(one)).await)?;
-        // The lists of the last two connections have one version if they shared a commit. A fault may hide that.
+        // The lists of the last two connections have one version if they shared a commit. A fault may hide
+        // that.
         let [left, right] = [1, 2].map(|back: u64| workload::key(&self.name("list", first + GROUPS - back)));
         if let (Ok(Some(left)), Ok(Some(right))) =
             (self.cluster.get(left).await, self.cluster.get(right).await)

@@ -96,7 +96,8 @@ fn run(plan: &Plan) -> Result<Report, Failure> {
     workload::run(plan, &kinds)
 }
 
-/// Runs the simulation runs of all seeds, prints those that fail and the statistics of the others, and leaves a test of the first failure.
+/// Runs the simulation runs of all seeds, prints those that fail and the statistics of the others, and leaves
+/// a test of the first failure.
 fn simulate_all(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Stats {
     let (seeds, stats, failed) = (Mutex::new(seeds), Mutex::new(Stats::default()), Mutex::new(Vec::new()));
     let work = || {

@@ -1,4 +1,5 @@
-//! Mutation testing: every planted bug of the Redis server must be detected, and the same run must pass without it.
+//! Mutation testing: every planted bug of the Redis server must be detected, and the same run must pass
+//! without it.
 
 use nokv_redis::planted::{ALL, Bug, plant};
 use nokv_sim::simulation::Plan;

@@ -1,8 +1,9 @@
 //! A simulated process: runs blocking code in the simulator's single thread.
 //!
-//! 1. The code runs as a coroutine with its own stack, and yields to the simulator where it would block. So does
-//!    each further thread of the process.
-//! 2. A dead process sends nothing more, and all its tasks end. Messages that it has already sent may still arrive.
+//! 1. The code runs as a coroutine with its own stack, and yields to the simulator where it would block. So
+//!    does each further thread of the process.
+//! 2. A dead process sends nothing more, and all its tasks end. Messages that it has already sent may still
+//!    arrive.
 
 use std::collections::BTreeMap;
 use std::future::{pending, poll_fn};
@@ -106,7 +107,8 @@ impl Drop for Stack {
 }
 
 impl Process {
-    /// Runs `main` in a new process, which dies right after it has sent so many `requests`. Then it gives `None`.
+    /// Runs `main` in a new process, which dies right after it has sent so many `requests`. Then it gives
+    /// `None`.
     pub async fn run<T: Send + 'static>(
         net: &SimNet,
         addresses: &[String],

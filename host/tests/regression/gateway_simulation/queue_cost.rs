@@ -1,5 +1,5 @@
-//! Collections that serve as queues. The rows of finished jobs stay for the GC lifetime, and must not make later jobs
-//! cost more.
+//! Collections that serve as queues. The rows of finished jobs stay for the GC lifetime, and must not make
+//! later jobs cost more.
 
 use nokv::CfId;
 
@@ -15,7 +15,8 @@ struct Queue {
     lab: Lab,
     gateway: Process,
     redis: Shared,
-    /// The commands of one job. `NEW` stands for the number of the job that is added, `OLD` for the oldest one.
+    /// The commands of one job. `NEW` stands for the number of the job that is added, `OLD` for the oldest
+    /// one.
     job: &'static [&'static str],
     done: u64,
 }
@@ -40,8 +41,8 @@ impl Queue {
         caches.flat_map(|cache| [cache.level_0, cache.deeper]).map(|count| count.hits + count.misses).sum()
     }
 
-    /// Does some jobs one by one. Returns the requests of the cheapest, because periodic work adds some, and the block
-    /// lookups of all.
+    /// Does some jobs one by one. Returns the requests of the cheapest, because periodic work adds some, and
+    /// the block lookups of all.
     fn cost(&mut self) -> (u64, u64) {
         // A walk over rows can be counted only once they are in tables.
         for store in self.lab.clients.world.running() {

@@ -1,5 +1,6 @@
-//! Bank transfers under faults, until the disks are taken at a random moment. Each minority of them must give a backup
-//! whose report names exactly the partial transfers, and each majority one with every acknowledged transfer.
+//! Bank transfers under faults, until the disks are taken at a random moment. Each minority of them must give
+//! a backup whose report names exactly the partial transfers, and each majority one with every acknowledged
+//! transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -131,7 +132,8 @@ fn check_seeds(seeds: impl Iterator<Item = u64>) {
             let named: BTreeSet<u64> = losses.partial.iter().map(|txn| txn.start).collect();
             let what = format!("seed {seed}, store {}: {losses:?}", index + 1);
             if losses.unchecked.is_empty() {
-                // A transaction within one region has no links. It is cut if the region splits and one half is lost.
+                // A transaction within one region has no links. It is cut if the region splits and one half
+                // is lost.
                 let is_initial = |key: &[u8]| {
                     key.len() < account(0).len() || CUTS.iter().any(|cut| account(*cut)[..] == *key)
                 };

@@ -1,5 +1,6 @@
-//! The exact cost of each kind of unit on a healthy cluster: sequential rounds until the reply, and all requests by kind.
-//! Keys that begin with `a` to `d` lie in four regions. Their leaders are apart from the TSO; `latency` covers the other case.
+//! The exact cost of each kind of unit on a healthy cluster: sequential rounds until the reply, and all
+//! requests by kind. Keys that begin with `a` to `d` lie in four regions. Their leaders are apart from the
+//! TSO; `latency` covers the other case.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -44,9 +45,9 @@ impl Meter {
         self.gateway.start_trace();
     }
 
-    /// Adds a row for the requests of `work`, and returns the rounds. Periodic work and first uses only add requests,
-    /// so the cheapest of three runs counts. Among equals the slowest does: a periodic retry of a blocked client can
-    /// overlap the push that serves it.
+    /// Adds a row for the requests of `work`, and returns the rounds. Periodic work and first uses only add
+    /// requests, so the cheapest of three runs counts. Among equals the slowest does: a periodic retry of a
+    /// blocked client can overlap the push that serves it.
     fn record<T>(&mut self, name: &str, setup: impl Fn(&mut Self) -> T, work: impl Fn(&mut Self, T)) -> u64 {
         let run = |_| {
             let prepared = setup(self);
@@ -252,7 +253,8 @@ fn batches_that_arrive_during_a_wave_leave_together() {
     let answers = meter.lab.wait(futures_util::future::join_all(answers));
     assert!(answers.into_iter().all(|answers| answers.expect("an answer").0[0].is_ok()));
     let requests = meter.gateway.trace().requests;
-    // Three waves leave within the 10 ms. Then one or two regions, depending on the seed, wait for a request to return.
+    // Three waves leave within the 10 ms. Then one or two regions, depending on the seed, wait for a request
+    // to return.
     assert!(requests["Time"] <= 5, "{requests:?}");
 }
 

@@ -12,7 +12,8 @@ use super::workload::key;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// The same as a script. Its key scan makes it a transaction of the gateway, where the plain command runs at the leader.
+/// The same as a script. Its key scan makes it a transaction of the gateway, where the plain command runs at
+/// the leader.
 fn in_script(command: &str) -> String {
     format!("EVAL \"redis.call('DBSIZE') return redis.call(unpack(ARGV))\" 0 {command}")
 }

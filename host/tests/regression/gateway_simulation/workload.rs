@@ -108,8 +108,8 @@ impl WorkloadState {
             .ok_or(Failed::Refused)
     }
 
-    /// Whether a change of the shared state holds at all gateways at once. That takes a cluster version which a new
-    /// cluster reaches within seconds, and one with old builds only after their upgrade.
+    /// Whether a change of the shared state holds at all gateways at once. That takes a cluster version which
+    /// a new cluster reaches within seconds, and one with old builds only after their upgrade.
     pub async fn shares_state(&self) -> bool {
         if !self.history.lock().shares_state && self.cluster.announce(0).await == Ok(true) {
             self.history.lock().shares_state = true;
@@ -175,7 +175,8 @@ impl WorkloadState {
         }
     }
 
-    /// Cuts at stored rows: between keys, inside lists, among expiry index entries. The simulation run's operator merges and moves the regions.
+    /// Cuts at stored rows: between keys, inside lists, among expiry index entries. The simulation run's
+    /// operator merges and moves the regions.
     async fn split(&self) {
         let mut pause_ms = 300;
         while self.rest(pause_ms).await {
@@ -207,8 +208,8 @@ impl WorkloadState {
         }
     }
 
-    /// Dead gateways leave locks until the history ends, or somebody meets them. The simulation run's last scans meet most, but
-    /// only a writer meets that of a key that was just read.
+    /// Dead gateways leave locks until the history ends, or somebody meets them. The simulation run's last
+    /// scans meet most, but only a writer meets that of a key that was just read.
     async fn remove_locks(&self) -> nokv_client::Result<()> {
         self.context.net.sleep(options().lock_ms).await;
         let keys = |name: &String| {

@@ -20,8 +20,8 @@ const SAMPLE: Duration = Duration::from_millis(20);
 const SLICE: Duration = Duration::from_secs(1);
 const WRITING_MAX: Duration = Duration::from_secs(120);
 
-/// Starts `rate` operations a second for `time`, whether or not the earlier ones have ended, so that a stall delays
-/// every operation that falls into it. `next` numbers them. Returns the start and the latency of each.
+/// Starts `rate` operations a second for `time`, whether or not the earlier ones have ended, so that a stall
+/// delays every operation that falls into it. `next` numbers them. Returns the start and the latency of each.
 async fn offer<F: Future<Output = Result<()>> + 'static>(
     rate: f64,
     time: Duration,
@@ -53,7 +53,8 @@ fn p99_ms(times: &Histogram) -> f64 {
     times.quantile_ns(0.99) as f64 / 1e6
 }
 
-/// Measures a settled cluster. Returns the rows, and the number of keys that it wrote. `before` keys were written earlier.
+/// Measures a settled cluster. Returns the rows, and the number of keys that it wrote. `before` keys were
+/// written earlier.
 pub async fn measure<S: System>(running: &Running<S>, args: &Args, before: u64) -> Result<(Figures, u64)> {
     let (keys, time, next_read) = (args.keys, Duration::from_secs(args.seconds), Cell::new(0));
     let reads = async |time| {

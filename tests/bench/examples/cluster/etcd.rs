@@ -1,5 +1,5 @@
-//! etcd with its defaults but for the quota, through its gRPC interface. All requests go to the leader, which spares it a hop.
-//! The counter is compare and swap.
+//! etcd with its defaults but for the quota, through its gRPC interface. All requests go to the leader, which
+//! spares it a hop. The counter is compare and swap.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! `cluster NOKV`: three nodes of NoKV and three of etcd on loopback, in turns, under the same clients. Prints one table and its ratios.
+//! `cluster NOKV`: three nodes of NoKV and three of etcd on loopback, in turns, under the same clients.
+//! Prints one table and its ratios.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -124,7 +125,8 @@ impl Args {
     }
 }
 
-/// The processes run in another directory, so a relative path must be resolved. A bare name is left to `PATH`.
+/// The processes run in another directory, so a relative path must be resolved. A bare name is left to
+/// `PATH`.
 fn program(path: &Path) -> Result<PathBuf> {
     Ok(if path.components().count() > 1 { std::path::absolute(path)? } else { path.to_owned() })
 }

@@ -26,7 +26,8 @@ const PIPELINED: usize = 1024;
 /// After a restart, a node has so long to catch up.
 const RECOVERY: Duration = Duration::from_secs(2);
 
-/// `sustained` lasts until each node has completed this many flushes. It reads their statistics after each slice.
+/// `sustained` lasts until each node has completed this many flushes. It reads their statistics after each
+/// slice.
 const SUSTAINED_FLUSHES: f64 = 3.0;
 const SUSTAINED_SLICE: Duration = Duration::from_secs(2);
 const SUSTAINED_MAX: Duration = Duration::from_secs(600);
@@ -278,7 +279,8 @@ impl<S: System> Round<'_, S> {
         self.note_stages("writes", many).await
     }
 
-    /// Writes for `--sustained-seconds`, and on until each node has flushed often enough and GC has passed the start.
+    /// Writes for `--sustained-seconds`, and on until each node has flushed often enough and GC has passed
+    /// the start.
     async fn sustained(&mut self) -> Result<()> {
         self.settle().await?;
         let system = self.running.system.clone();

@@ -29,7 +29,8 @@ pub struct Process {
 }
 
 impl Process {
-    /// `words` has the arguments between spaces. It runs in `dir`, and what it says goes to the file `log` there.
+    /// `words` has the arguments between spaces. It runs in `dir`, and what it says goes to the file `log`
+    /// there.
     pub fn start(program: &Path, words: &str, env: &[(&str, &Path)], dir: &Path, log: &str) -> Result<Self> {
         let log = std::fs::File::create(dir.join(log))?;
         let mut command = Command::new(program);

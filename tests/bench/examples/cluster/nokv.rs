@@ -75,7 +75,8 @@ async fn create_regions(cluster: &Cluster<Wire>, founders: Vec<StoreInfo>, cuts:
     for chunk in cuts.chunks(step) {
         let (cluster, inner) = (cluster.clone(), chunk[..chunk.len().min(step - 1)].to_vec());
         tasks.spawn_local(async move {
-            // From the right, because the scheduler leaves the left half of a split unbalanced for some seconds.
+            // From the right, because the scheduler leaves the left half of a split unbalanced for some
+            // seconds.
             for cut in inner.into_iter().rev() {
                 patiently(async || Ok(cluster.split_at(cut.clone()).await?)).await?;
             }

@@ -14,7 +14,8 @@ const WINDOW: Duration = Duration::from_millis(300);
 const QUIET_SHARE: f64 = 0.25;
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// Returns when no flush or compaction is running or due, the leaders are placed, and the nodes are nearly idle.
+/// Returns when no flush or compaction is running or due, the leaders are placed, and the nodes are nearly
+/// idle.
 pub async fn settle<S: System>(running: &Running<S>) -> Result<()> {
     let start = Instant::now();
     loop {

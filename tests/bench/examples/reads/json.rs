@@ -1,4 +1,5 @@
-//! Values of JSON text. LZ4 finds many short matches in them, which take longer to decode than a run of zeros.
+//! Values of JSON text. LZ4 finds many short matches in them, which take longer to decode than a run of
+//! zeros.
 
 use nokv_bench::workload::record::Rng;
 

@@ -23,7 +23,8 @@ const IDLE_WAIT: Duration = Duration::from_secs(12);
 /// CPU time of gets and scans, with background work, relative to the first engine.
 #[derive(Parser)]
 struct Args {
-    /// Each is NAME[:CACHE_MIB][@PROGRAM]. The default cache has 1024 MiB. PROGRAM is this one, built for another revision.
+    /// Each is NAME[:CACHE_MIB][@PROGRAM]. The default cache has 1024 MiB. PROGRAM is this one, built for
+    /// another revision.
     #[arg(
         long,
         value_delimiter = ',',

@@ -1,4 +1,5 @@
-//! The process of one engine. For each line of its input, it runs the next step and prints `CPU_SECONDS DIGEST`.
+//! The process of one engine. For each line of its input, it runs the next step and prints
+//! `CPU_SECONDS DIGEST`.
 
 use std::hint::black_box;
 use std::sync::mpsc::{self, RecvTimeoutError};

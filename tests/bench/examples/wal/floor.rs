@@ -59,7 +59,8 @@ pub fn memcpy(dir: &Path, payload: &[u8], ops: usize) -> io::Result<Sample> {
     }))
 }
 
-/// `write` of a frame; with `is_synced` by `pwrite` into a preallocated file, and `fdatasync` after each `batch`.
+/// `write` of a frame; with `is_synced` by `pwrite` into a preallocated file, and `fdatasync` after each
+/// `batch`.
 pub fn write(dir: &Path, payload: &[u8], ops: usize, batch: usize, is_synced: bool) -> io::Result<Sample> {
     let frame = frame_bytes(payload.len());
     let mut buf = vec![0; frame];

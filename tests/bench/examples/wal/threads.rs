@@ -13,8 +13,8 @@ use crate::measure::{Sample, sample};
 /// A reader that sees nothing new for so long is stuck.
 const STUCK: Duration = Duration::from_secs(60);
 
-/// `writers` append `ops` records together, `readers` each read all of them as they come. A record's time is the
-/// whole divided by the records appended.
+/// `writers` append `ops` records together, `readers` each read all of them as they come. A record's time is
+/// the whole divided by the records appended.
 pub fn mixed(dir: &Path, payload: &[u8], ops: usize, writers: usize, readers: usize) -> Sample {
     let log = open(dir, payload.len(), ops, false);
     let barrier = Barrier::new(writers + readers + 1);

@@ -1,7 +1,8 @@
-//! Firmware that prints the RAM and code of the store that a feature `link-*` selects, on the driver of `tests/engine/firmware`.
+//! Firmware that prints the RAM and code of the store that a feature `link-*` selects, on the driver of
+//! `tests/engine/firmware`.
 //!
-//! The store is a local variable, so heap and stack are all of its RAM. A store without a heap needs the same RAM for any
-//! number of keys, and stops after 1,000.
+//! The store is a local variable, so heap and stack are all of its RAM. A store without a heap needs the same
+//! RAM for any number of keys, and stops after 1,000.
 #![no_std]
 #![no_main]
 

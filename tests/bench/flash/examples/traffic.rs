@@ -1,8 +1,10 @@
-//! Counts the flash traffic of one store: `traffic STORE KEYS...`. All figures are bytes, and do not depend on the machine.
+//! Counts the flash traffic of one store: `traffic STORE KEYS...`. All figures are bytes, and do not depend
+//! on the machine.
 //!
-//! It sets every key once, and then random keys, until each store has reused the chip's blocks. Then it measures more random
-//! sets. Twenty times among them it measures random gets, and a mount of a copy of the chip with its first get. Last,
-//! it mounts the chip before each set, as a device does that wakes from deep sleep.
+//! It sets every key once, and then random keys, until each store has reused the chip's blocks. Then it
+//! measures more random sets. Twenty times among them it measures random gets, and a mount of a copy of the
+//! chip with its first get. Last, it mounts the chip before each set, as a device does that wakes from deep
+//! sleep.
 
 #[path = "../../../../core/flash/tests/flash/chip.rs"]
 #[expect(dead_code, reason = "power cuts are not used here")]
@@ -79,7 +81,8 @@ fn main() {
         "sequential-storage" => measure::<Sequential<Chip>>,
         _ => panic!("name a store: nokv, nokv-direct, ekv or sequential-storage"),
     };
-    // The other two have merges that recur after thousands of sets. This one is slow, and repeats itself after 100.
+    // The other two have merges that recur after thousands of sets. This one is slow, and repeats itself
+    // after 100.
     let sets_per_round = if name == "sequential-storage" { 200 } else { 1000 };
     args.for_each(|keys| measure(&name, keys.parse().expect("a number of keys"), sets_per_round));
 }

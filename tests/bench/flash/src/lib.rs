@@ -1,4 +1,5 @@
-//! Three stores behind one trait, on a chip of 2 MiB with erase blocks of 4 KiB. Every set is durable when it returns.
+//! Three stores behind one trait, on a chip of 2 MiB with erase blocks of 4 KiB. Every set is durable when it
+//! returns.
 #![no_std]
 
 use embassy_futures::block_on;

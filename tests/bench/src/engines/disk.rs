@@ -1,5 +1,5 @@
-//! `disk`: what the disk gives. Each write is a `pwrite` to the end of a preallocated file and, if synced, an `fdatasync` of its
-//! own, one at a time. Nothing is read back.
+//! `disk`: what the disk gives. Each write is a `pwrite` to the end of a preallocated file and, if synced, an
+//! `fdatasync` of its own, one at a time. Nothing is read back.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,5 +1,5 @@
-//! fjall 3: `fjall`, and `fjall-blob` with key-value separation. Its defaults (memtables of 64 MiB, LZ4 from level 2
-//! on, filters of 10 bits and better ones in level 0), two worker threads.
+//! fjall 3: `fjall`, and `fjall-blob` with key-value separation. Its defaults (memtables of 64 MiB, LZ4 from
+//! level 2 on, filters of 10 bits and better ones in level 0), two worker threads.
 
 use std::time::Duration;
 

@@ -21,8 +21,8 @@ mod sled;
 
 /// What is done to an engine. Any thread may call any of it.
 ///
-/// - A `put` that returned survives the death of the process or, with [`Config::sync`], a power cut. README.md tells
-///   which engines promise less without `sync`.
+/// - A `put` that returned survives the death of the process or, with [`Config::sync`], a power cut.
+///   README.md tells which engines promise less without `sync`.
 /// - Reads lend their bytes to `look`: no engine copies more than it must.
 pub trait Engine: Send + Sync {
     fn put(&self, key: &[u8], value: &[u8]);
@@ -54,7 +54,8 @@ pub type Write = (Vec<u8>, Option<Vec<u8>>);
 pub trait Transactional: Engine {
     fn commit(&self, writes: &mut dyn Iterator<Item = Write>, sync: bool);
 
-    /// Reads `count` rows from each key on, in one read transaction if that is faster. Returns the bytes of their values.
+    /// Reads `count` rows from each key on, in one read transaction if that is faster. Returns the bytes of
+    /// their values.
     fn read_all(&self, keys: &mut dyn Iterator<Item = Vec<u8>>, count: usize) -> usize {
         let mut bytes = 0;
         keys.for_each(|key| match count {
@@ -74,7 +75,8 @@ pub trait Transactional: Engine {
         false
     }
 
-    /// In one transaction, scans all rows and deletes those that `keeps` rejects. `None` if that is not measured.
+    /// In one transaction, scans all rows and deletes those that `keeps` rejects. `None` if that is not
+    /// measured.
     fn retain(&self, _keeps: fn(&[u8]) -> bool) -> Option<()> {
         None
     }

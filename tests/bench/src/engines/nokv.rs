@@ -1,5 +1,6 @@
-//! This database: `nokv-art`, `nokv-skiplist`, `nokv-art-hot` with hot rings, and `nokv-art-owned`, whose scans
-//! return owned rows. `nokv-art-mapped` is the latter with mapped tables. Its defaults, but for cache, sync and what `--nokv` says.
+//! This database: `nokv-art`, `nokv-skiplist`, `nokv-art-hot` with hot rings, and `nokv-art-owned`, whose
+//! scans return owned rows. `nokv-art-mapped` is the latter with mapped tables. Its defaults, but for cache,
+//! sync and what `--nokv` says.
 
 use nokv::{CfId, Db, IterOptions, MemTableEngine, Options, StdFs, WriteBatch, WriteOptions};
 

@@ -25,7 +25,8 @@ impl Engine for Null {
     }
 }
 
-/// Only computes, about a microsecond an operation, on no memory: how far two threads can be ahead of one here.
+/// Only computes, about a microsecond an operation, on no memory: how far two threads can be ahead of one
+/// here.
 pub struct Spin;
 
 fn spin(seed: &[u8]) {

@@ -1,6 +1,6 @@
-//! redb: one transaction a write. Unsynced means `Durability::None`, and once a second a durable commit: without it
-//! no page would ever be free again. Such a write does not survive the death of the process: less than the others
-//! promise.
+//! redb: one transaction a write. Unsynced means `Durability::None`, and once a second a durable commit:
+//! without it no page would ever be free again. Such a write does not survive the death of the process: less
+//! than the others promise.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

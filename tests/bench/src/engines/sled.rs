@@ -1,5 +1,5 @@
-//! sled 0.34, high throughput, without compression. Unsynced means its flush each 500 ms: a write before it does not
-//! survive the death of the process, which is less than the others promise.
+//! sled 0.34, high throughput, without compression. Unsynced means its flush each 500 ms: a write before it
+//! does not survive the death of the process, which is less than the others promise.
 
 use super::{Config, Engine};
 

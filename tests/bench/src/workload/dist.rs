@@ -1,7 +1,7 @@
 //! Which record is asked for: zipfian, scrambled zipfian, latest. The constant is 0.99.
 //!
-//! The generator is that of Gray et al., "Quickly Generating Billion-Record Synthetic Databases", SIGMOD 1994, as
-//! YCSB uses it.
+//! The generator is that of Gray et al., "Quickly Generating Billion-Record Synthetic Databases", SIGMOD
+//! 1994, as YCSB uses it.
 
 use super::record::{Rng, fnv};
 

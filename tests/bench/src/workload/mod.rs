@@ -11,7 +11,8 @@
 //! | G | 100 % insert | |
 //! | LOAD | inserts all records | |
 //!
-//! Source: Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", SoCC 2010; YCSB 0.17, `CoreWorkload`.
+//! Source: Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", SoCC 2010; YCSB 0.17,
+//! `CoreWorkload`.
 
 pub mod dist;
 pub mod keys;

@@ -1,9 +1,9 @@
 //! Keys and values.
 //!
-//! - Key: `user` and 20 decimal digits, the FNV hash of the record's number, so that neighbours in time are none in
-//!   the order of keys.
-//! - Value: the first half random, the second half zero. The first 8 bytes are the key's hash and the next 8 a
-//!   nonce, from which the rest follows: a reader can tell whether a value is one of this key, and which.
+//! - Key: `user` and 20 decimal digits, the FNV hash of the record's number, so that neighbours in time are
+//!   none in the order of keys.
+//! - Value: the first half random, the second half zero. The first 8 bytes are the key's hash and the next 8
+//!   a nonce, from which the rest follows: a reader can tell whether a value is one of this key, and which.
 
 /// Bytes of a key.
 pub const KEY_BYTES: usize = 24;
@@ -112,7 +112,8 @@ pub fn nonce_in(hash: u64, value: &[u8], len: usize) -> Option<u64> {
     (value == expected).then_some(nonce)
 }
 
-/// Looks at each cache line of a value, as whoever asked for it would: an engine that lends a map has not read it yet.
+/// Looks at each cache line of a value, as whoever asked for it would: an engine that lends a map has not
+/// read it yet.
 #[inline]
 pub fn touch(value: &[u8]) -> u64 {
     let mut sum = value.last().copied().map_or(0, u64::from);

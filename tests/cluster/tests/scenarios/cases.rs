@@ -1,5 +1,5 @@
-//! Scripted scenarios for known failure modes of Raft and Percolator systems, which random simulation runs seldom
-//! reach.
+//! Scripted scenarios for known failure modes of Raft and Percolator systems, which random simulation runs
+//! seldom reach.
 
 use std::time::Duration;
 
@@ -183,7 +183,8 @@ fn write_of(start: u64, value: &'static str, blind: bool) -> Command {
     Command::Write(Write { start, mutations: vec![mutation], blind })
 }
 
-/// A member votes and loses its power at once. Asked again in the same term, it must not vote for another one.
+/// A member votes and loses its power at once. Asked again in the same term, it must not vote for another
+/// one.
 pub fn a_vote_outlives_a_loss_of_power() -> Outcome {
     // Whether the second candidate stands in that term depends on the election timeouts.
     [600, 200, 400, 800, 1_000].into_iter().try_for_each(a_voter_is_back_after)
@@ -217,7 +218,8 @@ fn a_voter_is_back_after(ms: u64) -> Outcome {
     }
 }
 
-/// A leader of the control region stood still while another one took over. It must not hand out timestamps from before.
+/// A leader of the control region stood still while another one took over. It must not hand out timestamps
+/// from before.
 pub fn an_old_leader_hands_out_no_timestamps() -> Outcome {
     let mut lab = Lab::new();
     let old = lab.leader(CONTROL);
@@ -311,7 +313,8 @@ pub fn an_uncommitted_write_is_never_reported() -> Outcome {
     }
 }
 
-/// A write commits, but its leader never hears of it and is replaced. It is sent again: it has happened once, and stays as it was.
+/// A write commits, but its leader never hears of it and is replaced. It is sent again: it has happened once,
+/// and stays as it was.
 pub fn a_write_of_a_deposed_leader_is_sent_again() -> Outcome {
     let mut lab = Lab::new();
     let start = lab.times(2);
@@ -348,7 +351,8 @@ pub fn a_write_of_a_deposed_leader_is_sent_again() -> Outcome {
     }
 }
 
-/// A store comes back with an empty disk, and those that know nothing of the last write with it. They are no majority.
+/// A store comes back with an empty disk, and those that know nothing of the last write with it. They are no
+/// majority.
 pub fn a_wiped_disk_does_not_count_for_a_quorum() -> Outcome {
     let mut lab = Lab::new();
     let leader = lab.leader(DATA);
@@ -429,7 +433,8 @@ pub fn applied_entries_survive_log_truncation() -> Outcome {
     if lost > 0 { Err(format!("{lost} values are lost")) } else { Ok(()) }
 }
 
-/// A follower's flushes hang. So it applies entries to a memtable that is younger than their segments of the log.
+/// A follower's flushes hang. So it applies entries to a memtable that is younger than their segments of the
+/// log.
 pub fn entries_applied_during_a_flush_stall_survive_log_truncation() -> Outcome {
     let mut lab = Lab::with(WorldOptions { mem_table_bytes: 512 << 10, ..WorldOptions::default() });
     for rounds in [40, 42, 44] {
@@ -505,8 +510,8 @@ pub fn a_snapshot_leaves_no_old_log_behind_it() -> Outcome {
     }
 }
 
-/// A replica was split off, and its store lost its power before that was in a table. Meanwhile the old region's log was cut, so that its
-/// replica gets a snapshot: what the new one rests on must be made first.
+/// A replica was split off, and its store lost its power before that was in a table. Meanwhile the old
+/// region's log was cut, so that its replica gets a snapshot: what the new one rests on must be made first.
 pub fn an_unflushed_split_survives_a_power_failure_and_a_parent_snapshot() -> Outcome {
     let mut lab = Lab::new();
     let cluster = lab.0.client(ClusterOptions::default());
@@ -552,7 +557,8 @@ pub fn a_lock_that_comes_after_its_rollback_is_refused() -> Outcome {
     }
 }
 
-/// A reader passes the lock of a transaction that has its commit timestamp already: it may not commit there any more.
+/// A reader passes the lock of a transaction that has its commit timestamp already: it may not commit there
+/// any more.
 pub fn a_reader_that_passed_a_lock_keeps_its_snapshot() -> Outcome {
     let mut lab = Lab::new();
     let (start, commit, at) = (lab.times(1), lab.times(1), lab.times(1));

@@ -238,7 +238,8 @@ pub fn a_failed_log_read_keeps_the_later_entries() -> Outcome {
     at_most("first index", raft.first_index() as usize, raft.last_index() as usize - MIB / 2 / WRITE_BYTES)
 }
 
-/// The power fails at each of the first disk operations of a release: in the manifest edit, and between deletions.
+/// The power fails at each of the first disk operations of a release: in the manifest edit, and between
+/// deletions.
 pub fn a_crash_while_the_retained_log_is_released_loses_nothing() -> Outcome {
     for step in (0..8).step_by(sampled(4, 1)) {
         let (mut lab, away) = Lab::after_outage()?;
@@ -264,7 +265,8 @@ pub fn a_crash_while_the_retained_log_is_released_loses_nothing() -> Outcome {
     Ok(())
 }
 
-/// A leader logs entries that never commit, overwrites them as a follower, and then serves those indexes from its disk.
+/// A leader logs entries that never commit, overwrites them as a follower, and then serves those indexes from
+/// its disk.
 pub fn an_overwritten_entry_is_never_served() -> Outcome {
     [false, true].into_iter().try_for_each(serve_overwritten_indexes)
 }

@@ -73,7 +73,8 @@ pub fn copies_neither_stop_nor_capture_the_real_stores() -> Outcome {
     Ok(())
 }
 
-/// The copies have formed a cluster of their own, in which the real stores look stale. Then they find the real ones.
+/// The copies have formed a cluster of their own, in which the real stores look stale. Then they find the
+/// real ones.
 pub fn copies_that_ran_on_cannot_accuse_the_real_stores() -> Outcome {
     let mut lab = Lab::new();
     let disks = lab.stop_and_copy();
@@ -91,7 +92,8 @@ pub fn copies_that_ran_on_cannot_accuse_the_real_stores() -> Outcome {
     lab.is_unharmed()
 }
 
-/// The copy lacks nothing when it starts. It does not replace the running store, and is told once it is stale.
+/// The copy lacks nothing when it starts. It does not replace the running store, and is told once it is
+/// stale.
 pub fn a_copy_of_a_running_store_exits() -> Outcome {
     let mut lab = Lab::new();
     let disks = ALL.map(|id| lab.0.world.copy_disk(id));

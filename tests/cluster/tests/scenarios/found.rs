@@ -1,8 +1,8 @@
-//! Regression seeds: simulation runs that once failed, named after their symptoms. `product_campaigns cluster` appends new
-//! ones.
+//! Regression seeds: simulation runs that once failed, named after their symptoms.
+//! `product_campaigns cluster` appends new ones.
 //!
-//! Any change of the cluster's timing makes the same plan run differently, so a bug that is understood also gets a
-//! scripted scenario.
+//! Any change of the cluster's timing makes the same plan run differently, so a bug that is understood also
+//! gets a scripted scenario.
 
 use nokv_sim::simulation::Part::{self, *};
 use nokv_sim::simulation::Plan;

@@ -4,7 +4,8 @@ use nokv_proto::v1::MoveReplica;
 
 use super::*;
 
-/// The entry of a write is lost on its way, so the round of a later read is confirmed before the write commits.
+/// The entry of a write is lost on its way, so the round of a later read is confirmed before the write
+/// commits.
 pub fn a_read_waits_for_a_write_below_its_timestamp() -> Outcome {
     let mut lab = Lab::new();
     let (start, at, leader) = (lab.times(2), lab.times(1), lab.leader(DATA));
@@ -15,7 +16,8 @@ pub fn a_read_waits_for_a_write_below_its_timestamp() -> Outcome {
     expect(&value(lab.read(leader, at))?, "1")
 }
 
-/// A leader dies before its followers know that a write is committed. The next one must not check for conflicts without it.
+/// A leader dies before its followers know that a write is committed. The next one must not check for
+/// conflicts without it.
 pub fn a_new_leader_applies_before_it_evaluates() -> Outcome {
     let mut lab = Lab::new();
     let (first, second, old) = (lab.times(2), lab.times(2), lab.leader(DATA));
@@ -41,7 +43,8 @@ pub fn a_new_leader_applies_before_it_evaluates() -> Outcome {
 /// Timestamps were handed out above the time that the next leader starts from. It goes on above them.
 pub fn a_new_leader_hands_out_higher_timestamps() -> Outcome {
     let mut lab = Lab::new();
-    // A new window begins, and most of it is used. After a full stop with clocks that went back, time goes on from its start.
+    // A new window begins, and most of it is used. After a full stop with clocks that went back, time goes on
+    // from its start.
     lab.0.run(500);
     lab.times(1);
     lab.0.run(80);
@@ -86,7 +89,8 @@ pub fn a_learner_wakes_an_idle_group() -> Outcome {
     lab.until("the learner has the data", |lab| learner(lab, 4).is_some())?;
     let peer = learner(&lab, 4).unwrap_or_default();
     let has_all = |group: &Group| group.serves() && group.raft().is_caught_up(peer);
-    // The first time, the group still takes steps while the learner is away. A member that lags would wake it.
+    // The first time, the group still takes steps while the learner is away. A member that lags would wake
+    // it.
     for _ in 0..2 {
         lab.until("it has all", |lab| (1..=3).any(|store| lab.group(store, DATA).is_some_and(has_all)))?;
         lab.0.world.kill(4);
@@ -99,7 +103,8 @@ pub fn a_learner_wakes_an_idle_group() -> Outcome {
     lab.until("it has its vote", |lab| learner(lab, 1).is_none())
 }
 
-/// A leader stood still while another one took over. Its peers are reachable again before it learns of the new term.
+/// A leader stood still while another one took over. Its peers are reachable again before it learns of the
+/// new term.
 pub fn a_deposed_leader_is_not_confirmed() -> Outcome {
     // A heartbeat may bring the new term first, depending on when the read arrives.
     [60, 90].into_iter().try_for_each(|ms| {

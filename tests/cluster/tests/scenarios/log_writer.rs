@@ -84,7 +84,8 @@ pub fn a_sync_delays_no_read() -> Outcome {
     }
 }
 
-/// A reader must know that the oracle has passed the version that it read. That needs no new window of timestamps.
+/// A reader must know that the oracle has passed the version that it read. That needs no new window of
+/// timestamps.
 pub fn a_long_sync_delays_no_reader_of_a_recent_write() -> Outcome {
     let mut lab = Lab::new();
     let (control, above) = (lab.leader(CONTROL), lab.times(1));

@@ -155,8 +155,8 @@ pub fn commands_finish_once_although_the_cache_admits_nothing() -> Outcome {
     lab.ends_with(&format!("0{}", "+".repeat(21)))
 }
 
-/// The leader is cut off while the read pool is slow. Its requests are redirected without waiting for their jobs, and
-/// the jobs' late ends revive none of them.
+/// The leader is cut off while the read pool is slow. Its requests are redirected without waiting for their
+/// jobs, and the jobs' late ends revive none of them.
 pub fn parked_requests_are_redirected_when_the_leader_steps_down() -> Outcome {
     let mut lab = Lab::with(WorldOptions { mem_table_bytes: 256 << 10, ..left_and_right() });
     lab.client(async |cluster| cluster.move_leader(RIGHT, 1).await)?;

@@ -48,7 +48,8 @@ impl Outage {
         Self { lab, disks, older }
     }
 
-    /// Starts the followers, the second store on `disk`. Gives whether they answer. With the leader back, the cluster must.
+    /// Starts the followers, the second store on `disk`. Gives whether they answer. With the leader back, the
+    /// cluster must.
     fn answers_with(&mut self, disk: MemFs) -> Result<bool, String> {
         let (lab, [leader, second, third]) = (&mut self.lab, self.disks.each_ref().map(|(store, _)| *store));
         self.disks.iter().for_each(|(store, disk)| lab.0.world.replace_disk(*store, disk.kill_clone()));
@@ -98,7 +99,8 @@ pub fn a_refused_disk_stays_refused_until_all_are_trusted() -> Outcome {
     if outage.lab.finds_kept()? { Ok(()) } else { Err("the cluster does not answer".to_owned()) }
 }
 
-/// Of five, the candidate knows nothing of what an older disk has lost, and the one who knows cannot reach that store.
+/// Of five, the candidate knows nothing of what an older disk has lost, and the one who knows cannot reach
+/// that store.
 pub fn an_older_disk_votes_only_before_witnesses() -> Outcome {
     let mut lab = Lab::with(WorldOptions { stores: 5, ..WorldOptions::default() });
     let (old, candidate, witness) = (3, 4, 5);
@@ -121,7 +123,8 @@ pub fn an_older_disk_votes_only_before_witnesses() -> Outcome {
     }
 }
 
-/// Two disks are rolled back in place and accept each other. Their only witness restarts at an address they never knew.
+/// Two disks are rolled back in place and accept each other. Their only witness restarts at an address they
+/// never knew.
 pub fn a_witness_that_has_moved_stops_two_older_disks() -> Outcome {
     let mut lab = Lab::new();
     let (old, witness) = ([1, 2], 3);
@@ -182,7 +185,8 @@ pub fn a_store_with_a_truncated_manifest_does_not_count_for_a_quorum() -> Outcom
 pub fn a_damaged_disk_gives_no_wrong_answer() -> Outcome {
     let (mut outage, mut rng, mut refused) = (Outage::new(), Rng::new(1), 0);
     for path in files(&outage.disks[1].1, "db") {
-        // What is lost reaches back to before the third store failed: nobody who is there can know of a younger loss.
+        // What is lost reaches back to before the third store failed: nobody who is there can know of a
+        // younger loss.
         let older = outage.older.contents(&path).unwrap_or_default();
         let Some(used) = older.iter().rposition(|byte| *byte != 0) else { continue };
         for damage in ["missing", "cut", "zeroed", "rotten", "older"] {

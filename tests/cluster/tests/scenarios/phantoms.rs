@@ -1,7 +1,7 @@
 //! A random workload for range validation, leases and the shared-state version, under fault injection.
 //!
-//! Each transaction counts the keys of a range and inserts a key with that count, so the values must be 0, 1, 2, ...
-//! in commit order. Other clients read and write one key under the version that they know.
+//! Each transaction counts the keys of a range and inserts a key with that count, so the values must be 0, 1,
+//! 2, ... in commit order. Other clients read and write one key under the version that they know.
 
 use std::sync::{Arc, Mutex};
 

@@ -86,8 +86,9 @@ pub fn a_serializable_transaction_checks_the_pages_that_it_read() -> Outcome {
     Ok(())
 }
 
-/// Stores below cluster version 4 ignore a commit deadline, and do not count a commit as a read of its checked keys. So
-/// the client reads those keys at the commit timestamp, and never sends a commit after the deadline.
+/// Stores below cluster version 4 ignore a commit deadline, and do not count a commit as a read of its
+/// checked keys. So the client reads those keys at the commit timestamp, and never sends a commit after the
+/// deadline.
 pub fn a_serializable_commit_relies_on_nothing_that_old_stores_lack() -> Outcome {
     let mut lab = Lab::with(old_left_and_right());
     let cluster = lab.tapped();
@@ -113,7 +114,8 @@ pub fn a_serializable_commit_relies_on_nothing_that_old_stores_lack() -> Outcome
     same("commits sent", count(&cluster.net().take_sent(), commits), 0)
 }
 
-/// A key exists only at the timestamp at which the caller read the range, which is above the transaction's start.
+/// A key exists only at the timestamp at which the caller read the range, which is above the transaction's
+/// start.
 pub fn a_range_is_compared_with_the_snapshot_that_was_read() -> Outcome {
     let mut lab = Lab::with(left_and_right());
     let cluster = lab.tapped();

@@ -114,7 +114,8 @@ pub fn a_merged_region_commits_above_the_reads_of_its_right_half() -> Outcome {
     expect(&value(lab.read(left, at))?, "0")
 }
 
-/// All stores lose power at one moment after the other of a merge. Only the log of the right region has the last write.
+/// All stores lose power at one moment after the other of a merge. Only the log of the right region has the
+/// last write.
 pub fn a_merge_outlives_a_loss_of_power_at_any_moment() -> Outcome {
     for after_ms in [400, 150, 100, 60, 30, 0] {
         let mut lab = Lab::with(two_regions());
@@ -140,7 +141,8 @@ pub fn a_merge_that_a_store_misses_is_given_up() -> Outcome {
     lab.group(late, RIGHT).map(drop).ok_or_else(|| "it was merged without a store".to_owned())
 }
 
-/// A store is frozen, and away while the merge is done. It gets a snapshot: of the whole, or of parts that were split off again.
+/// A store is frozen, and away while the merge is done. It gets a snapshot: of the whole, or of parts that
+/// were split off again.
 pub fn a_store_that_skips_a_merge_catches_up() -> Outcome {
     for cut in [None, Some(CUT), Some(KEY)] {
         let mut lab = Lab::with(two_regions());
@@ -172,7 +174,8 @@ pub fn a_store_that_skips_a_merge_catches_up() -> Outcome {
     Ok(())
 }
 
-/// A client dies before or after it commits its first key. Nobody reads the other one until all outcomes are removed.
+/// A client dies before or after it commits its first key. Nobody reads the other one until all outcomes are
+/// removed.
 pub fn stores_resolve_the_locks_of_a_dead_client() -> Outcome {
     for (commits, wanted) in [(true, "1"), (false, "0")] {
         let mut lab = Lab::with(WorldOptions { history_ms: 4000, ..two_regions() });
@@ -212,7 +215,8 @@ pub fn stores_resolve_the_locks_of_a_dead_client() -> Outcome {
     Ok(())
 }
 
-/// A write is sent again after its outcome was removed. "Rolled back" would make its client write it a second time.
+/// A write is sent again after its outcome was removed. "Rolled back" would make its client write it a second
+/// time.
 pub fn a_collected_transaction_status_is_not_reported_as_a_rollback() -> Outcome {
     let mut lab = Lab::with(WorldOptions { history_ms: 4000, ..WorldOptions::default() });
     let (start, leader) = (lab.times(2), lab.leader(DATA));

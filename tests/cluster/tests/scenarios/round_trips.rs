@@ -1,8 +1,9 @@
-//! The latency of each kind of operation in network round trips, with 5 ms one way between all nodes and the client,
-//! and disks that take no time. Run with `--nocapture` to see the table.
+//! The latency of each kind of operation in network round trips, with 5 ms one way between all nodes and the
+//! client, and disks that take no time. Run with `--nocapture` to see the table.
 //!
-//! The simulator adds up to 1 ms to each request, and up to 2 ms to each read of the engine. The fastest of many
-//! repetitions therefore shows the round trips, and the 90th percentile shows that the others need no more.
+//! The simulator adds up to 1 ms to each request, and up to 2 ms to each read of the engine. The fastest of
+//! many repetitions therefore shows the round trips, and the 90th percentile shows that the others need no
+//! more.
 
 use nokv_client::{Bytes, Cluster, ClusterOptions, Job, Net, Result, Unreachable, put};
 use nokv_proto::v1::{Request, Response};
@@ -77,7 +78,8 @@ impl Operation {
     }
 }
 
-/// Returns the latencies of `operation`, each on a cluster that has finished the previous one's background work.
+/// Returns the latencies of `operation`, each on a cluster that has finished the previous one's background
+/// work.
 fn latencies_ms(clients: &mut Clients, cluster: &Cluster<Distant>, operation: Operation) -> Vec<u64> {
     let repeat = |repetition| {
         // The varying pause starts operations at every phase of the stores' ticks.

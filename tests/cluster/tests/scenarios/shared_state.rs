@@ -45,7 +45,8 @@ impl Lab {
         self.must(&cluster, async |c| c.under(1).get(KEY).await).map(drop)
     }
 
-    /// Holds a write under version 0 at the command `held`, runs `meanwhile`, and requires that the write is refused.
+    /// Holds a write under version 0 at the command `held`, runs `meanwhile`, and requires that the write is
+    /// refused.
     fn refuses_delayed(way: Way, held: fn(&Command) -> bool, meanwhile: fn(&mut Self) -> Outcome) -> Outcome {
         let mut lab = Self::with(left_and_right());
         let cluster = lab.settled_client()?;

@@ -1,4 +1,5 @@
-//! Scenarios for Raft snapshots: the rows that they must transfer, and the rows and files that they must remove.
+//! Scenarios for Raft snapshots: the rows that they must transfer, and the rows and files that they must
+//! remove.
 
 use nokv_raftstore::snapshot::Receive;
 

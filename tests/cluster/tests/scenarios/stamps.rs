@@ -40,8 +40,8 @@ impl Lab {
     }
 }
 
-/// Sends a command to a store that leads `DATA`, and wrongly believes that it leads the control region. `command` gets an
-/// unused timestamp. Returns the answer, and whether `KEY` was written.
+/// Sends a command to a store that leads `DATA`, and wrongly believes that it leads the control region.
+/// `command` gets an unused timestamp. Returns the answer, and whether `KEY` was written.
 fn ask_deposed_leader(command: impl Fn(u64) -> Command) -> Result<(Option<Answer>, bool), String> {
     let mut lab = Lab::with(WorldOptions { stores: 5, replicas: 3, cuts: Vec::new(), ..left_and_right() });
     let is_placed = (0..200).any(|_| {

@@ -97,7 +97,8 @@ impl Net for Tap {
     }
 }
 
-/// A coprocessor that appends "+" to the value of the key that its request names, or only reads if it names none.
+/// A coprocessor that appends "+" to the value of the key that its request names, or only reads if it names
+/// none.
 #[derive(Debug)]
 struct Appender;
 

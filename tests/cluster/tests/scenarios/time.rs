@@ -165,7 +165,8 @@ pub fn no_request_moves_the_time() -> Outcome {
     lab.ends_on_time(sent, 4_000)
 }
 
-/// A rollback and a read name a timestamp that lies ahead. A write after them is seen by the next snapshot all the same.
+/// A rollback and a read name a timestamp that lies ahead. A write after them is seen by the next snapshot
+/// all the same.
 pub fn an_invented_timestamp_does_not_count_as_handed_out() -> Outcome {
     let mut lab = Lab::new();
     let (ahead, data) = (lab.times(1) + (400 << 18), lab.leader(DATA));
@@ -211,8 +212,8 @@ pub fn an_expired_key_is_not_renewed() -> Outcome {
     Ok(())
 }
 
-/// A write of x is delayed. A transaction reads the old x and writes another key. The write must commit above that, or a reader
-/// in between would see the new x without the transaction that came before it.
+/// A write of x is delayed. A transaction reads the old x and writes another key. The write must commit above
+/// that, or a reader in between would see the new x without the transaction that came before it.
 pub fn a_commit_counts_as_a_read() -> Outcome {
     let mut lab = Lab::of_two_regions();
     for other in [Bytes::from_static(b"\x01l"), FAR] {
@@ -240,8 +241,8 @@ pub fn a_commit_counts_as_a_read() -> Outcome {
     Ok(())
 }
 
-/// A request asks for a timestamp above one that lies ahead of cluster time, but within the reserved window. Issuing it
-/// at once would let keys expire early.
+/// A request asks for a timestamp above one that lies ahead of cluster time, but within the reserved window.
+/// Issuing it at once would let keys expire early.
 pub fn a_timestamp_waits_until_cluster_time_reaches_it() -> Outcome {
     const AHEAD_MS: u64 = 100;
     let mut lab = Lab::new();

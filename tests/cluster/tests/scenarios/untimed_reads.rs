@@ -35,7 +35,8 @@ impl Lab {
         Self::with(WorldOptions { evaluator: Some(Arc::new(Getter)), ..options })
     }
 
-    /// Returns a client that has read `KEY` often since the last write, and whether it now does so without a timestamp.
+    /// Returns a client that has read `KEY` often since the last write, and whether it now does so without a
+    /// timestamp.
     fn frequent_reader(&mut self) -> Result<(Cluster<Tap>, bool), String> {
         let reader = self.tapped();
         self.0.run(600);
@@ -87,8 +88,8 @@ pub fn an_untimed_read_obeys_the_shared_version_and_expiry() -> Outcome {
     same("the read", lab.join(&task)?, Err(ClusterError::StaleState(1)))
 }
 
-/// A write to the left region precedes the read, and the read precedes the delayed write. A snapshot must not contain
-/// the last without the first.
+/// A write to the left region precedes the read, and the read precedes the delayed write. A snapshot must not
+/// contain the last without the first.
 pub fn a_delayed_write_commits_above_what_preceded_an_untimed_read() -> Outcome {
     for moves_leader in [false, true] {
         let mut lab = Lab::with_getter(left_and_right());

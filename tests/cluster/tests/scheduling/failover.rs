@@ -1,4 +1,5 @@
-//! The leaders of a killed store are replaced before an election timeout has passed. A broken link replaces none.
+//! The leaders of a killed store are replaced before an election timeout has passed. A broken link replaces
+//! none.
 
 use nokv_testkit::sampled;
 

@@ -1,4 +1,5 @@
-//! Cluster bootstrap: stores that list each other form one cluster, and members restart from their disks alone.
+//! Cluster bootstrap: stores that list each other form one cluster, and members restart from their disks
+//! alone.
 
 use std::sync::{Arc, Mutex};
 
@@ -135,7 +136,8 @@ fn a_client_of_an_earlier_release_cannot_form_a_cluster_from_a_minority() {
     assert_eq!(clusters(&clients.world), [0].into());
 }
 
-/// Five stores, of which two have no replica of the control region. `start` starts one of them after a power failure.
+/// Five stores, of which two have no replica of the control region. `start` starts one of them after a power
+/// failure.
 fn comes_back(moved: &[u64], hints: impl Fn(&World, u64) -> Vec<StoreInfo>) {
     let mut clients = regions(4, WorldOptions { stores: 5, founders: 3, ..WorldOptions::default() });
     with(&mut clients, async |cluster| cluster.write(vec![put(key(3), "kept")]).await).expect("written");

@@ -88,7 +88,8 @@ fn one_store_that_is_short_of_space_shortens_history_and_gets_the_space_back() {
 
 #[test]
 fn disk_pressure_spares_an_open_snapshot_but_not_the_lease_of_a_closed_one() {
-    // After 20 seconds a snapshot has no pin in the control region yet, and after 240 it has one with a long lease.
+    // After 20 seconds a snapshot has no pin in the control region yet, and after 240 it has one with a long
+    // lease.
     for age_ms in [20_000, 240_000] {
         let mut clients = regions(1, WorldOptions::default());
         rewrite(&mut clients, 1, 1);
@@ -127,7 +128,8 @@ fn garbage_collection_reads_neither_old_tables_nor_through_the_block_cache() {
         fs.list("db/tables").expect("tables").into_iter().map(|entry| entry.name).collect();
     tables.sort();
     assert!(tables.len() > 30, "{tables:?}");
-    // Damages or repairs the first block of the tables in the middle of the key range. Reading one stops the store.
+    // Damages or repairs the first block of the tables in the middle of the key range. Reading one stops the
+    // store.
     let flip = || {
         for name in &tables[8..tables.len() - 8] {
             let (file, mut byte) =
@@ -229,7 +231,8 @@ fn a_scan_does_not_read_the_history_of_a_hot_key() {
     }
 }
 
-/// An earlier release lets a client wait a quarter of the GC lifetime, here 60 seconds, before it reports again.
+/// An earlier release lets a client wait a quarter of the GC lifetime, here 60 seconds, before it reports
+/// again.
 #[test]
 fn history_shrinks_only_after_the_clients_of_an_old_leader_have_reported() {
     for lowers_lifetime in [false, true] {
@@ -286,7 +289,8 @@ fn disk_pressure_does_not_repeat_the_full_pass_for_each_expiry() {
     compact(&clients.world);
     clients.world.set_disk(1, nokv_sim::Disk::Free(300));
     clients.run(60_000);
-    // The safe point has passed every expiry, one after the other. Only a full pass would have found these values.
+    // The safe point has passed every expiry, one after the other. Only a full pass would have found these
+    // values.
     let group = clients.world.store(1).expect("it runs").groups().find(|group| group.region().id == 2);
     assert!(group.expect("the region").state().readable_from > written + (60_000 << 18));
     assert_eq!(versions(&clients.world, 1, CfId::DEFAULT), ROWS as usize + 30);

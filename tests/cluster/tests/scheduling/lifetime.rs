@@ -1,5 +1,5 @@
-//! Three nodes grow to nine and shrink to five under load. All regions hold the same amount of data, so replicas
-//! stand for bytes.
+//! Three nodes grow to nine and shrink to five under load. All regions hold the same amount of data, so
+//! replicas stand for bytes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -9,7 +9,8 @@ use super::*;
 /// The longest acceptable latency of a write, in milliseconds.
 const PAUSE_MS_MAX: u64 = 100;
 
-/// Starts a client that writes `key` in a loop, and checks that its commit timestamps rise. Returns the longest latency.
+/// Starts a client that writes `key` in a loop, and checks that its commit timestamps rise. Returns the
+/// longest latency.
 fn writer(clients: &Clients, key: Bytes) -> Arc<Mutex<u64>> {
     let (cluster, longest) = (clients.client(ClusterOptions::default()), Arc::new(Mutex::new(0)));
     let shared = longest.clone();

@@ -9,7 +9,8 @@ use super::*;
 
 const REGIONS: u64 = 30;
 
-/// Sends a read to each data region that `store` leads, and waits for the values. Returns the simulated milliseconds.
+/// Sends a read to each data region that `store` leads, and waits for the values. Returns the simulated
+/// milliseconds.
 fn read_all(world: &mut World, store: u64) -> u64 {
     let groups = world.store(store).expect("it runs").groups();
     let led = groups.filter(|group| group.serves() && group.region().id != 1).map(|group| group.region());

@@ -156,7 +156,8 @@ fn five_voters_become_three_and_a_learner() {
     writes(&mut clients);
 }
 
-/// Changes the replication factor, and checks until all regions have it that none has an even number of voters.
+/// Changes the replication factor, and checks until all regions have it that none has an even number of
+/// voters.
 fn resize(clients: &mut Clients, replicas: usize) {
     with(clients, async move |cluster| cluster.configure("replicas", Some(replicas as u64)).await)
         .expect("set");

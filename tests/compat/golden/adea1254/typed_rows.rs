@@ -1,4 +1,5 @@
-//! The tables in `typed.tar.gz`, for the program that wrote them and the tests that read them. Never change a row.
+//! The tables in `typed.tar.gz`, for the program that wrote them and the tests that read them. Never change a
+//! row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;

@@ -1,4 +1,5 @@
-//! Files whose numbers lie: reading them allocates no more than a fixed amount above what the whole files need.
+//! Files whose numbers lie: reading them allocates no more than a fixed amount above what the whole files
+//! need.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,7 +29,8 @@ fn files_below(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// A small database with files of every kind; `log_too`: the last writes are in the log alone, as after a kill.
+/// A small database with files of every kind; `log_too`: the last writes are in the log alone, as after a
+/// kill.
 fn build(log_too: bool) -> Files {
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("db");

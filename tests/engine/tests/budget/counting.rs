@@ -15,8 +15,8 @@ thread_local! {
     static MINE: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
 }
 
-// SAFETY: every call goes to the system's allocator unchanged; only numbers are kept beside it. The cell needs neither
-// allocation nor destructor, so looking at it allocates nothing.
+// SAFETY: every call goes to the system's allocator unchanged; only numbers are kept beside it. The cell
+// needs neither allocation nor destructor, so looking at it allocates nothing.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let now = NOW.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();

@@ -1,5 +1,5 @@
-//! Memory, by an allocator that counts: what a database holds, what a read and a touch ask for, and that no number in a
-//! damaged file decides how much is allocated.
+//! Memory, by an allocator that counts: what a database holds, what a read and a touch ask for, and that no
+//! number in a damaged file decides how much is allocated.
 #![allow(missing_docs)]
 
 mod corrupt_lengths;
@@ -78,8 +78,8 @@ fn a_get_from_a_memtable_allocates_what_its_value_needs() {
     }
 }
 
-/// What a database may hold besides memtables and caches: buffers of merges and of log and value log, indexes of open
-/// tables, the queue, statistics, and whatever the threads of this program have.
+/// What a database may hold besides memtables and caches: buffers of merges and of log and value log, indexes
+/// of open tables, the queue, statistics, and whatever the threads of this program have.
 const SLACK: usize = 6 << 20;
 
 #[test]

@@ -1,8 +1,8 @@
-//! Every memtable index keeps the laws of `MemIndex`, each law in a test of its own, and equals a map on generated
-//! operations.
+//! Every memtable index keeps the laws of `MemIndex`, each law in a test of its own, and equals a map on
+//! generated operations.
 //!
-//! Miri runs the laws too (`.ci/miri`). What proptest generates is left out there: generating takes longer than running,
-//! and the law `random_operations` does the same with a generator of its own.
+//! Miri runs the laws too (`.ci/miri`). What proptest generates is left out there: generating takes longer
+//! than running, and the law `random_operations` does the same with a generator of its own.
 
 use nokv_core::MemIndex;
 use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};

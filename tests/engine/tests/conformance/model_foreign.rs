@@ -1,5 +1,5 @@
-//! A file system and an index from outside of the project: they keep the laws, and the database on them equals the
-//! model. The foreign index needs its own instantiation of the engine.
+//! A file system and an index from outside of the project: they keep the laws, and the database on them
+//! equals the model. The foreign index needs its own instantiation of the engine.
 
 use nokv_core::MemIndex;
 use nokv_core::vfs::Vfs;

@@ -1,7 +1,7 @@
 //! The simulated disk and real files give the same answers to the same calls.
 //!
-//! Random sequences run on both; after each call the results are compared, errors by kind, and now and then the
-//! whole directory with its contents, sizes and link counts.
+//! Random sequences run on both; after each call the results are compared, errors by kind, and now and then
+//! the whole directory with its contents, sizes and link counts.
 
 use nokv_core::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap, join};
 use nokv_testkit::sampled;
@@ -115,7 +115,8 @@ impl<V: Vfs> Side<V> {
 
     fn list(&self, dir: &str) -> Seen {
         seen(self.vfs.list(dir), |entries| {
-            // Wine also counts a deleted name in another directory while the file is open. The laws check the counts.
+            // Wine also counts a deleted name in another directory while the file is open. The laws check the
+            // counts.
             let links = |links| if cfg!(windows) { 1 } else { links };
             let mut names: Vec<_> =
                 entries.into_iter().map(|e| (e.name, e.size, e.is_dir, links(e.links))).collect();

@@ -1,6 +1,7 @@
 //! Keys that are being read stay in memory across a flush and a compaction.
 //!
-//! [`FaultFs`] declines reads from memory, so a non-blocking read succeeds only if the engine has cached its block.
+//! [`FaultFs`] declines reads from memory, so a non-blocking read succeeds only if the engine has cached its
+//! block.
 
 use std::ops::Range;
 use std::sync::Arc;

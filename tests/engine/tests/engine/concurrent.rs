@@ -1,5 +1,5 @@
-//! Writers that meet: a sync of one beside the write of another, groups that the engine is too busy for, a close
-//! beside calls.
+//! Writers that meet: a sync of one beside the write of another, groups that the engine is too busy for, a
+//! close beside calls.
 #![allow(missing_docs)]
 
 use std::sync::Arc;
@@ -180,8 +180,8 @@ fn a_full_disk_is_reported_to_writers_and_flushes_until_space_returns() {
     }
     let (stored, error) = refused.expect("the disk is full at some point");
     assert!(error.is_no_space(), "{error}");
-    // A background flush may have stored every memtable by now. So the flush below gets a write of its own to store,
-    // and no room at all.
+    // A background flush may have stored every memtable by now. So the flush below gets a write of its own to
+    // store, and no room at all.
     let until = std::time::Instant::now() + Duration::from_secs(120);
     fs.set_capacity(u64::MAX);
     while db.flush().is_err() || db.set(b"before", b"1").is_err() {

@@ -26,7 +26,8 @@ fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).unwrap().next().is_none()
 }
 
-/// Opens one of each kind of handle below `top`, and goes on writing after `disturb` has given `top` another meaning.
+/// Opens one of each kind of handle below `top`, and goes on writing after `disturb` has given `top` another
+/// meaning.
 fn write_across(top: &str, disturb: impl FnOnce(), really: &Path) {
     let fs = AnyFs::new(StdFs::new());
     let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };

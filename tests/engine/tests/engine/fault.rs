@@ -23,8 +23,8 @@ fn a_failed_sync_is_a_permanent_error() {
     assert!(syncs::run_all(scale) > scale.share(100));
 }
 
-/// The header of a value-log segment went with a failed sync when the first value in it had no log record: the next
-/// process wrote the named values again and not the header, and a power cut took what it had synced.
+/// The header of a value-log segment went with a failed sync when the first value in it had no log record:
+/// the next process wrote the named values again and not the header, and a power cut took what it had synced.
 #[test]
 #[ignore = "slow: .ci/full slow"]
 fn a_header_before_unlogged_values_is_written_again() {

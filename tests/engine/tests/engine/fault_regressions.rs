@@ -24,8 +24,8 @@ fn put(engine: &Db, n: usize, len: usize) {
     write(engine, &[op], true).unwrap_or_else(|e| panic!("write {n}: {e}"));
 }
 
-/// Where overwriting takes space, a full disk refuses headers of the log. That closed the database to writes, though
-/// every byte of the log was durable.
+/// Where overwriting takes space, a full disk refuses headers of the log. That closed the database to writes,
+/// though every byte of the log was durable.
 #[test]
 fn a_full_disk_during_a_wal_header_write_keeps_the_database_writable() {
     // Headers of the active segment alone, or also of one that is full and to be sealed.
@@ -56,8 +56,8 @@ fn a_full_disk_during_a_wal_header_write_keeps_the_database_writable() {
     }
 }
 
-/// A batch to a family that was never made was acknowledged, and the next open took its record for the sign of a lost
-/// manifest. It is refused before it is logged, logged or not; its neighbours in the group are not.
+/// A batch to a family that was never made was acknowledged, and the next open took its record for the sign
+/// of a lost manifest. It is refused before it is logged, logged or not; its neighbours in the group are not.
 #[test]
 fn a_batch_to_a_family_that_was_never_made_is_refused_and_the_database_opens_again() {
     let memory = MemFs::with_capabilities(USUAL);

@@ -1,7 +1,7 @@
 //! A database of format 1, as it was written when the format was settled, opens and answers for ever.
 //!
-//! `NOKV_GOLDEN=write cargo test-engine --test engine golden` writes the files anew. That is for a new format number, in
-//! a new directory, only: a test that fails here says that released files cannot be read any more.
+//! `NOKV_GOLDEN=write cargo test-engine --test engine golden` writes the files anew. That is for a new format
+//! number, in a new directory, only: a test that fails here says that released files cannot be read any more.
 #![allow(missing_docs)]
 
 use std::fs;

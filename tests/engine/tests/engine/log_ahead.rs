@@ -124,7 +124,8 @@ fn marked_batches_leave_half_of_the_reserve_to_deletes() {
     assert!(is_accepted(&batch));
 }
 
-/// Keeps each thread that can flush in its first step, as a long flush or compaction would. Counts the segments that others make.
+/// Keeps each thread that can flush in its first step, as a long flush or compaction would. Counts the
+/// segments that others make.
 #[derive(Default)]
 struct Busy {
     hold: RwLock<()>,

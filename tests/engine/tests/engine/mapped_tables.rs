@@ -1,4 +1,5 @@
-//! Gets and short scans take their blocks from a table's map. Everything that must not wait, or must see a disk error, does not.
+//! Gets and short scans take their blocks from a table's map. Everything that must not wait, or must see a
+//! disk error, does not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -55,7 +55,8 @@ fn radix_tree_in_memory_matches_the_model() {
 
 #[test]
 fn either_index_in_memory_matches_the_model() {
-    // From 100,000 operations on, a run also checks that flushes, kills, conflicts and the like have all happened.
+    // From 100,000 operations on, a run also checks that flushes, kills, conflicts and the like have all
+    // happened.
     mem(
         "either index in memory",
         |options| options.mem_table_engine,

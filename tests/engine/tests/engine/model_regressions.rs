@@ -53,8 +53,8 @@ fn a_purged_value_with_an_expiry_does_not_come_back() {
     assert!(db.get(b"k").unwrap().is_none());
 }
 
-/// A delete stands in front of its table, and the table before it ends with a range delete up to there: the end counted as
-/// that key, so the delete could not go, and was chosen to go for ever.
+/// A delete stands in front of its table, and the table before it ends with a range delete up to there: the
+/// end counted as that key, so the delete could not go, and was chosen to go for ever.
 #[test]
 fn compaction_terminates_and_drops_a_tombstone_at_the_end_key_of_a_range_delete() {
     let mut options = Options::new("db");

@@ -1,4 +1,5 @@
-//! A quiet database merges a large level 0 once. What that costs is bounded by the bytes written since the last time.
+//! A quiet database merges a large level 0 once. What that costs is bounded by the bytes written since the
+//! last time.
 
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_db::Options;

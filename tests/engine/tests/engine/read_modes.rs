@@ -1,6 +1,7 @@
 //! Non-blocking reads, snapshot reads, and the overlap of cold reads.
 //!
-//! [`FaultFs`] counts every call and declines reads from memory, as a user's own wrapper does. [`MemFs`] serves them.
+//! [`FaultFs`] counts every call and declines reads from memory, as a user's own wrapper does. [`MemFs`]
+//! serves them.
 
 use std::sync::Arc;
 use std::time::Duration;

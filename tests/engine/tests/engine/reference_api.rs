@@ -1,5 +1,5 @@
-//! The original's functions of the embedded database, one by one: each test is named after the function that it
-//! shows, and is named by the table in `tests/compat/parity/README.md`.
+//! The original's functions of the embedded database, one by one: each test is named after the function that
+//! it shows, and is named by the table in `tests/compat/parity/README.md`.
 #![allow(missing_docs)]
 
 use std::sync::Arc;

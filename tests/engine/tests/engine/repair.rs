@@ -1,5 +1,6 @@
-//! Repair: damage of each kind of file is refused by open, which changes nothing; the plan says what is lost; after it
-//! was applied the database opens, checks clean, and answers a subset of what it did: all that was not damaged.
+//! Repair: damage of each kind of file is refused by open, which changes nothing; the plan says what is lost;
+//! after it was applied the database opens, checks clean, and answers a subset of what it did: all that was
+//! not damaged.
 #![allow(missing_docs)]
 
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
@@ -283,8 +284,8 @@ fn values_that_are_lost_do_not_bring_older_ones_back() {
     }
 }
 
-/// Found by hostile bytes: the length that was accepted was that before the header was written anew, so the repaired
-/// database wanted another repair.
+/// Found by hostile bytes: the length that was accepted was that before the header was written anew, so the
+/// repaired database wanted another repair.
 #[test]
 fn value_logs_shorter_than_their_header_are_repaired_at_once() {
     for len in [0, 22, 31] {
@@ -339,7 +340,8 @@ fn a_repair_plan_is_rejected_after_the_files_changed() {
     assert!(image(&fs) == before);
 }
 
-/// Wherever the manifest of a killed database ends, the database answers right, or repair brings all that the log has.
+/// Wherever the manifest of a killed database ends, the database answers right, or repair brings all that the
+/// log has.
 #[test]
 fn a_manifest_without_its_end_loses_no_write_that_the_log_has() {
     let fs = MemFs::new();

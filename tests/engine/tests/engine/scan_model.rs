@@ -1,7 +1,8 @@
 //! Scans against the reference model, on trees whose rows mostly take the fast path.
 //!
-//! Each sorted run has some entries of every kind that needs the general path. A scan starts at every key and goes both ways,
-//! so it crosses each boundary between the paths in each direction: first after a seek, after a step, and after a turn.
+//! Each sorted run has some entries of every kind that needs the general path. A scan starts at every key and
+//! goes both ways, so it crosses each boundary between the paths in each direction: first after a seek, after
+//! a step, and after a turn.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ const CF: CfId = CfId::DEFAULT;
 
 type Row = (Vec<u8>, Vec<u8>);
 
-/// The first third of the keys differ within 16 bytes, the second only behind them, and the last only in their trailing zeros.
+/// The first third of the keys differ within 16 bytes, the second only behind them, and the last only in
+/// their trailing zeros.
 fn key(n: usize) -> Vec<u8> {
     match n * 3 / KEYS {
         0 => format!("a{n:03}").into_bytes(),

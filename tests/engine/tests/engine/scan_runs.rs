@@ -1,4 +1,5 @@
-//! A scan takes consecutive rows straight from one table block. Everything that hides a row must interrupt such a run.
+//! A scan takes consecutive rows straight from one table block. Everything that hides a row must interrupt
+//! such a run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A slow file system call stops only the threads that need it. Each call of one thread is held in turn, until a second
-//! thread has done its own work.
+//! A slow file system call stops only the threads that need it. Each call of one thread is held in turn,
+//! until a second thread has done its own work.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, mpsc};

@@ -1,4 +1,5 @@
-//! Iterators of transactions, and which writes conflict with them. Concurrent histories are in `serializable.rs`.
+//! Iterators of transactions, and which writes conflict with them. Concurrent histories are in
+//! `serializable.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +64,8 @@ const PLACES: [fn(&TestDb); 4] = [
     |db| db.flush().and_then(|()| db.compact_range(CF, None, None)).unwrap(),
 ];
 
-/// Does `write` conflict with a transaction that took `count` items of `options`? It must not matter where it is stored.
+/// Does `write` conflict with a transaction that took `count` items of `options`? It must not matter where it
+/// is stored.
 fn is_conflict(options: &IterOptions, count: usize, write: impl Fn(&TestDb) -> Result<()>) -> bool {
     let outcomes = PLACES.map(|place| {
         let db = open();

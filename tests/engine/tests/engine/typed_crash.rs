@@ -1,5 +1,6 @@
-//! Crash at every call while typed records are appended, pointers move, groups are rewritten forward and the watchdog
-//! removes segments: what was synced is there, what is there is a prefix, and a group has what its pointer names.
+//! Crash at every call while typed records are appended, pointers move, groups are rewritten forward and the
+//! watchdog removes segments: what was synced is there, what is there is a prefix, and a group has what its
+//! pointer names.
 #![cfg(feature = "skiplist")]
 
 use std::collections::BTreeMap;

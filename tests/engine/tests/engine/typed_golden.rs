@@ -1,8 +1,9 @@
-//! A database of format 1 with raft groups and regions, as it was written when their format was settled, opens and
-//! answers for ever.
+//! A database of format 1 with raft groups and regions, as it was written when their format was settled,
+//! opens and answers for ever.
 //!
-//! `NOKV_GOLDEN=write cargo test-engine --test engine typed_golden` writes the files anew. That is for a new format number,
-//! in a new directory, only: a test that fails here says that released files cannot be read any more.
+//! `NOKV_GOLDEN=write cargo test-engine --test engine typed_golden` writes the files anew. That is for a new
+//! format number, in a new directory, only: a test that fails here says that released files cannot be read
+//! any more.
 #![allow(missing_docs)]
 
 use std::fs;
@@ -165,7 +166,8 @@ fn a_database_of_format_1_with_raft_groups_opens() {
     check(&open_db(StdFs::new(), options(path)).unwrap());
 }
 
-/// Every byte of the log and the manifest, flipped: the right answers, or an error that names file and offset.
+/// Every byte of the log and the manifest, flipped: the right answers, or an error that names file and
+/// offset.
 #[test]
 fn damage_of_a_database_with_raft_groups_is_detected() {
     let mem = MemFs::new();

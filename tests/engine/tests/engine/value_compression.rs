@@ -108,7 +108,8 @@ fn reading_a_compressed_record_with_any_damaged_byte_reports_corruption() {
     assert_holds(&db, 1..2);
 }
 
-/// The golden database was killed with pointers in a table and in the WAL. `NOKV_GOLDEN=write` creates a missing one.
+/// The golden database was killed with pointers in a table and in the WAL. `NOKV_GOLDEN=write` creates a
+/// missing one.
 #[test]
 fn the_golden_database_with_compressed_values_opens_whole() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat/golden/v2/killed");

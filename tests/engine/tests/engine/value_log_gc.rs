@@ -148,8 +148,8 @@ fn a_manual_collection_is_refused_while_all_its_buckets_are_collected() {
     verify(&db);
 }
 
-/// An engine whose tables count values of 2001 bytes as `wrong` says. Segment 1 holds only such, all alive; most of
-/// what the later segments hold is dead.
+/// An engine whose tables count values of 2001 bytes as `wrong` says. Segment 1 holds only such, all alive;
+/// most of what the later segments hold is dead.
 fn with_a_wrong_account(wrong: fn(usize, u32) -> u64) -> Arc<TestEngine> {
     with_an_account(wrong, environment())
 }
@@ -194,7 +194,8 @@ fn collect(engine: &TestEngine) -> GcReport {
     }
 }
 
-/// A whole manual collection runs where a pass, which has chosen its segments, says that a memtable was sealed.
+/// A whole manual collection runs where a pass, which has chosen its segments, says that a memtable was
+/// sealed.
 #[derive(Default)]
 struct Between {
     engine: OnceLock<Weak<TestEngine>>,
@@ -212,8 +213,9 @@ impl Signals for Between {
     }
 }
 
-/// What another collection freed since the segments were chosen was sampled, found missing, and left alone for ever as
-/// damaged: health named segments that were not there, and a collection reported nothing but refusals.
+/// What another collection freed since the segments were chosen was sampled, found missing, and left alone
+/// for ever as damaged: health named segments that were not there, and a collection reported nothing but
+/// refusals.
 #[test]
 fn segments_that_another_collection_freed_meanwhile_are_not_refused() {
     let between = Arc::new(Between::default());

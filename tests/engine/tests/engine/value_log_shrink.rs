@@ -1,5 +1,5 @@
-//! A value log of which 70 % is dead shrinks by automatic collection, while writers write, and no value is lost or
-//! comes back. The model is a map from key to the number of its last write.
+//! A value log of which 70 % is dead shrinks by automatic collection, while writers write, and no value is
+//! lost or comes back. The model is a map from key to the number of its last write.
 #![allow(missing_docs)]
 
 use std::collections::BTreeMap;

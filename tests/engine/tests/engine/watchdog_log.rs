@@ -38,7 +38,8 @@ fn point(db: &TestDb, group: u64, at: Position) {
     db.wal().set_raft_pointer(pointer).unwrap();
 }
 
-/// Fills segments, a raft record of group 1 in each, until `segment` is the active one; then all is in tables.
+/// Fills segments, a raft record of group 1 in each, until `segment` is the active one; then all is in
+/// tables.
 fn fill_to(db: &TestDb, segment: u32) {
     append(db, 1);
     let mut i = 0u32;

@@ -1,5 +1,5 @@
-//! Replays the corpus of hostile bytes and mutants of it, and counts the memory that each input makes a decoder hold: a
-//! program of its own, because of its allocator.
+//! Replays the corpus of hostile bytes and mutants of it, and counts the memory that each input makes a
+//! decoder hold: a program of its own, because of its allocator.
 #![cfg(feature = "skiplist")]
 #![allow(missing_docs)]
 

@@ -19,8 +19,8 @@ fn count(change: isize) {
     });
 }
 
-// SAFETY: every call goes to the system's allocator unchanged; only numbers are kept beside it, in cells that need no
-// allocation and have no destructor.
+// SAFETY: every call goes to the system's allocator unchanged; only numbers are kept beside it, in cells that
+// need no allocation and have no destructor.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size().cast_signed());

@@ -1,4 +1,5 @@
-//! The three ways to run the engine, with equal options: the default sizes divided by 1,024, and the smallest WAL segments.
+//! The three ways to run the engine, with equal options: the default sizes divided by 1,024, and the smallest
+//! WAL segments.
 
 use std::sync::Arc;
 

@@ -53,7 +53,8 @@ pub enum Disk {
     Own(Report),
     /// Nothing, on a file system that can neither preallocate nor link.
     SmallestPort,
-    /// As `Own`, but now and then another program takes a third of what the data leaves, as far as that is free.
+    /// As `Own`, but now and then another program takes a third of what the data leaves, as far as that is
+    /// free.
     Shared(Report),
 }
 
@@ -204,8 +205,8 @@ impl Life {
 
     pub fn pass_seconds(&self, seconds: u64) -> Result<()> {
         self.clock.advance_ms(seconds * 1000);
-        // Otherwise the result would depend on how the threads are scheduled: an unbounded disk never slows the writer, and
-        // on a shared one the other program would meet a different backlog in each run.
+        // Otherwise the result would depend on how the threads are scheduled: an unbounded disk never slows
+        // the writer, and on a shared one the other program would meet a different backlog in each run.
         if self.plan.disk_percent.is_none() || matches!(self.plan.disk, Disk::Shared(_)) {
             self.handle.wait_for_threads()?;
         }

@@ -1,4 +1,5 @@
-//! A database whose data has turned over several times stays small, cheap to write and writable. All costs are counts.
+//! A database whose data has turned over several times stays small, cheap to write and writable. All costs
+//! are counts.
 //!
 //! `--include-ignored --nocapture` prints the costs of each life.
 #![allow(missing_docs)]
@@ -62,7 +63,8 @@ fn assert_bounds_hold_on(host: Host) {
         let mix = [Mix::Pages, Mix::Sizes, Mix::Strings][rng.below(3) as usize];
         let plan = Plan { host, disk, disk_percent: Some(60), ..Plan::new(mix, 2 * N) };
         let costs = plan.live();
-        // Beside the other program, the data has 69 % of the disk. Strings cost 23 on such a disk of their own.
+        // Beside the other program, the data has 69 % of the disk. Strings cost 23 on such a disk of their
+        // own.
         let written_max = if matches!(disk, Disk::Shared(_)) { 24.0 } else { 14.0 };
         assert!(costs.written < written_max && costs.space < 1.6, "{plan:?}: {costs:?}");
     }

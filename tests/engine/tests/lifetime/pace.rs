@@ -1,5 +1,5 @@
-//! The engine and its pacer in simulated time. One thread plays all parts: while a job sleeps or waits for the disk,
-//! the writers and the more important jobs run inside its call.
+//! The engine and its pacer in simulated time. One thread plays all parts: while a job sleeps or waits for
+//! the disk, the writers and the more important jobs run inside its call.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 

@@ -181,7 +181,8 @@ fn page(n: u64) -> Vec<u8> {
 
 const SEGMENT_PAGES: u64 = 1000;
 
-/// All values are in one segment of nearly 8 MiB, which was sized for a larger disk. Every third is dead if `has_garbage`.
+/// All values are in one segment of nearly 8 MiB, which was sized for a larger disk. Every third is dead if
+/// `has_garbage`.
 fn with_one_segment(has_garbage: bool, free_bytes: u64) -> (MemFs, TestDb) {
     let options = Options {
         background_threads: false,

@@ -1,5 +1,5 @@
-//! The engine's batch log on a disk that crashes: what a sync acknowledged is there, what is there is a prefix, and
-//! crashing again during recovery changes nothing.
+//! The engine's batch log on a disk that crashes: what a sync acknowledged is there, what is there is a
+//! prefix, and crashing again during recovery changes nothing.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -157,7 +157,8 @@ fn crash_everywhere(maps: bool) {
                 let (_, seen) = replay(image).unwrap_or_else(|e| panic!("{what}, then killed: {e}"));
                 assert_eq!(seen, would, "{what}, then killed");
             }
-            // The image itself may lose more, if it was that of a killed process: never what was acknowledged.
+            // The image itself may lose more, if it was that of a killed process: never what was
+            // acknowledged.
             for (image, _, _, deep) in &deeper {
                 let (_, seen) = replay(image).unwrap_or_else(|e| panic!("{what}, then {deep}: {e}"));
                 assert_prefix(&seen, *acknowledged, *appended, &format!("{what}, then {deep}"));
@@ -393,8 +394,8 @@ fn released_segments_are_gone_and_the_rest_recovers_from_the_floor() {
     assert!(matches!(recover(&fs, FROM), Err(Error::Corrupt { .. })), "the first segment is missing");
 }
 
-/// A segment that was made ahead learns the number of its first record without a sync: when that is lost with its
-/// records, the next segment's own number is no proof that nothing came before.
+/// A segment that was made ahead learns the number of its first record without a sync: when that is lost with
+/// its records, the next segment's own number is no proof that nothing came before.
 #[test]
 fn records_behind_a_first_segment_that_was_lost_are_not_replayed() {
     for maps in [true, false] {

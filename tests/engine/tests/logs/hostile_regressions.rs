@@ -28,8 +28,8 @@ fn append(log: &BatchLog<MemFs>, i: u8) {
     log.append(Seq(u64::from(i)), &[Section { kind: 200, group: 1, parts: &[&body] }]).unwrap();
 }
 
-/// Recovery made the header of a segment anew and gave it a first record number counted from the end of the log, as if
-/// it were the last segment: the next opening took the log for rotten.
+/// Recovery made the header of a segment anew and gave it a first record number counted from the end of the
+/// log, as if it were the last segment: the next opening took the log for rotten.
 #[test]
 fn a_rebuilt_header_in_the_middle_of_the_log_is_trusted_by_the_next_opening() {
     let fs = MemFs::new();
@@ -56,8 +56,8 @@ fn a_rebuilt_header_in_the_middle_of_the_log_is_trusted_by_the_next_opening() {
     }
 }
 
-/// A sealed segment whose header counts other records than it has was taken for one with a torn end: what was appended
-/// behind it made the next opening call it rotten.
+/// A sealed segment whose header counts other records than it has was taken for one with a torn end: what was
+/// appended behind it made the next opening call it rotten.
 #[test]
 fn a_sealed_segment_that_miscounts_is_refused_before_anything_is_appended() {
     let fs = MemFs::new();
@@ -171,8 +171,9 @@ fn log_indexes(log: &Log<MemFs>) -> (Vec<u64>, bool) {
     }
 }
 
-/// Log indexes that counted past the largest number were held at it: two records had the same one, and looking it up
-/// gave another place than reading. The largest number itself is none, since nothing could follow.
+/// Log indexes that counted past the largest number were held at it: two records had the same one, and
+/// looking it up gave another place than reading. The largest number itself is none, since nothing could
+/// follow.
 #[test]
 fn log_indexes_that_overflow_u64_are_corruption() {
     for sealed in [true, false] {

@@ -1,5 +1,6 @@
-//! The public logs at run time on a file system that is not ours: no maps, no atomic rename, no directory syncs, no
-//! hard links. Each is written over several segments, left as by the death of its process, opened, cut and replayed.
+//! The public logs at run time on a file system that is not ours: no maps, no atomic rename, no directory
+//! syncs, no hard links. Each is written over several segments, left as by the death of its process, opened,
+//! cut and replayed.
 
 use nokv_core::Error;
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};

@@ -174,8 +174,8 @@ fn invalid_positions_get_distinct_errors() {
     assert_eq!(log.read(second).unwrap(), b"second");
 }
 
-/// Where overwriting takes space, a full disk refuses headers. A sync said yes without any header that claims its bytes,
-/// and damage to them later passed for an append that a stop had interrupted: it was cut.
+/// Where overwriting takes space, a full disk refuses headers. A sync said yes without any header that claims
+/// its bytes, and damage to them later passed for an append that a stop had interrupted: it was cut.
 #[test]
 fn a_sync_is_not_acknowledged_until_a_header_records_it() {
     let (mut refused_syncs, mut damaged) = (0, 0);
@@ -203,7 +203,8 @@ fn a_sync_is_not_acknowledged_until_a_header_records_it() {
                 syncs += 1;
                 assert!(syncs <= refused, "{records} records, {refused} refused: it does not pass");
             }
-            // Damage to a record that was acknowledged is rot, but for the last one: whole records behind it tell.
+            // Damage to a record that was acknowledged is rot, but for the last one: whole records behind it
+            // tell.
             for number in 1..=3 {
                 let path = format!("log/{number:09}.wal");
                 for record in 0..5u64 {

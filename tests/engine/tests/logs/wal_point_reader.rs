@@ -1,5 +1,5 @@
-//! A reader by position, beside the log's own answer: in any order, with windows of any size, while the log grows and is
-//! cut; and what readers that read ahead make of damage and of bytes that cannot be read.
+//! A reader by position, beside the log's own answer: in any order, with windows of any size, while the log
+//! grows and is cut; and what readers that read ahead make of damage and of bytes that cannot be read.
 
 use nokv_core::Error;
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};

@@ -274,7 +274,8 @@ impl VfsFile for WatchedFile {
     }
 }
 
-/// Segment files that were read behind the header and the start of the first record, which tells whose log it is.
+/// Segment files that were read behind the header and the start of the first record, which tells whose log it
+/// is.
 fn read_behind_headers(reads: &Reads) -> Vec<String> {
     let mut paths: Vec<_> = reads
         .lock()

@@ -1,4 +1,5 @@
-//! File systems without links and without a rename that refuses a taken name: exFAT, shared folders, network drives.
+//! File systems without links and without a rename that refuses a taken name: exFAT, shared folders, network
+//! drives.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,5 +1,5 @@
-//! What meets in the general log: a look at it, while somebody truncates, releases, cleans or backs it up. The other
-//! side acts inside a call of the file system, so each meeting is the same in every run.
+//! What meets in the general log: a look at it, while somebody truncates, releases, cleans or backs it up.
+//! The other side acts inside a call of the file system, so each meeting is the same in every run.
 #![allow(missing_docs)]
 
 use std::cell::RefCell;
@@ -207,7 +207,8 @@ fn a_lookup_during_a_truncation_answers_for_the_log_before_or_behind_it() {
 
 #[test]
 fn a_read_during_a_truncation_returns_no_truncated_byte() {
-    // The log changes just before its file is opened, just before it is read, or when all of it was read ahead.
+    // The log changes just before its file is opened, just before it is read, or when all of it was read
+    // ahead.
     for op in [Some(Op::Open), Some(Op::Read), None] {
         let fs = FaultFs::new(MemFs::new());
         let log = Arc::new(Log::open(fs.clone(), "log", options()).unwrap());

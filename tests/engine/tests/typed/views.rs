@@ -57,7 +57,8 @@ fn rows_expire_however_they_were_written() -> Result<()> {
 
 #[test]
 fn a_transaction_conflicts_with_exactly_what_it_read() -> Result<()> {
-    // The transaction reads the last order of "ada". Each case is another writer's key, and whether that is a conflict.
+    // The transaction reads the last order of "ada". Each case is another writer's key, and whether that is a
+    // conflict.
     for (other, is_conflict) in
         [(("ada", 6), true), (("ada", 5), true), (("ada", 4), false), (("adam", 6), false)]
     {

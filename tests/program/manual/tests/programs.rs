@@ -1,4 +1,5 @@
-//! Every Rust example of the README and the manual runs as written, in a process and an empty directory of its own.
+//! Every Rust example of the README and the manual runs as written, in a process and an empty directory of
+//! its own.
 #![allow(missing_docs, unused, clippy::all, clippy::disallowed_methods, reason = "examples are for people")]
 
 use std::env;

@@ -1,4 +1,5 @@
-//! Fuzz targets of the command line and the Redis server. [`nokv_harness::hostile`] has the rules for a target.
+//! Fuzz targets of the command line and the Redis server. [`nokv_harness::hostile`] has the rules for a
+//! target.
 
 pub use nokv_harness::hostile::Target;
 use nokv_harness::hostile::{Bound, find};

@@ -1,4 +1,5 @@
-//! The parsers of the Redis server: requests, dumps, packed collections, configuration files, JSON paths and Lua.
+//! The parsers of the Redis server: requests, dumps, packed collections, configuration files, JSON paths and
+//! Lua.
 
 use nokv::core::formats::redis::packed::Packed;
 use nokv::core::formats::redis::{Head, Kind};
@@ -8,7 +9,8 @@ use nokv::redis::{Config, conf_file, rdb as dumps};
 use nokv_lua::{Args, Error, Host, Lua, Step};
 use nokv_redis_data::rdb::{Body, Dialect, check, each};
 
-/// The requests in `bytes` when they arrive `piece` bytes at a time, and whether a protocol error follows them.
+/// The requests in `bytes` when they arrive `piece` bytes at a time, and whether a protocol error follows
+/// them.
 fn requests(bytes: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, bool) {
     let (mut parser, mut all, mut start, mut end) = (Parser::default(), Vec::new(), 0, 0);
     loop {

@@ -27,7 +27,8 @@ fn client(at: SocketAddr) -> Client {
     Client::connect(at).expect("a connection")
 }
 
-/// Checks that a new client gets 200 replies, each within its read timeout. Returns the longest wait, for the log.
+/// Checks that a new client gets 200 replies, each within its read timeout. Returns the longest wait, for the
+/// log.
 fn others_are_served(at: SocketAddr) -> Duration {
     let mut other = client(at);
     let mut longest = Duration::ZERO;
@@ -44,7 +45,8 @@ fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / MIB as f64)
 }
 
-/// Lets this process, and those that it starts, have as many open files as the system allows; gives the number.
+/// Lets this process, and those that it starts, have as many open files as the system allows; gives the
+/// number.
 fn raise_open_files() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

@@ -107,7 +107,8 @@ fn manual_lists_the_settings() {
 #[test]
 fn the_sample_configuration_has_every_setting() {
     let text = include_str!("../../../../host/packaging/redis.conf");
-    // Settings that are commented out, too. Remarks are text: their first word is no setting, or ends a sentence.
+    // Settings that are commented out, too. Remarks are text: their first word is no setting, or ends a
+    // sentence.
     let mut all = String::new();
     let mut named = Vec::new();
     for line in text.lines() {

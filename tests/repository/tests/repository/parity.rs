@@ -1,10 +1,10 @@
 //! `tests/compat/parity/README.md` against the original's names and our tests.
 //!
 //! A row has one or more names of the original in its first cell, each in backticks.
-//! - Every name of `tests/compat/parity/names.txt` (all public names of the original's reference texts) is in its section exactly
-//!   once, and the page has no other names.
-//! - Every row says what its names are here, and names tests that exist. Only in the section of distributed names may a row
-//!   say "none" and why, and have no test.
+//! - Every name of `tests/compat/parity/names.txt` (all public names of the original's reference texts) is in
+//!   its section exactly once, and the page has no other names.
+//! - Every row says what its names are here, and names tests that exist. Only in the section of distributed
+//!   names may a row say "none" and why, and have no test.
 #![allow(missing_docs)]
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! The section about unsafe code in `tests/README.md` agrees with the sources: every file, and how much of it.
+//! The section about unsafe code in `tests/README.md` agrees with the sources: every file, and how much of
+//! it.
 
 use std::collections::BTreeMap;
 

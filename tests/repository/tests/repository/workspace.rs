@@ -1,4 +1,5 @@
-//! The shape of the repository: folders, directions between packages, dependencies, lints, where unsafe stands.
+//! The shape of the repository: folders, directions between packages, dependencies, lints, where unsafe
+//! stands.
 //!
 //! It reads manifests and sources, so it holds for code that no build here compiles.
 
@@ -144,7 +145,8 @@ fn manifest(folder: &str) -> toml::Table {
     text.parse().unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// Names in the dependency tables of a manifest, those of single targets included; true for those of tests only.
+/// Names in the dependency tables of a manifest, those of single targets included; true for those of tests
+/// only.
 fn dependencies(folder: &str) -> Vec<(String, bool)> {
     let manifest = manifest(folder);
     let mut tables = vec![&manifest];
@@ -318,8 +320,8 @@ fn members_are_the_packages() {
     }
 }
 
-/// `cargo install --git URL` looks at every manifest of the repository, also outside the workspace, and wants exactly one
-/// package with programs. It skips folders whose names start with a dot.
+/// `cargo install --git URL` looks at every manifest of the repository, also outside the workspace, and wants
+/// exactly one package with programs. It skips folders whose names start with a dot.
 #[test]
 fn only_one_package_has_programs() {
     let mut open = source_folders();
@@ -447,8 +449,8 @@ fn the_raft_crate_is_known_in_one_folder_only() {
     }
 }
 
-/// On macOS only `fcntl(F_FULLFSYNC)` flushes the drive's cache. `File::sync_all` and `File::sync_data` call it; these
-/// calls and flags of rustix and memmap2 do not.
+/// On macOS only `fcntl(F_FULLFSYNC)` flushes the drive's cache. `File::sync_all` and `File::sync_data` call
+/// it; these calls and flags of rustix and memmap2 do not.
 #[test]
 fn syncs_that_are_weak_on_macos_are_compiled_for_linux_only() {
     const WEAK: [&str; 8] =

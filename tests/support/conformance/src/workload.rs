@@ -1,5 +1,5 @@
-//! A short, single-threaded run of the engine, compared with a map: writes, WAL replay, flushes, a compaction, a
-//! checkpoint and reopens. It needs less than 2 MiB of storage.
+//! A short, single-threaded run of the engine, compared with a map: writes, WAL replay, flushes, a
+//! compaction, a checkpoint and reopens. It needs less than 2 MiB of storage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
-//! Corruption tests: after any corruption of any file, a read gives the right answer or an error, never a wrong value,
-//! a missing key or a panic. They run on a closed database and on a crashed one, whose log may end early after the last
-//! durable record.
+//! Corruption tests: after any corruption of any file, a read gives the right answer or an error, never a
+//! wrong value, a missing key or a panic. They run on a closed database and on a crashed one, whose log may
+//! end early after the last durable record.
 //!
-//! A case is one corruption at one offset, and is named after both. A full run flips every bit, truncates at every
-//! offset, and corrupts every sector and pair of sectors, in the used part of a file and the first bytes of its zero
-//! padding. In the remaining padding it tries one bit flip and one truncation per `ZEROS_STEP` bytes. A slice runs a
-//! subset of these cases.
+//! A case is one corruption at one offset, and is named after both. A full run flips every bit, truncates at
+//! every offset, and corrupts every sector and pair of sectors, in the used part of a file and the first
+//! bytes of its zero padding. In the remaining padding it tries one bit flip and one truncation per
+//! `ZEROS_STEP` bytes. A slice runs a subset of these cases.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,7 +23,8 @@ use crate::small_db::{Content, LEAST, files, fill_sized, options, read_only, rea
 const DIR: &str = "db";
 /// Zeros of a preallocated segment far behind its records are sampled each so many bytes.
 const ZEROS_STEP: usize = 1021;
-/// Zeros behind records that are damaged like those: more than the head of a record, and into the next sector.
+/// Zeros behind records that are damaged like those: more than the head of a record, and into the next
+/// sector.
 const ZEROS_NEAR: usize = 640;
 const SECTOR: usize = 512;
 
@@ -66,8 +67,8 @@ impl Image {
         image
     }
 
-    /// Closed. A log that is needed was sealed by the close: records that only it held were flushed, so the clean end is
-    /// all that it proves.
+    /// Closed. A log that is needed was sealed by the close: records that only it held were flushed, so the
+    /// clean end is all that it proves.
     fn closed() -> Self {
         let fs = MemFs::new();
         let db = open_db(fs.clone(), options(DIR)).expect("open");

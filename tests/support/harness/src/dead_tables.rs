@@ -1,4 +1,5 @@
-//! A snapshot reads tables whose keys have all been deleted since. The model meets this only by the timing of its threads.
+//! A snapshot reads tables whose keys have all been deleted since. The model meets this only by the timing of
+//! its threads.
 
 use nokv_db::{CfId, Options, Version};
 use nokv_testkit::open_db;

@@ -1,9 +1,9 @@
-//! Checks atomic visibility: a reader scans the whole database before each memtable insert and each mutating file
-//! system call. It must see all steps up to the published sequence number and nothing of the current step. All that it
-//! sees must survive a process kill at that moment.
+//! Checks atomic visibility: a reader scans the whole database before each memtable insert and each mutating
+//! file system call. It must see all steps up to the published sequence number and nothing of the current
+//! step. All that it sees must survive a process kill at that moment.
 //!
-//! The index and the disk call the reader on the same thread, so every run is identical. There is no scan during value
-//! log writes, because the value log creates files under the lock that value reads take.
+//! The index and the disk call the reader on the same thread, so every run is identical. There is no scan
+//! during value log writes, because the value log creates files under the lock that value reads take.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

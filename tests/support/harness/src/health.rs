@@ -1,5 +1,5 @@
-//! What every fault campaign asserts about health: a storage error that reaches a client implies a problem, and the
-//! problem ends with its cause.
+//! What every fault campaign asserts about health: a storage error that reaches a client implies a problem,
+//! and the problem ends with its cause.
 
 use nokv_core::engine::{Engine, Problem};
 use nokv_core::{Error, MemIndex, Vfs};

@@ -1,6 +1,7 @@
 //! Test campaigns and conformance tests of the engine.
 //!
-//! A build for the `shuttle` schedule checker contains only the race tests, because all other suites need real threads.
+//! A build for the `shuttle` schedule checker contains only the race tests, because all other suites need
+//! real threads.
 #![forbid(unsafe_code)]
 
 pub mod campaign;

@@ -1,4 +1,5 @@
-//! A non-default value for every option, in TOML, for the options suites. The values are also valid in combination.
+//! A non-default value for every option, in TOML, for the options suites. The values are also valid in
+//! combination.
 
 /// Name and value of every option, in the order of the struct.
 pub const OTHER_VALUES: &[(&str, &str)] = &[

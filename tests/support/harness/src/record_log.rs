@@ -1,4 +1,5 @@
-//! Crash testing of the record log at every call: appends, truncation at both ends, and restarting from an empty log.
+//! Crash testing of the record log at every call: appends, truncation at both ends, and restarting from an
+//! empty log.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -76,7 +77,8 @@ impl Ids {
         }
     }
 
-    /// Goes on, and gives what may be there at each moment until it is done, the last one being what is there then.
+    /// Goes on, and gives what may be there at each moment until it is done, the last one being what is there
+    /// then.
     fn go_on(&mut self, what: Do) -> Allowed {
         let mut allowed = vec![self.ends()];
         match what {
@@ -145,7 +147,8 @@ fn images_of(fs: &MemFs, call: u64, seeds: u64) -> impl Iterator<Item = (String,
     std::iter::once(("kill".to_owned(), fs.kill_clone())).chain(cuts)
 }
 
-/// The workload on a disk with maps or without; `seeds` random images of each moment. Gives the number of images.
+/// The workload on a disk with maps or without; `seeds` random images of each moment. Gives the number of
+/// images.
 fn crash_everywhere(maps: bool, seeds: u64, stride: u64, only: Option<&Case>) -> u64 {
     let fs = MemFs::with_capabilities(Capabilities { maps, ..crate::crash::USUAL });
     let log = open(&fs).expect("open");
@@ -212,7 +215,8 @@ impl Drop for End {
 /// With maps and without; gives the number of images.
 ///
 /// # Panics
-/// When a record that was durable is lost, or a cut was half done, with the command that looks at that image again.
+/// When a record that was durable is lost, or a cut was half done, with the command that looks at that image
+/// again.
 pub fn run_all(scale: Scale) -> u64 {
     match picked_of(CAMPAIGN) {
         None => {

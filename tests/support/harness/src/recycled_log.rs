@@ -1,7 +1,8 @@
-//! Crashes the engine's log at every call while it recycles segments. No old record is replayed, and no synced one is
-//! lost.
+//! Crashes the engine's log at every call while it recycles segments. No old record is replayed, and no
+//! synced one is lost.
 //!
-//! All records have one size, so an old record starts wherever a new one ends, and some end at a sector boundary.
+//! All records have one size, so an old record starts wherever a new one ends, and some end at a sector
+//! boundary.
 
 use std::sync::{Arc, Mutex};
 

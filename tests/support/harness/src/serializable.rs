@@ -1,5 +1,5 @@
-//! Random transactions with range reads, from several threads, beside batches, range deletes, flushes and compactions.
-//! The checker is [`nokv_testkit::serializable`].
+//! Random transactions with range reads, from several threads, beside batches, range deletes, flushes and
+//! compactions. The checker is [`nokv_testkit::serializable`].
 
 use nokv_db::{CfId, Options};
 use nokv_testkit::open_db;

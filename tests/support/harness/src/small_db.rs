@@ -43,7 +43,8 @@ pub fn read_only(dir: &str) -> Options {
     options
 }
 
-/// What reads must give: (family, key, version) to value, in the order of scans. Plain entries have version `MAX`.
+/// What reads must give: (family, key, version) to value, in the order of scans. Plain entries have version
+/// `MAX`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Content {
     /// Keys of the default family, and those of the family `extra`.
@@ -87,8 +88,9 @@ fn large(i: u32, round: u8) -> Vec<u8> {
     (0..300 + i % 50).map(|b| (b as u8).wrapping_mul(31).wrapping_add(round)).collect()
 }
 
-/// Fills a new database; gives what it must answer. It has tables in level 0 and below, a value log, range deletes,
-/// versions, expiries, a second family and a log; with `log_too` the last writes are in the log alone.
+/// Fills a new database; gives what it must answer. It has tables in level 0 and below, a value log, range
+/// deletes, versions, expiries, a second family and a log; with `log_too` the last writes are in the log
+/// alone.
 ///
 /// # Errors
 /// None, on a file system that works.

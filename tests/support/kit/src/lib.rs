@@ -1,8 +1,8 @@
 //! What the tests of all stacks share.
 //!
-//! The engine is generic over its file system and index, and each combination is compiled separately. Tests therefore
-//! use `open_db` and `open_engine`, which erase the file system's type. A test that needs another combination says why.
-//! Only what `nokv-sim` re-exports is public API; the rest is hidden.
+//! The engine is generic over its file system and index, and each combination is compiled separately. Tests
+//! therefore use `open_db` and `open_engine`, which erase the file system's type. A test that needs another
+//! combination says why. Only what `nokv-sim` re-exports is public API; the rest is hidden.
 #![forbid(unsafe_code)]
 
 use std::sync::Arc;

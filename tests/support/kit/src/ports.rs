@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 
 /// Returns a loopback address for a server that cannot be given port 0 or an open socket.
 ///
-/// The port is left in `TIME_WAIT`. For a minute Linux assigns it to no other socket, while a server that sets
-/// `SO_REUSEADDR` can bind it by number.
+/// The port is left in `TIME_WAIT`. For a minute Linux assigns it to no other socket, while a server that
+/// sets `SO_REUSEADDR` can bind it by number.
 pub fn reserve_address() -> SocketAddr {
     let [address] = reserve_addresses("127.0.0.1");
     address
@@ -26,7 +26,8 @@ pub fn close_and_reserve(listener: TcpListener) -> SocketAddr {
         drop(listener.accept().expect("a connection"));
         client.read_to_end(&mut Vec::new()).expect("the end of the stream");
     }
-    // A child process that another test is starting holds a copy of the socket, which would listen until its `exec`.
+    // A child process that another test is starting holds a copy of the socket, which would listen until its
+    // `exec`.
     #[cfg(target_os = "linux")]
     {
         let socket = TcpStream::from(std::os::fd::OwnedFd::from(listener));

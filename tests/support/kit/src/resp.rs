@@ -1,7 +1,7 @@
 //! A blocking RESP2 and RESP3 client. It shares no code with the server, and never retries.
 //!
-//! [`Client::call`] and [`Client::read`] return a [`Reply`], or the error of the connection. [`Client::ask`] and
-//! [`Client::reply`] return text to assert on, and panic if the connection fails.
+//! [`Client::call`] and [`Client::read`] return a [`Reply`], or the error of the connection. [`Client::ask`]
+//! and [`Client::reply`] return text to assert on, and panic if the connection fails.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -21,7 +21,8 @@ pub enum Reply {
     Bulk(Vec<u8>),
     /// `$-1`, `*-1` or `_`.
     Nil,
-    /// The marker and items of an array (`*`), set (`~`), push (`>`) or map (`%`). A map's keys and values alternate.
+    /// The marker and items of an array (`*`), set (`~`), push (`>`) or map (`%`). A map's keys and values
+    /// alternate.
     Items(u8, Vec<Reply>),
 }
 

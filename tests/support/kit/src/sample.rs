@@ -6,8 +6,8 @@ use std::io::Write;
 
 /// Returns `whole` if `NOKV_LONG_TESTS` or `NOKV_WHOLE_SLICES` is set, and otherwise `short`.
 ///
-/// A short run appends the test's name to the file that `NOKV_SAMPLED_LIST` names, if any. Call this on the test's own
-/// thread, which has that name.
+/// A short run appends the test's name to the file that `NOKV_SAMPLED_LIST` names, if any. Call this on the
+/// test's own thread, which has that name.
 ///
 /// # Panics
 /// If the name cannot be recorded, because the gate would then miss the whole run.

@@ -1,8 +1,9 @@
 //! Random transactions with range reads, and a checker of their serializability.
 //!
-//! A database states the position of each commit. [`check`] runs the committed transactions one after the other in that
-//! order on a `BTreeMap`. If every read and the final state match, this order proves that the history is serializable.
-//! Wrong positions can make a correct history fail, but cannot make a wrong one pass.
+//! A database states the position of each commit. [`check`] runs the committed transactions one after the
+//! other in that order on a `BTreeMap`. If every read and the final state match, this order proves that the
+//! history is serializable. Wrong positions can make a correct history fail, but cannot make a wrong one
+//! pass.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,8 @@ use std::io;
 use nokv_core::vfs::{IoError, IoErrorKind};
 use rustix::io::Errno;
 
-/// Returns whether the file system lacks the operation. `ENOTSUP` equals `EOPNOTSUPP` on Linux, but not on macOS.
+/// Returns whether the file system lacks the operation. `ENOTSUP` equals `EOPNOTSUPP` on Linux, but not on
+/// macOS.
 pub(super) fn is_unsupported(errno: Errno) -> bool {
     [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS].contains(&errno)
 }

@@ -15,8 +15,8 @@ pub(super) fn sync_all(file: &File) -> IoResult<()> {
     rustix::fs::fsync(file).map_err(from_errno)
 }
 
-/// Syncs bytes and the metadata that reading them back needs, the length included. Stores to a shared map mark their
-/// pages dirty, so it covers those too.
+/// Syncs bytes and the metadata that reading them back needs, the length included. Stores to a shared map
+/// mark their pages dirty, so it covers those too.
 pub(crate) fn sync_data(file: &File) -> IoResult<()> {
     rustix::fs::fdatasync(file).map_err(from_errno)
 }
@@ -26,8 +26,8 @@ pub(super) fn sync_file_system(dir: &File) -> IoResult<()> {
     rustix::fs::syncfs(dir).map_err(from_errno)
 }
 
-/// Syncs the file system of a directory that cannot be opened, through an unnamed file in it. Returns false without
-/// write permission: then this process has not added a name to it.
+/// Syncs the file system of a directory that cannot be opened, through an unnamed file in it. Returns false
+/// without write permission: then this process has not added a name to it.
 pub(super) fn sync_unreadable_dir(dir: &Name) -> IoResult<bool> {
     match dir.open(OFlags::TMPFILE | OFlags::WRONLY) {
         Ok(file) => sync_file_system(&File::from(file))?,

@@ -170,8 +170,8 @@ pub(crate) fn file_size(path: &Name) -> IoResult<Option<u64>> {
     Ok(FileType::from_raw_mode(stat.st_mode).is_file().then_some(stat.st_size as u64))
 }
 
-/// Some file systems cannot sync a single directory: squashfs, autofs, procfs, folders that a virtual machine shares.
-/// There the whole file system is synced instead.
+/// Some file systems cannot sync a single directory: squashfs, autofs, procfs, folders that a virtual machine
+/// shares. There the whole file system is synced instead.
 pub(crate) fn sync_dir(dir: &Name) -> IoResult<()> {
     let dir = File::from(match open_dir(dir) {
         Err(error) if error.kind == IoErrorKind::PermissionDenied => {

@@ -1,8 +1,8 @@
 //! The counterpart of `linux.rs` for macOS and other POSIX systems.
 //!
-//! On macOS, `fsync` stops at the drive's cache, and rustix calls just that. The standard library's [`File::sync_all`]
-//! calls `fcntl(F_FULLFSYNC)` and reports its failure, so every sync here uses it. A repository test keeps the weaker
-//! calls out of all other code that macOS compiles.
+//! On macOS, `fsync` stops at the drive's cache, and rustix calls just that. The standard library's
+//! [`File::sync_all`] calls `fcntl(F_FULLFSYNC)` and reports its failure, so every sync here uses it. A
+//! repository test keeps the weaker calls out of all other code that macOS compiles.
 
 use std::fs::File;
 
@@ -13,8 +13,8 @@ use super::{Name, from_errno, from_io};
 
 pub(super) fn sync_all(file: &File) -> IoResult<()> {
     match file.sync_all().map_err(from_io) {
-        // SMB has no `F_FULLFSYNC`, and passes `fsync` on to the server. Any other error may mean lost writes, which a
-        // second sync would hide.
+        // SMB has no `F_FULLFSYNC`, and passes `fsync` on to the server. Any other error may mean lost
+        // writes, which a second sync would hide.
         Err(error) if error.kind == IoErrorKind::Unsupported => {
             retry_on_intr(|| rustix::fs::fsync(file)).map_err(from_errno)
         }

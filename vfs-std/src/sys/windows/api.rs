@@ -45,7 +45,8 @@ fn wide(path: &Path) -> io::Result<Vec<u16>> {
 pub(super) struct Information {
     pub(super) len: u64,
     pub(super) links: u32,
-    /// The volume and the file's index. ReFS does not promise that they are unique, so the creation time is added.
+    /// The volume and the file's index. ReFS does not promise that they are unique, so the creation time is
+    /// added.
     pub(super) id: [u32; 5],
 }
 

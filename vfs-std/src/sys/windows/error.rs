@@ -50,8 +50,8 @@ pub(crate) fn from_io(error: io::Error) -> IoError {
     IoError { kind, code: error.raw_os_error().unwrap_or(0) }
 }
 
-/// Converts the error of a call on `path`. A file in the place of a parent directory, or a name that is too long, may be
-/// reported as a missing path.
+/// Converts the error of a call on `path`. A file in the place of a parent directory, or a name that is too
+/// long, may be reported as a missing path.
 pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> IoError {
     let is_invalid = || {
         path.ancestors().skip(1).any(Path::is_file)
@@ -67,8 +67,8 @@ pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> IoError {
 
 /// Repeats a call on a name while another program is in its way.
 ///
-/// Virus scanners and indexers open files briefly without sharing them, which is a sharing violation. Access is denied
-/// for a moment while a deletion is pending; that error is usually permanent, so it gets less time.
+/// Virus scanners and indexers open files briefly without sharing them, which is a sharing violation. Access
+/// is denied for a moment while a deletion is pending; that error is usually permanent, so it gets less time.
 pub(super) fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut pauses = 0;
     loop {

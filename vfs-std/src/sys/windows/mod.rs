@@ -1,12 +1,13 @@
 //! Windows.
 //!
-//! 1. Every file is opened with all three share modes, the standard library's default, so it can be renamed and deleted
-//!    while it is open. `names.rs` has the details.
+//! 1. Every file is opened with all three share modes, the standard library's default, so it can be renamed
+//!    and deleted while it is open. `names.rs` has the details.
 //! 2. Positional reads and writes also move the file pointer. Nothing here uses that pointer.
 //! 3. `FlushFileBuffers` needs write access, for files and for directories.
-//! 4. Byte-range locks are mandatory. A lock file is locked at one byte far past its end, so its text stays readable and
-//!    the directory can be copied.
-//! 5. The size in a directory entry is stale while the file is open or has other links, so listings ask each file.
+//! 4. Byte-range locks are mandatory. A lock file is locked at one byte far past its end, so its text stays
+//!    readable and the directory can be copied.
+//! 5. The size in a directory entry is stale while the file is open or has other links, so listings ask each
+//!    file.
 //! 6. Nothing is mapped: a mapped file cannot be truncated.
 
 use std::borrow::Cow;
@@ -78,8 +79,8 @@ fn native(path: &str) -> Cow<'_, Path> {
 
 /// Refuses a directory or a symbolic link.
 ///
-/// `FILE_FLAG_OPEN_REPARSE_POINT` would do that within the open, but it also bypasses the filters that provide the
-/// contents of deduplicated and cloud files.
+/// `FILE_FLAG_OPEN_REPARSE_POINT` would do that within the open, but it also bypasses the filters that
+/// provide the contents of deduplicated and cloud files.
 fn check_file(path: &Path, kind: IoErrorKind) -> IoResult<()> {
     match fs::symlink_metadata(path) {
         Ok(meta) if !meta.is_file() => Err(IoError::new(kind)),
@@ -222,8 +223,8 @@ pub(crate) fn file_size(path: &Name) -> IoResult<Option<u64>> {
     Ok(meta.is_file().then_some(meta.len()))
 }
 
-/// Flushes a handle of the directory. Where the file system has no such call, as on some network shares, names are as
-/// durable as it makes them.
+/// Flushes a handle of the directory. Where the file system has no such call, as on some network shares,
+/// names are as durable as it makes them.
 pub(crate) fn sync_dir(dir: &str) -> IoResult<()> {
     let dir = native(dir);
     if dir.is_file() {

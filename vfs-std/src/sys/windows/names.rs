@@ -1,8 +1,9 @@
 //! Deletes and replaces files that are open.
 //!
-//! Only with POSIX semantics (NTFS on current Windows) does an open file give up its name. Elsewhere (exFAT, network
-//! shares, Wine 8) a deleted file keeps its name until the last handle closes, and an open file cannot be replaced. An
-//! open file can be renamed everywhere, so it first moves to a hidden name, which listings leave out:
+//! Only with POSIX semantics (NTFS on current Windows) does an open file give up its name. Elsewhere (exFAT,
+//! network shares, Wine 8) a deleted file keeps its name until the last handle closes, and an open file
+//! cannot be replaced. An open file can be renamed everywhere, so it first moves to a hidden name, which
+//! listings leave out:
 //!
 //! ```text
 //! hidden := ".nokv-deleted-" unique | ".nokv-replaced-" unique "-" name

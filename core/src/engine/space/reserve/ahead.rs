@@ -1,5 +1,5 @@
-//! Probes ahead of the writers. Once a write fails, a memtable or a table may be as large as all the data, and no reserve
-//! file of a reasonable size could rewrite it.
+//! Probes ahead of the writers. Once a write fails, a memtable or a table may be as large as all the data,
+//! and no reserve file of a reasonable size could rewrite it.
 
 use super::file::Fallback;
 use super::{Probing, Reading};
@@ -47,7 +47,8 @@ impl Reading {
             return LookAhead { needed_bytes: 0, proven_bytes, budget_bytes: budget_bytes_max };
         }
 
-        // A report that shows no room for a second copy limits the plan already, and a probe would set off alerts.
+        // A report that shows no room for a second copy limits the plan already, and a probe would set off
+        // alerts.
         let needed_bytes_max = plan.spare_bytes.saturating_sub(plan.stored_bytes) / 3;
         let needed_bytes = plan.look_ahead_bytes.saturating_add(extra_bytes).min(needed_bytes_max);
         let budget_bytes = (proven_bytes.saturating_sub(needed_bytes) / NEEDED_PER_WRITTEN_BYTE)
@@ -68,8 +69,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Called before a sweep that moves `bytes`. It frees its victims only at its end, so one that runs out of space half-way
-    /// has filled the disk with copies. Returns whether a probe has found a limit, for which the victims must be picked again.
+    /// Called before a sweep that moves `bytes`. It frees its victims only at its end, so one that runs out
+    /// of space half-way has filled the disk with copies. Returns whether a probe has found a limit, for
+    /// which the victims must be picked again.
     pub(in crate::engine) fn probe_for_sweep(&self, bytes: u64) -> bool {
         let plan = self.space.plan();
         // A database that is too small for a probe has no look-ahead.

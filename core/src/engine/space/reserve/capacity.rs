@@ -1,14 +1,17 @@
 //! What the engine knows about the size of its disk. It does no I/O.
 //!
-//! The free space that the file system reports is a hint. It is absent on simple ports, too large under a quota, and a
-//! constant on some network file systems. An allocation that succeeds or fails is a measurement, and outranks it.
+//! The free space that the file system reports is a hint. It is absent on simple ports, too large under a
+//! quota, and a constant on some network file systems. An allocation that succeeds or fails is a measurement,
+//! and outranks it.
 //!
-//! Sizes here are those of the database's own files. A *limit* is their total at which an allocation has failed although
-//! the report showed room. Other programs can move it in either direction, so it is measured again: see `recheck`.
+//! Sizes here are those of the database's own files. A *limit* is their total at which an allocation has
+//! failed although the report showed room. Other programs can move it in either direction, so it is measured
+//! again: see `recheck`.
 
 use super::file::Record;
 
-/// A disk that reports less than this beyond a failed request is as full as it says. It covers the file system's metadata.
+/// A disk that reports less than this beyond a failed request is as full as it says. It covers the file
+/// system's metadata.
 const REPORT_ERROR_BYTES: u64 = 256 << 10;
 
 /// How far the reported free space is believed.
@@ -94,8 +97,8 @@ impl Capacity {
         if is_reported { self.disk_bytes.unwrap_or(self.largest_share) } else { 0 }
     }
 
-    /// Whether the report may be a constant. A file system that knows its size is believed: ext4 reports no free space
-    /// while root can still write, but those blocks are not for a database.
+    /// Whether the report may be a constant. A file system that knows its size is believed: ext4 reports no
+    /// free space while root can still write, but those blocks are not for a database.
     pub const fn is_report_untested(&self) -> bool {
         self.disk_bytes.is_none() && matches!(self.report, Report::Unchanged(value) if value != u64::MAX)
     }

@@ -9,8 +9,9 @@ use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Called when an operation that began at `stamp` has failed because the disk is full. Measures the disk and empties the
-    /// reserve file. Returns whether another attempt, under the new plan, may end differently.
+    /// Called when an operation that began at `stamp` has failed because the disk is full. Measures the disk
+    /// and empties the reserve file. Returns whether another attempt, under the new plan, may end
+    /// differently.
     #[cold]
     pub(in crate::engine) fn learn_from_no_space(&self, stamp: ReserveStamp) -> bool {
         if self.health.check_writable().is_err() {
@@ -28,7 +29,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         may_retry
     }
 
-    /// Repeats an `attempt` that leaves no trace on a full disk, as long as [`Engine::learn_from_no_space`] gives hope.
+    /// Repeats an `attempt` that leaves no trace on a full disk, as long as [`Engine::learn_from_no_space`]
+    /// gives hope.
     pub(in crate::engine) fn retry_with_reserve<T>(
         &self,
         mut attempt: impl FnMut() -> Result<T>,
@@ -58,7 +60,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // A failure that a probe does not explain, such as a lack of inodes, repeats several times a second.
         let is_new = !had_run_out || (before.is_limited() && plan.spare_bytes > 0);
         if plan.spare_bytes == 0 && !before.is_limited() {
-            // The report explains it. If that turns out to be a constant, what has once fitted proves nothing.
+            // The report explains it. If that turns out to be a constant, what has once fitted proves
+            // nothing.
             reserve.capacity.lock().record.proven_bytes = 0;
         } else if is_new {
             let bytes = probing.file.len() + enough_bytes.min(before.free_bytes);

@@ -1,11 +1,12 @@
-//! The file `RESERVE`, which holds space for the day that the disk is full, and measures how much more there is.
+//! The file `RESERVE`, which holds space for the day that the disk is full, and measures how much more there
+//! is.
 //!
 //! ```text
 //! RESERVE := proven u64  limit u64  crc u32  filler        little-endian; limit = 2^64 - 1 for none
 //! ```
 //!
-//! 1. It holds no data. It may be missing, torn, of any length, or from another disk: the record is only a hint, and is
-//!    measured again if it is invalid or wrong. So no crash needs an order of these writes.
+//! 1. It holds no data. It may be missing, torn, of any length, or from another disk: the record is only a
+//!    hint, and is measured again if it is invalid or wrong. So no crash needs an order of these writes.
 //! 2. Checkpoints and backups leave it out, and older releases ignore it.
 
 use alloc::string::String;
@@ -20,7 +21,8 @@ use crate::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, join};
 pub(crate) const RESERVE_FILE: &str = "RESERVE";
 /// The length of an empty reserve.
 pub(super) const RECORD_BYTES: u64 = 20;
-/// Filler is written in pieces of this size. It is also the smallest request, and so the best precision of a measurement.
+/// Filler is written in pieces of this size. It is also the smallest request, and so the best precision of a
+/// measurement.
 const PIECE_BYTES: u64 = 16 << 10;
 /// A measurement ends when a request of this fraction of the growth has failed.
 const PRECISION_SHARE: u64 = 128;
@@ -130,8 +132,8 @@ impl ReserveFile {
         is_supported(self.handle(fs).and_then(|file| file.preallocate(0, RECORD_BYTES)))
     }
 
-    /// Grows the file to `len`, or as far as the disk allows. A full disk is a result, and no error. After an error, the
-    /// file is as long as before if possible.
+    /// Grows the file to `len`, or as far as the disk allows. A full disk is a result, and no error. After an
+    /// error, the file is as long as before if possible.
     pub fn grow<V: Vfs>(&mut self, fs: &V, len: u64, fallback: Fallback) -> Result<Growth> {
         let file = match self.handle(fs) {
             Err(error) if error.kind == IoErrorKind::NoSpace => {

@@ -53,8 +53,8 @@ pub(super) struct Reserve {
     capacity: Mutex<Capacity>,
     /// Counts the changes of the file's size, twice each. It is odd while one is under way.
     resizes: AtomicU64,
-    /// Something has run out of space, and no flush or merge has succeeded since. The file does not grow again before
-    /// that, so that retries end.
+    /// Something has run out of space, and no flush or merge has succeeded since. The file does not grow
+    /// again before that, so that retries end.
     has_run_out: AtomicBool,
     /// A call on the file has failed for good.
     is_broken: AtomicBool,

@@ -1,7 +1,8 @@
 //! Notices that a disk has more space than the engine believes.
 //!
-//! A probe beyond a limit fills the quota for a moment, and a port without preallocation has to write it. So such probes
-//! are frequent only at first, because a limit that another program has caused is likely to end soon, and a quota is not.
+//! A probe beyond a limit fills the quota for a moment, and a port without preallocation has to write it. So
+//! such probes are frequent only at first, because a limit that another program has caused is likely to end
+//! soon, and a quota is not.
 
 use super::file::Fallback;
 use super::{Probing, Reading};
@@ -51,7 +52,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.recheck_if(|probing| probing.rechecks.refuse(self.clock.monotonic_ns()));
     }
 
-    /// For refusals that do not ask the plan: those of a host with a reserve of its own, or behind a failed flush.
+    /// For refusals that do not ask the plan: those of a host with a reserve of its own, or behind a failed
+    /// flush.
     pub(in crate::engine) fn recheck_full_disk(&self) {
         if self.space.plan().room == Room::Full {
             self.recheck_if(|probing| {

@@ -1,4 +1,5 @@
-//! The size of the reserve file between probes. It grows with the data, and yields to a step that needs its space.
+//! The size of the reserve file between probes. It grows with the data, and yields to a step that needs its
+//! space.
 
 use super::Probing;
 use super::file::{Fallback, Growth, RECORD_BYTES};
@@ -23,7 +24,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Called before a flush or merge. On a tight disk, the space is worth more to garbage, which then costs fewer rewrites.
+    /// Called before a flush or merge. On a tight disk, the space is worth more to garbage, which then costs
+    /// fewer rewrites.
     pub(in crate::engine) fn yield_reserve_to_step(&self) {
         let plan = self.space.plan();
         if plan.left_after(self.gc.unmoved_bytes()).is_none() {

@@ -2,7 +2,8 @@
 //!
 //! 1. The original files are only ever opened for reading.
 //! 2. Changed names are kept in memory, and changed pages in scratch files.
-//! 3. A scratch file loses its name before it gets data, so a killed process leaves no data behind. Nothing is durable.
+//! 3. A scratch file loses its name before it gets data, so a killed process leaves no data behind. Nothing
+//!    is durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -16,7 +17,8 @@ use parking_lot::{Mutex, RwLock};
 /// The unit in which an original file is copied before a write.
 const PAGE_BYTES: u64 = 64 << 10;
 
-/// The file systems under an overlay. They are trait objects so that the engine is compiled only once for all of them.
+/// The file systems under an overlay. They are trait objects so that the engine is compiled only once for all
+/// of them.
 trait Below: Send + Sync {
     fn open(&self, path: &str) -> IoResult<Box<dyn VfsFile>>;
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>>;
@@ -51,7 +53,8 @@ impl<V: Vfs> Below for Disks<V> {
     }
 }
 
-/// The state of a file, shared by all its handles. Bytes that are in neither the original nor the scratch file are zero.
+/// The state of a file, shared by all its handles. Bytes that are in neither the original nor the scratch
+/// file are zero.
 #[derive(Default)]
 struct Content {
     /// The path of the original file, if there is one.

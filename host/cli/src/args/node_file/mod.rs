@@ -1,4 +1,5 @@
-//! The configuration file of a node: the flags of `nokv serve` and Redis settings, beside the engine's options.
+//! The configuration file of a node: the flags of `nokv serve` and Redis settings, beside the engine's
+//! options.
 //!
 //! ```text
 //! zone = "a"                    a flag of `nokv serve`, with `_` or `-`
@@ -169,7 +170,8 @@ fn check(root: &mut Command, word: &str) -> std::result::Result<(), String> {
     Err(format!("cannot be {:?}: {why}", word.split_once('=').unwrap_or_default().1))
 }
 
-/// Takes the node's keys out of a file. Returns them and the remaining text, in which each key keeps its line number.
+/// Takes the node's keys out of a file. Returns them and the remaining text, in which each key keeps its line
+/// number.
 pub(crate) fn split(text: &str, name: &str) -> Result<(NodeKeys, String)> {
     // The parser of the engine's options reports syntax errors.
     let Ok(table) = DeTable::parse(text) else { return Ok((NodeKeys::default(), text.to_owned())) };
@@ -265,8 +267,8 @@ fn load(earlier: Option<Loaded>, path: &Path) -> Result<Loaded> {
     }
 }
 
-/// For `nokv serve --config`, loads the files and appends their flags to `args`. `typed` are the arguments before any
-/// rewriting, which still have the switches that were turned off as `--NAME=false`.
+/// For `nokv serve --config`, loads the files and appends their flags to `args`. `typed` are the arguments
+/// before any rewriting, which still have the switches that were turned off as `--NAME=false`.
 pub(crate) fn apply(root: &Command, typed: &[OsString], args: &mut Vec<OsString>) -> Result<Option<Loaded>> {
     if !args.iter().any(|arg| arg == "serve") {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! The table `[redis]` of a node's file. Each value becomes a line of `redis.conf`, and a list becomes several.
+//! The table `[redis]` of a node's file. Each value becomes a line of `redis.conf`, and a list becomes
+//! several.
 
 use clap::Command;
 use nokv_db::OptionField;
@@ -53,7 +54,8 @@ impl Line {
         is_default_user && self.words.split_whitespace().any(|rule| rule.eq_ignore_ascii_case("nopass"))
     }
 
-    /// A directive replaces only one about the same subject, so adding a user does not drop `user default off`.
+    /// A directive replaces only one about the same subject, so adding a user does not drop
+    /// `user default off`.
     fn replaces(&self, earlier: &Self) -> bool {
         if self.name != earlier.name {
             return self.name == "requirepass" && earlier.opens_default_user();

@@ -1,4 +1,5 @@
-//! Arguments kept for compatibility with NoKV 0.7: those of `nokv pd`, and the topology and Raft flags of `nokv serve`.
+//! Arguments kept for compatibility with NoKV 0.7: those of `nokv pd`, and the topology and Raft flags of
+//! `nokv serve`.
 //!
 //! Also compiled without the feature `cluster`, because the argument parser needs them.
 
@@ -79,8 +80,8 @@ pub struct PdArgs {
 
     /// Lowest timestamp that may be issued
     ///
-    /// Timestamps are Unix milliseconds times 2^18, far above the counters of NoKV 0.7. A value in the future is
-    /// rejected.
+    /// Timestamps are Unix milliseconds times 2^18, far above the counters of NoKV 0.7. A value in the future
+    /// is rejected.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub ts_start: u64,
 

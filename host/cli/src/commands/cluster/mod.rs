@@ -1,7 +1,8 @@
-//! Cluster support in the command line: `nokv cluster`, `nokv serve`, and the `--cluster` flag of other commands.
+//! Cluster support in the command line: `nokv cluster`, `nokv serve`, and the `--cluster` flag of other
+//! commands.
 //!
-//! Needs the Cargo feature `cluster`. Without the feature the arguments still parse, and the commands fail with an
-//! error.
+//! Needs the Cargo feature `cluster`. Without the feature the arguments still parse, and the commands fail
+//! with an error.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -91,8 +92,8 @@ impl ClusterArgs {
 pub struct ServeArgs {
     /// Id of this node, unique in its cluster [default: the id in the directory, or a newly assigned one]
     ///
-    /// A directory keeps its id permanently. If both this flag and --addr are omitted, the node also reuses its last
-    /// address.
+    /// A directory keeps its id permanently. If both this flag and --addr are omitted, the node also reuses
+    /// its last address.
     #[arg(long, value_name = "N", default_value = "", hide_default_value = true, value_parser = store_id)]
     pub store_id: u64,
 
@@ -102,18 +103,19 @@ pub struct ServeArgs {
 
     /// Address of another node, optionally with its node id; can be repeated
     ///
-    /// Separate several nodes with commas. The list may include this node. Once this node is a member, it uses the flag
-    /// only to find nodes whose address has changed. With --pd-addr, N may also be the peer id of a replica on that
-    /// node.
+    /// Separate several nodes with commas. The list may include this node. Once this node is a member, it
+    /// uses the flag only to find nodes whose address has changed. With --pd-addr, N may also be the peer id
+    /// of a replica on that node.
     #[arg(long, value_name = "[N=]HOST:PORT", value_delimiter = ',')]
     pub peer: Vec<String>,
 
-    /// Split regions larger than this; at least 1MiB [default: 256MiB; up to 2GiB while every node holds every region]
+    /// Split regions larger than this; at least 1MiB [default: 256MiB; up to 2GiB while every node holds
+    /// every region]
     #[arg(long, visible_alias = "split-size", value_name = "SIZE", value_parser = size::<u64>(SPLIT_BYTES_MIN..))]
     pub split_bytes: Option<u64>,
 
-    /// Split regions that receive more requests per second than this; 0 disables load-based splitting [default: 3000,
-    /// and only on a saturated node]
+    /// Split regions that receive more requests per second than this; 0 disables load-based splitting
+    /// [default: 3000, and only on a saturated node]
     #[arg(long, value_name = "N")]
     pub split_load: Option<u64>,
 
@@ -140,28 +142,30 @@ pub struct NodeArgs {
     /// Address that clients and other nodes use to reach this node [default: --addr]
     ///
     /// If --addr is for all interfaces, such as :20160, the default is the address in --join or --peer that
-    /// belongs to this machine, or else the node's last address, or else the one from which it reaches those nodes.
+    /// belongs to this machine, or else the node's last address, or else the one from which it reaches those
+    /// nodes.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
 
     /// Join the running cluster that has a node at this address
     ///
-    /// Separate several addresses with commas; one reachable node is enough. The other members are discovered from it,
-    /// so --peer is not needed. A member can restart without this flag, and uses it only to find nodes whose address
-    /// has changed.
+    /// Separate several addresses with commas; one reachable node is enough. The other members are discovered
+    /// from it, so --peer is not needed. A member can restart without this flag, and uses it only to find
+    /// nodes whose address has changed.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub join: Vec<String>,
 
     /// Failure domain of this node, such as a rack or data centre
     ///
-    /// The replicas of a region are spread across zones. Each node without a zone counts as a zone of its own.
+    /// The replicas of a region are spread across zones. Each node without a zone counts as a zone of its
+    /// own.
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub zone: String,
 
     /// GC lifetime: how long old MVCC versions are kept, such as 90s or 2h [default: 15m]
     ///
-    /// An open snapshot holds back the GC safe point for longer. Use the same value on all nodes: the value on the
-    /// control region's leader applies.
+    /// An open snapshot holds back the GC safe point for longer. Use the same value on all nodes: the value
+    /// on the control region's leader applies.
     #[arg(long = "gc-lifetime", visible_alias = "history", value_name = "TIME", value_parser = history)]
     pub history: Option<Duration>,
 
@@ -183,11 +187,13 @@ pub struct NodeArgs {
     #[arg(long, value_name = "SIZE", value_parser = size::<u64>(1 << 20..))]
     pub snapshot_rate: Option<u64>,
 
-    /// Maximum number of client connections; at the limit, the longest-idle one is closed [default: by --memory, up to 4096]
+    /// Maximum number of client connections; at the limit, the longest-idle one is closed [default: by
+    /// --memory, up to 4096]
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(16..))]
     pub max_clients: Option<usize>,
 
-    /// Memory limit for the requests and responses of all clients; at least 128MiB [default: by --memory, up to 1GiB]
+    /// Memory limit for the requests and responses of all clients; at least 128MiB [default: by --memory, up
+    /// to 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = size::<usize>(128 << 20..))]
     pub client_bytes: Option<usize>,
 
@@ -235,9 +241,9 @@ pub struct NodeArgs {
 pub struct MemoryArgs {
     /// Memory budget for all caches and buffers, such as 4GiB [default: 3/4 of the cgroup's limit]
     ///
-    /// Options that size one cache or buffer override the budget. Without a cgroup limit, each part has its default
-    /// size, or less if they would exceed 3/4 of the machine's memory. `nokv cluster` divides the budget among its
-    /// processes.
+    /// Options that size one cache or buffer override the budget. Without a cgroup limit, each part has its
+    /// default size, or less if they would exceed 3/4 of the machine's memory. `nokv cluster` divides the
+    /// budget among its processes.
     #[arg(long, value_name = "SIZE", value_parser = size::<u64>(..))]
     pub memory: Option<u64>,
 }
@@ -247,8 +253,8 @@ pub struct MemoryArgs {
 pub struct GatewayArgs {
     /// Also serve the cluster to Redis clients at this address
     ///
-    /// An address that other machines can reach needs --redis-tls, a password or --insecure. Further Redis settings go
-    /// below a line [redis] in the file of --config.
+    /// An address that other machines can reach needs --redis-tls, a password or --insecure. Further Redis
+    /// settings go below a line [redis] in the file of --config.
     #[arg(long, value_name = "HOST:PORT", help_heading = GATEWAY)]
     pub redis_addr: Option<String>,
 
@@ -277,7 +283,8 @@ fn history(text: &str) -> std::result::Result<Duration, String> {
     is_sound.then_some(time).ok_or_else(|| "it must be between 1s and 365d".to_owned())
 }
 
-/// Returns the comma-separated addresses of the cluster that the command is a client of, or `None` for a local command.
+/// Returns the comma-separated addresses of the cluster that the command is a client of, or `None` for a
+/// local command.
 pub(crate) fn addresses(cli: &Cli) -> Result<Option<String>> {
     let given = match &cli.command {
         #[cfg(feature = "redis")]

@@ -109,8 +109,8 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>> {
     Ok(nodes)
 }
 
-/// A new cluster inside a database or a backup would be empty, as if the data were lost. A cluster that is already
-/// there may start.
+/// A new cluster inside a database or a backup would be empty, as if the data were lost. A cluster that is
+/// already there may start.
 fn refuse_other_data(dir: &Path) -> Result<()> {
     if dir.join("node-1").is_dir() {
         return Ok(());
@@ -123,8 +123,8 @@ fn refuse_other_data(dir: &Path) -> Result<()> {
     Err(Failure::new("this directory holds a single database or node", dir.display().to_string(), next))
 }
 
-/// Waits until all nodes respond, and bootstraps a cluster if all of them are new. An existing cluster starts even if a
-/// minority of its nodes exits.
+/// Waits until all nodes respond, and bootstraps a cluster if all of them are new. An existing cluster starts
+/// even if a minority of its nodes exits.
 fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &str) -> Result<()> {
     let stores: Vec<StoreInfo> = local
         .nodes()

@@ -1,7 +1,8 @@
 //! The TLS and token flags of a cluster, and `nokv token`.
 //!
-//! The credentials are installed process-wide before a cluster command runs, so every client and node in the process
-//! uses them. Flags and environment variables only name files, so secrets never appear on a command line.
+//! The credentials are installed process-wide before a cluster command runs, so every client and node in the
+//! process uses them. Flags and environment variables only name files, so secrets never appear on a command
+//! line.
 
 use std::path::PathBuf;
 
@@ -18,7 +19,8 @@ use crate::store::{Backend, Result};
 
 const HEADING: &str = "Cluster security";
 
-/// The credentials that this process presents to cluster nodes, and the certificate authorities that it trusts.
+/// The credentials that this process presents to cluster nodes, and the certificate authorities that it
+/// trusts.
 #[derive(Debug, Args)]
 pub struct CredentialArgs {
     /// Enable TLS, and trust the CA certificates in this file (PEM) [env: NOKV_CLUSTER_CA]
@@ -47,8 +49,8 @@ pub struct CredentialArgs {
 pub struct AccessArgs {
     /// Require clients to present a token from this file, written by `nokv token` [env: NOKV_TOKENS]
     ///
-    /// Requires TLS. Changes to the file take effect without a restart. Without this flag, a node with TLS requires
-    /// client certificates.
+    /// Requires TLS. Changes to the file take effect without a restart. Without this flag, a node with TLS
+    /// requires client certificates.
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = HEADING)]
     pub tokens: Option<PathBuf>,
 
@@ -66,7 +68,8 @@ pub struct TokenArgs {
     /// Name of the token, used in the tokens file and in error messages
     pub name: String,
 
-    /// Permission: `read`, `write` or `admin`; append `:PREFIX*`, `:START..END` or `:KEY` to restrict it to those keys
+    /// Permission: `read`, `write` or `admin`; append `:PREFIX*`, `:START..END` or `:KEY` to restrict it to
+    /// those keys
     #[arg(value_name = "RIGHT", required = true)]
     pub rights: Vec<String>,
 
@@ -120,8 +123,8 @@ impl<B: Backend> Session<'_, B> {
     pub(crate) fn token(&mut self, args: &TokenArgs) -> Result<()> {
         let token = tokens::make(&args.name, &args.rights)
             .map_err(|what| Failure::new(what, "command line", "nokv token --help has an example"))?;
-        // ORDER: print the token only after its line is synced. A crash in between leaves an unusable line, which is
-        // harmless.
+        // ORDER: print the token only after its line is synced. A crash in between leaves an unusable line,
+        // which is harmless.
         append(&args.tokens, &token.line).map_err(|error| {
             Failure::new(error.to_string(), args.tokens.display().to_string(), "check the file of --tokens")
         })?;
@@ -133,7 +136,8 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Appends a line to the tokens file in a single write, and syncs. Fails if the existing content does not parse.
+/// Appends a line to the tokens file in a single write, and syncs. Fails if the existing content does not
+/// parse.
 #[cfg(feature = "cluster")]
 fn append(path: &std::path::Path, line: &str) -> std::io::Result<()> {
     use std::io::Write;

@@ -37,8 +37,8 @@ pub struct Key {
 pub struct ReadTime {
     /// Read a cluster as it was at this time, within its GC lifetime
     ///
-    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", or a
-    /// timestamp that nokv printed.
+    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago",
+    /// or a timestamp that nokv printed.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = moment::parse)]
     pub at: Option<Moment>,
 }
@@ -140,15 +140,15 @@ pub struct Import {
 
     /// Field or column to use as the key; user.id means the field id of the nested object user
     ///
-    /// The value is the whole object (jsonl, json), stanza (deb822) or row. A row is stored as a JSON object such as
-    /// {"id":"7","name":"Ada"}. Without --key, a table must have the columns key and value.
+    /// The value is the whole object (jsonl, json), stanza (deb822) or row. A row is stored as a JSON object
+    /// such as {"id":"7","name":"Ada"}. Without --key, a table must have the columns key and value.
     #[arg(long, value_name = "FIELD", required_if_eq("format", "deb822"))]
     pub key: Option<String>,
 
     /// Whether a backslash in tsv input starts an escape sequence
     ///
-    /// Without this flag, backslashes start escapes, but an ambiguous one (as in C:\temp) stops the import with an
-    /// error.
+    /// Without this flag, backslashes start escapes, but an ambiguous one (as in C:\temp) stops the import
+    /// with an error.
     #[arg(long, value_enum)]
     pub escapes: Option<Escapes>,
 

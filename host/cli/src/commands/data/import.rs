@@ -1,14 +1,14 @@
 //! `nokv import`: writes records to the database in input order.
 //!
-//! 1. Records are written in sequential atomic batches of at most [`BATCH_BYTES_MAX`], so an interrupted import leaves
-//!    a prefix of the input.
+//! 1. Records are written in sequential atomic batches of at most [`BATCH_BYTES_MAX`], so an interrupted
+//!    import leaves a prefix of the input.
 //! 2. The command syncs before it exits, even after an invalid line or a full disk.
-//! 3. The count of repeated keys is exact: it is the number of records whose key occurred earlier in the same input.
-//!    Keys that were already in the database do not count.
+//! 3. The count of repeated keys is exact: it is the number of records whose key occurred earlier in the same
+//!    input. Keys that were already in the database do not count.
 //!
-//! For 3, a set of 64-bit key hashes rules out most keys. The others (a known hash, or any key once the set is full)
-//! are looked up in the current batch and then in the database, which knows whether the key was written since the
-//! import began. Memory is bounded by one batch, its index and the set (about 38 MiB).
+//! For 3, a set of 64-bit key hashes rules out most keys. The others (a known hash, or any key once the set
+//! is full) are looked up in the current batch and then in the database, which knows whether the key was
+//! written since the import began. Memory is bounded by one batch, its index and the set (about 38 MiB).
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -45,8 +45,8 @@ pub struct Report {
     pub seconds: f64,
 }
 
-/// Returns a reader for `source`, in the format given in `args` or detected from the first lines. The first record is
-/// parsed immediately, so that invalid input fails before a database is created.
+/// Returns a reader for `source`, in the format given in `args` or detected from the first lines. The first
+/// record is parsed immediately, so that invalid input fails before a database is created.
 ///
 /// # Errors
 /// Fails on conflicting flags, an undetectable format or an invalid first record.
@@ -131,7 +131,8 @@ fn header(args: &args::Import, head: &Head) -> Option<tsv::Header> {
     if may_have_header(args) { tsv::Header::find(head) } else { None }
 }
 
-/// Returns a note if the first line may be misread. An earlier release may have exported a header as a record.
+/// Returns a note if the first line may be misread. An earlier release may have exported a header as a
+/// record.
 pub(crate) fn header_note(args: &args::Import, head: &Head) -> Option<&'static str> {
     match header(args, head) {
         Some(tsv::Header::KeyValue | tsv::Header::Table) => {
@@ -151,7 +152,8 @@ struct OwnedRecord {
     line: u64,
 }
 
-/// Wraps a reader whose first record was read ahead. Also limits the number of records relative to the input size.
+/// Wraps a reader whose first record was read ahead. Also limits the number of records relative to the input
+/// size.
 struct FirstRead {
     first: Option<OwnedRecord>,
     /// Owns the first record while the caller borrows it.
@@ -177,8 +179,8 @@ impl RecordReader for FirstRead {
     }
 }
 
-/// Writes all records of `reader` and syncs. `name` identifies the input in messages. `tick` is called after each
-/// batch.
+/// Writes all records of `reader` and syncs. `name` identifies the input in messages. `tick` is called after
+/// each batch.
 ///
 /// # Errors
 /// Fails on an invalid record or a failed write. The message says which prefix of the input was stored.
@@ -345,8 +347,8 @@ impl<'s, S: Store> Writer<'s, S> {
     }
 }
 
-/// A filter of the keys seen so far, without false negatives. The hash is randomly keyed, so input cannot force
-/// collisions.
+/// A filter of the keys seen so far, without false negatives. The hash is randomly keyed, so input cannot
+/// force collisions.
 struct Seen {
     keys: RandomState,
     hashes: HashSet<u64, BuildHasherDefault<AsIs>>,

@@ -1,8 +1,8 @@
-//! `nokv import --format rdb`: loads a Redis RDB file in the layout that `nokv redis` uses. `nokv export --format rdb`
-//! writes one.
+//! `nokv import --format rdb`: loads a Redis RDB file in the layout that `nokv redis` uses.
+//! `nokv export --format rdb` writes one.
 //!
-//! The file is validated in a first pass, so nothing is stored from one that is corrupt or has an unsupported type. A pipe
-//! can be read only once, so it is copied to a temporary file first.
+//! The file is validated in a first pass, so nothing is stored from one that is corrupt or has an unsupported
+//! type. A pipe can be read only once, so it is copied to a temporary file first.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -130,8 +130,8 @@ impl<B: Backend> Session<'_, B> {
         Ok(())
     }
 
-    /// Reads the input to its end, and refuses or lists the keys of unsupported types. Returns the input from its start,
-    /// and its copy if it is a pipe.
+    /// Reads the input to its end, and refuses or lists the keys of unsupported types. Returns the input from
+    /// its start, and its copy if it is a pipe.
     fn check_rdb(&mut self, args: &args::Import, mut source: Source) -> Result<(Source, Option<Spool>)> {
         let name = source.name.clone();
         let not_copied = |error: std::io::Error| {

@@ -43,8 +43,8 @@ pub struct Checkpoint {
     #[arg(long, value_name = "NAME", requires = "redis_addr")]
     pub user: Option<String>,
 
-    /// Password for --redis-addr; prefer the environment variable REDISCLI_AUTH, which does not show in the process
-    /// list
+    /// Password for --redis-addr; prefer the environment variable REDISCLI_AUTH, which does not show in the
+    /// process list
     #[cfg(feature = "redis")]
     #[arg(long, value_name = "PASSWORD", requires = "redis_addr")]
     pub pass: Option<String>,
@@ -60,8 +60,9 @@ pub struct Checkpoint {
 pub struct KeyArgs {
     /// Encrypt and decrypt the backups with the age keys in this file
     ///
-    /// Create the file with `age-keygen -o FILE`. A directory holds either encrypted backups or others, and every
-    /// command on encrypted ones needs the key. If the file has several keys, each of them can decrypt the new files.
+    /// Create the file with `age-keygen -o FILE`. A directory holds either encrypted backups or others, and
+    /// every command on encrypted ones needs the key. If the file has several keys, each of them can decrypt
+    /// the new files.
     #[arg(long, value_name = "FILE", hide = !cfg!(feature = "encryption"))]
     pub encryption_key: Option<PathBuf>,
 }
@@ -111,7 +112,8 @@ pub struct Restore {
 
     /// Restore the state at this time [default: latest]
     ///
-    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), or a relative time such as "5m ago".
+    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), or a relative time such as "5m
+    /// ago".
     #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
     pub at: Option<Moment>,
 
@@ -125,32 +127,35 @@ pub struct Restore {
 pub enum Wal {
     /// Print the records of a log, one per line
     ///
-    /// A torn last record produces a note, not an error. If valid records follow a corrupt one, the output stops at the
-    /// corruption and the exit code is 1. A directory without segments is an error (exit code 2). Writes nothing.
+    /// A torn last record produces a note, not an error. If valid records follow a corrupt one, the output
+    /// stops at the corruption and the exit code is 1. A directory without segments is an error (exit code
+    /// 2). Writes nothing.
     Dump(WalDir),
 
     /// Append records to a log, creating the log if necessary
     ///
-    /// The records are the lines of standard input, without line feeds, or the values of --value or --hex. Exit code 0
-    /// means that all of them are synced to disk. A torn tail from an earlier crash is truncated first, with a note.
+    /// The records are the lines of standard input, without line feeds, or the values of --value or --hex.
+    /// Exit code 0 means that all of them are synced to disk. A torn tail from an earlier crash is truncated
+    /// first, with a note.
     Append(WalAppend),
 
     /// Check a log for corruption
     ///
-    /// Verifies all segments and prints a table. The exit code is 1 if there is corruption. A torn last record produces
-    /// a note, not an error. A directory without segments is an error (exit code 2). Writes nothing.
+    /// Verifies all segments and prints a table. The exit code is 1 if there is corruption. A torn last
+    /// record produces a note, not an error. A directory without segments is an error (exit code 2). Writes
+    /// nothing.
     Verify(WalDir),
 
     /// Print the records of a log and, with --follow, new ones as they arrive
     ///
-    /// The output format is that of `wal dump`. Works while another process writes to the log, and follows segment
-    /// rotation. Writes nothing.
+    /// The output format is that of `wal dump`. Works while another process writes to the log, and follows
+    /// segment rotation. Writes nothing.
     Tail(WalTail),
 
     /// Copy the sealed segments of a log and their indexes
     ///
-    /// The active segment is not copied. Works while another process writes to the log. Every record is verified before
-    /// its segment is copied.
+    /// The active segment is not copied. Works while another process writes to the log. Every record is
+    /// verified before its segment is copied.
     Backup(WalBackup),
 }
 
@@ -199,9 +204,9 @@ pub struct WalAppend {
 
     /// Log index of the first record; later records get consecutive indexes
     ///
-    /// 0 means no index. By default, numbering continues after the last index in the log. If the log already contains
-    /// this index, the new record supersedes that record and all with higher indexes: reads by log index return the new
-    /// records, while `wal dump` shows both.
+    /// 0 means no index. By default, numbering continues after the last index in the log. If the log already
+    /// contains this index, the new record supersedes that record and all with higher indexes: reads by log
+    /// index return the new records, while `wal dump` shows both.
     #[arg(long, value_name = "N")]
     pub index: Option<u64>,
 

@@ -1,7 +1,7 @@
 //! `nokv wal`: operates on directories of log segments, whether a database's WAL or a standalone log.
 //!
-//! Only `append` writes to the log, through the public API and under the log's lock. The other commands take no lock
-//! and can run alongside a writer. `dump` and `tail` share one output format.
+//! Only `append` writes to the log, through the public API and under the log's lock. The other commands take
+//! no lock and can run alongside a writer. `dump` and `tail` share one output format.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, Read};
@@ -268,7 +268,8 @@ impl<'l> Appender<'l> {
     }
 }
 
-/// Returns the records from `--value` or `--hex`, or `None` to read standard input. Runs before the log is opened.
+/// Returns the records from `--value` or `--hex`, or `None` to read standard input. Runs before the log is
+/// opened.
 fn given_records(args: &WalAppend) -> Result<Option<Vec<Vec<u8>>>> {
     if !args.value.is_empty() {
         let bytes = |value: &OsString| value.as_encoded_bytes().to_vec();

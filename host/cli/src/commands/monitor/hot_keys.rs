@@ -1,4 +1,5 @@
-//! Names a node's hot keys as the cluster's listings do. Its statistics have each key behind the byte of its key space.
+//! Names a node's hot keys as the cluster's listings do. Its statistics have each key behind the byte of its
+//! key space.
 
 use nokv_db::stats::HotKeyStat;
 use nokv_metrics::{CLUSTER_KEY, STATS_KEY};

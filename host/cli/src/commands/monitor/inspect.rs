@@ -1,5 +1,5 @@
-//! Read-only inspection commands: `stats`, `manifest`, `vlog` and `regions` on a directory, which another process may
-//! have open, and `stats`, `hot` and `pins` on a running process.
+//! Read-only inspection commands: `stats`, `manifest`, `vlog` and `regions` on a directory, which another
+//! process may have open, and `stats`, `hot` and `pins` on a running process.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -142,8 +142,8 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    /// Fetches `/debug/vars` from `--expvar`. Without that flag, fails and explains with `why` that files lack this
-    /// data.
+    /// Fetches `/debug/vars` from `--expvar`. Without that flag, fails and explains with `why` that files
+    /// lack this data.
     fn running(&self, dir: Option<&Path>, args: &RemoteArgs, why: &str) -> Result<Json> {
         match &args.expvar {
             Some(url) => Endpoint::parse(url)?.ask(),

@@ -41,7 +41,8 @@ fn is_visible_mark(character: char) -> bool {
         character,
         '\u{34f}' | '\u{1160}' | '\u{3164}' | '\u{ffa0}' | '\u{180b}'..='\u{180f}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}'
     );
-    // After a letter, `escape_debug` keeps marks. It escapes control and format characters, such as bidi overrides.
+    // After a letter, `escape_debug` keeps marks. It escapes control and format characters, such as bidi
+    // overrides.
     let is_printable = format!("a{character}").escape_debug().count() == 2;
     character.width() == Some(0) && is_printable && !is_invisible
 }

@@ -278,7 +278,8 @@ mod tests {
         assert_eq!(ok(&["get", "--workdir", &path("other"), "k"]), "w\n");
     }
 
-    /// `nokv options --toml > o.toml; nokv set --config o.toml a b` was refused: the default directory counted as none.
+    /// `nokv options --toml > o.toml; nokv set --config o.toml a b` was refused: the default directory
+    /// counted as none.
     #[test]
     fn work_dir_from_the_file_applies_even_if_it_equals_the_default() {
         let dir = tempfile::tempdir().expect("a temporary directory");

@@ -1,7 +1,7 @@
 //! `nokv regions`: the regions of a directory.
 //!
-//! Scripts rely on two output formats. A cluster node's directory, or any call with Go-style flags, gets the text and
-//! JSON of NoKV 0.7. Everything else gets the native format.
+//! Scripts rely on two output formats. A cluster node's directory, or any call with Go-style flags, gets the
+//! text and JSON of NoKV 0.7. Everything else gets the native format.
 
 use std::cell::Cell;
 use std::path::Path;

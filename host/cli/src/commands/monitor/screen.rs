@@ -1,9 +1,9 @@
 //! Renders statistics as text: groups of numbers in two columns, and tables. No line is wider than [`WIDTH`].
 //!
-//! 1. Names are the JSON field names, and determine the unit. In a group, a name with a time suffix (`_ms`) gets a
-//!    plain number; in a table, the suffix is dropped from the header and each cell shows its unit.
-//! 2. All-zero data is hidden. Such groups are listed by name at the end, and such columns are omitted unless the rows
-//!    would be meaningless without them.
+//! 1. Names are the JSON field names, and determine the unit. In a group, a name with a time suffix (`_ms`)
+//!    gets a plain number; in a table, the suffix is dropped from the header and each cell shows its unit.
+//! 2. All-zero data is hidden. Such groups are listed by name at the end, and such columns are omitted unless
+//!    the rows would be meaningless without them.
 //! 3. Strings, especially keys, are user input, so they are escaped to one line of ASCII. Only keys keep the
 //!    letters and digits of other scripts.
 
@@ -51,7 +51,8 @@ const HEADERS: &[(&str, &str)] = &[
     ("sampled_one_in", "one in"),
 ];
 
-/// Renders a JSON object: first its scalar fields, then its nested objects and lists. `now` is Unix time in seconds.
+/// Renders a JSON object: first its scalar fields, then its nested objects and lists. `now` is Unix time in
+/// seconds.
 pub fn lines(value: &Json, now: u64) -> Vec<String> {
     let mut screen = Screen { now, lines: Vec::new(), zero: Vec::new() };
     if let Json::Object(fields) = value {
@@ -167,8 +168,8 @@ impl Screen {
         self.table(path, &map.iter().map(row).collect::<Vec<_>>());
     }
 
-    /// Renders objects as rows. Columns that do not fit continue in another table below, which repeats the first
-    /// column.
+    /// Renders objects as rows. Columns that do not fit continue in another table below, which repeats the
+    /// first column.
     fn table(&mut self, path: &str, items: &[Json]) {
         let rows: Vec<&Map<String, Json>> = items.iter().filter_map(Json::as_object).collect();
         if rows.is_empty() {
@@ -217,8 +218,8 @@ struct Column {
     width: usize,
 }
 
-/// Builds the columns of `rows`, in order of first appearance. All-zero columns other than the first are omitted.
-/// `key_hex` is merged into the `key` column.
+/// Builds the columns of `rows`, in order of first appearance. All-zero columns other than the first are
+/// omitted. `key_hex` is merged into the `key` column.
 fn columns(rows: &[&Map<String, Json>], now: u64) -> Vec<Column> {
     let mut names: Vec<&str> = Vec::new();
     for name in rows.iter().flat_map(|row| row.keys()) {

@@ -1,7 +1,7 @@
 //! `nokv redis`: the database as a Redis server.
 //!
-//! Precedence of settings, lowest first: defaults, the `--config` files, `redis.conf` settings passed as arguments
-//! (`--port 7000`), the flags of this command.
+//! Precedence of settings, lowest first: defaults, the `--config` files, `redis.conf` settings passed as
+//! arguments (`--port 7000`), the flags of this command.
 
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
@@ -145,7 +145,8 @@ pub(crate) fn is_toml(path: &Path) -> bool {
 /// The settings from the files and the arguments.
 pub(crate) struct LoadedSettings {
     pub(crate) config: Config,
-    /// The files of `--config` after the one that set `dir`. Empty if no file did, or if `--dir` overrides it.
+    /// The files of `--config` after the one that set `dir`. Empty if no file did, or if `--dir` overrides
+    /// it.
     files_after_dir: Vec<PathBuf>,
 }
 
@@ -213,8 +214,8 @@ pub(crate) fn load(files: &[&Path], lines: &[String]) -> Result<Option<LoadedSet
     Ok(Some(LoadedSettings { config, files_after_dir }))
 }
 
-/// Returns the database directory that the setting `dir` implies. `dir` may also hold other files of this server or of
-/// a previous Redis server.
+/// Returns the database directory that the setting `dir` implies. `dir` may also hold other files of this
+/// server or of a previous Redis server.
 pub(crate) fn database_of(config: &Config) -> Option<PathBuf> {
     let dir = Some(&config.dir).filter(|dir| !dir.as_os_str().is_empty())?;
     let files = [&config.acl_file, &config.log_file, &config.pid_file, &config.unix_socket];
@@ -446,8 +447,8 @@ impl<B: Backend> Session<'_, B> {
             (None, None) => format!(":{wanted}"),
         };
         let version = env!("CARGO_PKG_VERSION");
-        // Install the handlers before printing the startup line, because a script may signal the server as soon as it
-        // sees it.
+        // Install the handlers before printing the startup line, because a script may signal the server as
+        // soon as it sees it.
         let mut signals = signals::catch()?;
         let (tls, scheme) = match () {
             () if addresses.is_empty() => ("", "unix"),
@@ -461,7 +462,8 @@ impl<B: Backend> Session<'_, B> {
             }
             _ => format!("redis-cli -s {at}"),
         };
-        // Record the URL in the lock file, so that commands that find the database locked can point to this server.
+        // Record the URL in the lock file, so that commands that find the database locked can point to this
+        // server.
         store.announce(&format!("{scheme}://{at}"));
         writeln!(self.out, "nokv {version} serves {} at {at}: {how}", dir.display())
             .and_then(|()| self.out.flush())
@@ -496,7 +498,8 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Runs `serve`, and meanwhile logs the conditions of `db`. That has its own thread, because it may wait for the disk.
+/// Runs `serve`, and meanwhile logs the conditions of `db`. That has its own thread, because it may wait for
+/// the disk.
 fn with_storage_log<T>(db: Option<nokv_db::Db>, serve: impl FnOnce() -> T) -> T {
     const INTERVAL: Duration = Duration::from_millis(500);
     let Some(db) = db else { return serve() };

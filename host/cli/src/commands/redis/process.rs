@@ -10,7 +10,8 @@ const LOG_TARGET: &str = "nokv::cli::redis::process";
 /// The environment variable that marks the daemonized child process.
 const VARIABLE: &str = "NOKV_IN_BACKGROUND";
 
-/// Returns whether to spawn a background child. Never under systemd, which waits for a notification from this process.
+/// Returns whether to spawn a background child. Never under systemd, which waits for a notification from this
+/// process.
 pub(super) fn should_daemonize(daemonize: bool) -> bool {
     daemonize && !is_background() && std::env::var_os("NOTIFY_SOCKET").is_none()
 }
@@ -22,7 +23,8 @@ fn is_background() -> bool {
 /// Re-executes this program with the same arguments, and returns the child's startup line once it is serving.
 ///
 /// # Errors
-/// Fails if the child cannot be spawned, or exits before serving. In the latter case it has printed its own error.
+/// Fails if the child cannot be spawned, or exits before serving. In the latter case it has printed its own
+/// error.
 #[cfg(unix)]
 pub(super) fn start_background() -> Result<Vec<u8>> {
     use std::io::Read;

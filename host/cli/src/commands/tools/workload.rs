@@ -168,8 +168,8 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Blocks until standard input is closed or SIGINT arrives. A signal does not interrupt the read, so a detached thread
-/// does the reading.
+/// Blocks until standard input is closed or SIGINT arrives. A signal does not interrupt the read, so a
+/// detached thread does the reading.
 fn wait_for_end_of_input(interrupt: &Watch) {
     let (ended, end) = channel::<()>();
     std::thread::spawn(move || {

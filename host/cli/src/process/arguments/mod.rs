@@ -12,7 +12,8 @@ mod secrets;
 
 static ORIGINAL: OnceLock<Vec<OsString>> = OnceLock::new();
 
-/// Returns the arguments as they were given. After [`hide_secrets`], `std::env::args_os` has lost the passwords.
+/// Returns the arguments as they were given. After [`hide_secrets`], `std::env::args_os` has lost the
+/// passwords.
 pub(crate) fn original() -> impl Iterator<Item = OsString> {
     ORIGINAL.get_or_init(|| std::env::args_os().collect()).iter().cloned()
 }

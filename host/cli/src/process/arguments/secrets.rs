@@ -1,4 +1,5 @@
-//! Finds the secrets in a command line. It runs before parsing, so it also covers arguments that are then refused.
+//! Finds the secrets in a command line. It runs before parsing, so it also covers arguments that are then
+//! refused.
 
 /// The part of a flag's values that is secret.
 #[derive(Clone, Copy, PartialEq, Eq)]

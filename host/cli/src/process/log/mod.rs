@@ -26,7 +26,8 @@ static LEVEL: OnceLock<Handle<Targets, Registry>> = OnceLock::new();
 /// The log file, if there is one.
 static FILE: OnceLock<PathBuf> = OnceLock::new();
 
-/// The log file, or else standard error. The file is reopened for each line, so it can be rotated at any time.
+/// The log file, or else standard error. The file is reopened for each line, so it can be rotated at any
+/// time.
 struct Destination;
 
 impl<'a> MakeWriter<'a> for Destination {

@@ -1,6 +1,8 @@
-//! Keeps the resident heap near what is in use, because the kernel counts freed memory that the allocator holds back.
+//! Keeps the resident heap near what is in use, because the kernel counts freed memory that the allocator
+//! holds back.
 //!
-//! Only glibc needs that, and only the program `nokv` does it: a program that embeds a server owns its allocator.
+//! Only glibc needs that, and only the program `nokv` does it: a program that embeds a server owns its
+//! allocator.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -62,8 +64,8 @@ mod allocator {
         }
     }
 
-    /// Trimmed pages must be faulted in again, so a busy process trims only above half of its budget, and after it has grown
-    /// by a sixteenth of that. It trims once more when it becomes quiet.
+    /// Trimmed pages must be faulted in again, so a busy process trims only above half of its budget, and
+    /// after it has grown by a sixteenth of that. It trims once more when it becomes quiet.
     fn watch(budget_bytes: u64) {
         let mut faults = 0;
         let mut lowest = 0;

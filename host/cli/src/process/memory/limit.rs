@@ -1,5 +1,5 @@
-//! Reads how much memory Linux allows this process. Each function takes the root of the file system, and returns `None`
-//! if there is no limit or it cannot be read, as on other systems.
+//! Reads how much memory Linux allows this process. Each function takes the root of the file system, and
+//! returns `None` if there is no limit or it cannot be read, as on other systems.
 
 use std::fs::read_to_string;
 use std::path::Path;

@@ -2,8 +2,8 @@
 //!
 //! Each part has a minimum and a default size, and is counted at its worst case.
 //!
-//! 1. Every part gets its minimum. The engine and the buffers then grow towards their defaults with half of the rest
-//!    each, because caches always fill up and buffers rarely do.
+//! 1. Every part gets its minimum. The engine and the buffers then grow towards their defaults with half of
+//!    the rest each, because caches always fill up and buffers rarely do.
 //! 2. What is left after all defaults goes to the engine's caches.
 //! 3. A part that the user has sized keeps that size, and the others share the rest.
 //! 4. Idle client buffers of a Redis server are lent to the caches, unless the user has sized one of them.
@@ -141,14 +141,15 @@ fn fraction(bytes: u64, numerator: u64, denominator: u64) -> u64 {
     (u128::from(bytes) * u128::from(numerator) / u128::from(denominator)) as u64 / MIB * MIB
 }
 
-/// Returns the default Redis settings, in which [`Parts::redis`] recognises whether `maxmemory-clients` gets set.
+/// Returns the default Redis settings, in which [`Parts::redis`] recognises whether `maxmemory-clients` gets
+/// set.
 #[cfg(feature = "redis")]
 pub(crate) fn redis_defaults() -> nokv_redis::Config {
     nokv_redis::Config { clients_bytes_max: UNSET, ..Default::default() }
 }
 
-/// Shrinks the default memtables and caches of a command that has no `--memory`, if they exceed its container. Half of the
-/// budget is left for the command's own buffers.
+/// Shrinks the default memtables and caches of a command that has no `--memory`, if they exceed its
+/// container. Half of the budget is left for the command's own buffers.
 #[cfg(feature = "redis")]
 pub(crate) fn fit_to_cgroup(options: &mut Options) {
     let Budget::Cgroup(bytes) = Budget::new(None) else { return };
@@ -315,7 +316,8 @@ impl Shares {
             config.clients_bytes_max = nokv_redis::Config::default().clients_bytes_max;
         }
         match self.budget {
-            // Only an explicit "no limit" lifts the budget. A low limit leaves a request about what a derived one would.
+            // Only an explicit "no limit" lifts the budget. A low limit leaves a request about what a derived
+            // one would.
             Budget::Given(bytes) | Budget::Cgroup(bytes) if half > 0 => {
                 half.max(usize::try_from(bytes / 5).unwrap_or(usize::MAX))
             }

@@ -4,15 +4,15 @@
 //! row   = cell *(separator cell) end       separator: comma, semicolon, TAB or "|"; end: LF or CR LF
 //! cell  = *byte | DQUOTE *(byte | DQUOTE DQUOTE) DQUOTE     in quotes with separators and line ends
 //! ```
-//! The value is the row as a JSON object of strings, such as `{"id":"7","name":"Ada"}`. Cells are not converted, so
-//! `007` stays a string. Without a key column name, the table must have the columns `key` and `value`, and the value is
-//! that cell.
+//! The value is the row as a JSON object of strings, such as `{"id":"7","name":"Ada"}`. Cells are not
+//! converted, so `007` stays a string. Without a key column name, the table must have the columns `key` and
+//! `value`, and the value is that cell.
 //!
-//! Empty rows and comment lines are skipped. So are rows above the header, such as a title, if they have fewer non-empty
-//! cells than the header. A row may omit empty last cells.
+//! Empty rows and comment lines are skipped. So are rows above the header, such as a title, if they have
+//! fewer non-empty cells than the header. A row may omit empty last cells.
 //!
-//! If the header has blanks after a separator, as in `name, id`, the blanks around all cells are padding. Otherwise they
-//! are data, but a key that starts or ends with one must be in quotes.
+//! If the header has blanks after a separator, as in `name, id`, the blanks around all cells are padding.
+//! Otherwise they are data, but a key that starts or ends with one must be in quotes.
 
 mod comments;
 mod quotes;
@@ -60,8 +60,8 @@ pub struct Reader<R> {
     has_short_rows: bool,
     /// The header has blanks after a separator.
     is_padded: bool,
-    /// Maximum size of a row and of its JSON object. Also bounds an unclosed quote, which would swallow the rest of the
-    /// input.
+    /// Maximum size of a row and of its JSON object. Also bounds an unclosed quote, which would swallow the
+    /// rest of the input.
     bytes_max: u64,
     blank: BlankRun,
     /// The cells of the last row, concatenated. `ends` holds the end offset of each.
@@ -117,8 +117,8 @@ impl<R: BufRead> Reader<R> {
         self
     }
 
-    /// Reads the next non-empty row and returns its first line number, or `None` at the end. `columns` is `None`
-    /// above the header.
+    /// Reads the next non-empty row and returns its first line number, or `None` at the end. `columns` is
+    /// `None` above the header.
     fn row(&mut self, columns: Option<usize>) -> Result<Option<u64>, ReadError> {
         loop {
             self.skip_to_row(columns)?;
@@ -135,7 +135,8 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Skips comments and empty lines. The parser skips empty lines too, but would not report where the row starts.
+    /// Skips comments and empty lines. The parser skips empty lines too, but would not report where the row
+    /// starts.
     fn skip_to_row(&mut self, columns: Option<usize>) -> Result<(), ReadError> {
         loop {
             match fill(&mut self.input, self.line)?.first().copied() {
@@ -329,8 +330,8 @@ impl<R: BufRead> Reader<R> {
             let Ok(cell) = std::str::from_utf8(self.content(at)) else {
                 return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
             };
-            // Skip empty unnamed columns, which spreadsheets append. Keep non-empty ones, which some programs use for
-            // row numbers.
+            // Skip empty unnamed columns, which spreadsheets append. Keep non-empty ones, which some programs
+            // use for row numbers.
             if name.is_empty() && cell.is_empty() {
                 continue;
             }
@@ -390,7 +391,8 @@ impl<R: BufRead> Reader<R> {
         Ok(())
     }
 
-    /// Returns whether the row repeats the header, as in concatenated files. In an export, such a row is a record.
+    /// Returns whether the row repeats the header, as in concatenated files. In an export, such a row is a
+    /// record.
     fn is_header_again(&self, columns: &Columns) -> bool {
         let cells = (0..self.cells).map(|at| self.cell(at));
         self.field.is_some() && self.cells > 1 && cells.eq(columns.header.iter().map(Vec::as_slice))
@@ -476,8 +478,8 @@ impl<R: BufRead> RecordReader for Reader<R> {
     }
 }
 
-/// Detects the delimiter: the one that yields the required columns and the most rows with the same cell count. Returns
-/// `None` if no delimiter yields the columns.
+/// Detects the delimiter: the one that yields the required columns and the most rows with the same cell
+/// count. Returns `None` if no delimiter yields the columns.
 pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
     let score_of = |separator: u8| {
         let mut reader = Reader::new(head.lines(), separator, field);
@@ -500,8 +502,8 @@ pub fn find_separator(head: &Head, field: Option<&str>) -> Option<u8> {
         .map(|(_, s)| s)
 }
 
-/// Returns the most frequent delimiter in the first line that has one and is no comment, as a fallback when the required
-/// columns are missing.
+/// Returns the most frequent delimiter in the first line that has one and is no comment, as a fallback when
+/// the required columns are missing.
 pub fn usual_separator(head: &Head) -> u8 {
     let mut lines = head.bytes.split(|b| *b == b'\n').filter(|line| !line.starts_with(b"# "));
     let line = lines.find(|line| line.iter().any(|b| SEPARATORS.contains(b))).unwrap_or_default();

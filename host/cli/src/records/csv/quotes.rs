@@ -1,5 +1,5 @@
-//! Finds misplaced quotes in a row. The CSV parser accepts any bytes, so an unclosed quote would swallow rows.
-//! Also tells the blanks inside a cell's quotes from those around the cell.
+//! Finds misplaced quotes in a row. The CSV parser accepts any bytes, so an unclosed quote would swallow
+//! rows. Also tells the blanks inside a cell's quotes from those around the cell.
 
 /// Follows the quotes of one row.
 #[derive(Debug, Default)]

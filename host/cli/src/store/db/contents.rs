@@ -1,7 +1,7 @@
 //! Says what a directory holds. Every command that has to know asks [`contents`].
 //!
-//! Only file names count, so the answer needs no lock. Whether a database is sound, and whether a new one may be created
-//! beside other files, is decided by the engine when it opens the directory.
+//! Only file names count, so the answer needs no lock. Whether a database is sound, and whether a new one may
+//! be created beside other files, is decided by the engine when it opens the directory.
 
 use std::path::{Path, PathBuf};
 
@@ -85,13 +85,14 @@ pub(crate) fn is_database(dir: &Path) -> bool {
     contents(dir) == Contents::Database
 }
 
-/// Returns the subdirectory `nokv` if a Redis server has put the database of `dir` there, and otherwise `dir`.
+/// Returns the subdirectory `nokv` if a Redis server has put the database of `dir` there, and otherwise
+/// `dir`.
 pub(crate) fn locate(dir: &Path) -> PathBuf {
     if contents(dir) == Contents::Server { dir.join(SERVER_SUBDIR) } else { dir.to_owned() }
 }
 
-/// Chooses the database directory when `dir` may hold other files: `dir` itself, or its subdirectory `nokv`. An
-/// existing database in `dir` stays there.
+/// Chooses the database directory when `dir` may hold other files: `dir` itself, or its subdirectory `nokv`.
+/// An existing database in `dir` stays there.
 #[cfg(feature = "redis")]
 pub(crate) fn server_database_dir(dir: &Path, has_others: bool) -> PathBuf {
     let Some(name) = dir.to_str() else { return dir.to_owned() };

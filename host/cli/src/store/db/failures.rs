@@ -107,8 +107,8 @@ pub(super) fn in_use(dir: &str) -> Option<Error> {
     }
 }
 
-/// Returns whether a cluster node has the database open. Its latest writes are then only in memory and in its Raft log,
-/// which a read-only open does not apply.
+/// Returns whether a cluster node has the database open. Its latest writes are then only in memory and in its
+/// Raft log, which a read-only open does not apply.
 pub(crate) fn is_running_node(dir: &str) -> bool {
     in_use(dir).is_some()
         && StdFs::new().lock_note(&join(dir, LOCK)).unwrap_or_default().starts_with("nokv://")

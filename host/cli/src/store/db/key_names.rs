@@ -1,4 +1,5 @@
-//! Names the rows of a cluster as users know them: a row of the Redis server by the Redis key that it belongs to.
+//! Names the rows of a cluster as users know them: a row of the Redis server by the Redis key that it belongs
+//! to.
 
 use nokv_client::space::{self, front};
 use nokv_core::formats::redis::value::StoredValue;

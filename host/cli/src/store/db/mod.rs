@@ -1,8 +1,8 @@
 //! Implements [`Backend`] for databases in local directories.
 //!
-//! 1. Commands that only read open the database read-only, which writes nothing and takes no lock. Records are read
-//!    only if no process has the database open. [`Backend::look`] also works while one has: it retries if the files
-//!    change underneath it.
+//! 1. Commands that only read open the database read-only, which writes nothing and takes no lock. Records
+//!    are read only if no process has the database open. [`Backend::look`] also works while one has: it
+//!    retries if the files change underneath it.
 //! 2. Every error becomes one line: what failed, where, and what to do next.
 
 pub(crate) mod contents;
@@ -57,7 +57,8 @@ const BACKOFF_MAX: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub struct Files;
 
-/// Returns the names, sizes and modification times of the top-level files, to detect changes by another process.
+/// Returns the names, sizes and modification times of the top-level files, to detect changes by another
+/// process.
 fn stamp(dir: &str) -> Vec<(std::ffi::OsString, u64, Option<SystemTime>)> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
     let of = |entry: std::fs::DirEntry| {
@@ -87,7 +88,8 @@ pub(crate) fn require_database(dir: &Path) -> Result<()> {
     if has_database(dir)? { Ok(()) } else { Err(no_database(dir)) }
 }
 
-/// Fails if `dir` holds a backup and no database. A server would start empty there, and seem to serve the backup.
+/// Fails if `dir` holds a backup and no database. A server would start empty there, and seem to serve the
+/// backup.
 #[cfg(any(feature = "redis", feature = "cluster"))]
 pub(crate) fn refuse_backup(dir: &Path) -> Result<()> {
     use contents::Contents;

@@ -77,7 +77,8 @@ pub(super) fn check(db: &Db, report: Report<'_>) -> nokv_db::Result<Option<Summa
     if db.cf(NODE_FAMILY).is_some() { Ok(None) } else { embedded::check(db, report) }
 }
 
-/// Adds the repair of the Redis data to `report`, and performs it if `apply`. The engine's files must be sound.
+/// Adds the repair of the Redis data to `report`, and performs it if `apply`. The engine's files must be
+/// sound.
 pub(super) fn add_repair(dir: &str, apply: bool, report: &mut RepairReport) -> nokv_db::Result<()> {
     let mut listed = Listed::default();
     let db = open_read_only(dir)?;

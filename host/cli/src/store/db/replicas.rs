@@ -5,8 +5,9 @@ use nokv_node::internal::region_meta;
 use nokv_raftstore::group::control::{REGION, map};
 use nokv_raftstore::rows;
 
-/// Returns the node's replicas of regions with user keys, sorted by region id. For a node that holds only the control
-/// region, returns that region's map of the cluster. Returns `None` if the database belongs to no cluster.
+/// Returns the node's replicas of regions with user keys, sorted by region id. For a node that holds only the
+/// control region, returns that region's map of the cluster. Returns `None` if the database belongs to no
+/// cluster.
 pub(crate) fn replicas(db: &Db) -> Result<Option<Vec<RegionMeta>>, Error> {
     if db.cf(rows::FAMILY_NAME).is_none() {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! Implements [`Backend`] and [`Store`] on the directory of a stopped cluster node, for `get`, `scan` and `export`.
+//! Implements [`Backend`] and [`Store`] on the directory of a stopped cluster node, for `get`, `scan` and
+//! `export`.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -62,7 +63,8 @@ pub(crate) fn range_text(range: &KeyRange) -> String {
 }
 
 impl<B: Backend> Session<'_, B> {
-    /// Runs a command that has refused `dir` as a node's directory again on the node's data, if it only reads.
+    /// Runs a command that has refused `dir` as a node's directory again on the node's data, if it only
+    /// reads.
     pub(crate) fn retry_on_node(&mut self, dir: &Path, command: &Command, refusal: Failure) -> Result<()> {
         if !matches!(command, Command::Get(_) | Command::Scan(_) | Command::Export(_))
             || refusal != node_failure(dir)

@@ -41,7 +41,8 @@ impl FileStore {
         failure(&self.dir, error)
     }
 
-    /// Adds the format of the Redis data to `stats`. In a node's directory, the cluster version determines it.
+    /// Adds the format of the Redis data to `stats`. In a node's directory, the cluster version determines
+    /// it.
     fn add_format(&self, stats: &mut Json) -> nokv_db::Result<()> {
         if self.db.cf(NODE_FAMILY).is_some() {
             #[cfg(feature = "cluster")]
@@ -56,8 +57,8 @@ impl FileStore {
         Ok(())
     }
 
-    /// Returns whether the meta byte marks a Redis collection, whose value is an internal head. If no Redis server ever
-    /// used the database, the byte is application-defined.
+    /// Returns whether the meta byte marks a Redis collection, whose value is an internal head. If no Redis
+    /// server ever used the database, the byte is application-defined.
     fn is_collection(&self, meta: u8) -> bool {
         has_head(meta) && self.db.cf(FAMILY_ELEMENTS).is_some()
     }
@@ -216,14 +217,16 @@ impl Store for FileStore {
 
     fn stats(&self) -> Result<Json> {
         let stats = self.db.stats();
-        // In a read-only open, counters would describe this command instead of the database's owner, so omit them.
+        // In a read-only open, counters would describe this command instead of the database's owner, so omit
+        // them.
         let mut stats = if self.db.options().read_only { stats.of_files() } else { stats };
         if self.is_cluster_node() {
             // A node's log is meant to consist of Raft records.
             stats.wal.typed_record_warning = false;
             stats.wal.typed_record_reason.clear();
         }
-        // A node keeps its regions in rows, not in the manifest. If they are unreadable, the other figures still help.
+        // A node keeps its regions in rows, not in the manifest. If they are unreadable, the other figures
+        // still help.
         #[cfg(feature = "cluster")]
         if let Ok(Some(replicas)) = super::replicas(&self.db) {
             let running =
@@ -407,7 +410,8 @@ impl FileStore {
         Ok(())
     }
 
-    /// Deletes the elements and the expiry row that belong to `key`. Nothing could find them once its value is gone.
+    /// Deletes the elements and the expiry row that belong to `key`. Nothing could find them once its value
+    /// is gone.
     fn delete_redis_rows(&self, key: &[u8], batch: &mut WriteBatch) -> nokv_db::Result<()> {
         /// The Redis key space of the column family `default`.
         const SPACE: u8 = 0;
@@ -432,8 +436,8 @@ impl FileStore {
         Ok(())
     }
 
-    /// Deletes the first rows of `lower..upper` one by one, and any others as a range. Each range tombstone slows down
-    /// later writes, so small collections must not leave one.
+    /// Deletes the first rows of `lower..upper` one by one, and any others as a range. Each range tombstone
+    /// slows down later writes, so small collections must not leave one.
     fn delete_rows(
         &self,
         cf: CfId,

@@ -1,4 +1,5 @@
-//! The settings of `cjson`. Those of the global module are in the heap; a module from `cjson.new` keeps its own in a table.
+//! The settings of `cjson`. Those of the global module are in the heap; a module from `cjson.new` keeps its
+//! own in a table.
 
 use super::{DEPTH_MAX, FUNCTIONS};
 use crate::args::{Args, Error};
@@ -88,7 +89,8 @@ fn choice(args: &mut Args<'_>, at: usize, setting: Setting, names: &[&str]) -> R
     Ok(())
 }
 
-/// `(settings, name, ...)`: calls a function of `cjson` with the settings that a table holds. An empty one holds the defaults.
+/// `(settings, name, ...)`: calls a function of `cjson` with the settings that a table holds. An empty one
+/// holds the defaults.
 pub(in crate::library) fn call_with_settings(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
     let name = args.text(1)?;

@@ -1,5 +1,5 @@
-//! A sample survey for tests. The command line's report tests include this file too, so it takes the survey's types
-//! from its parent module.
+//! A sample survey for tests. The command line's report tests include this file too, so it takes the survey's
+//! types from its parent module.
 
 use nokv_client::StoreInfo;
 use nokv_proto::v1::Region;

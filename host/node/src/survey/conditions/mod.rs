@@ -42,7 +42,8 @@ fn reported_by(store: &StoreView) -> Vec<Condition> {
     all
 }
 
-/// The cluster holds only a part of a backup. A survey does not show this: the caller reads the restore marker.
+/// The cluster holds only a part of a backup. A survey does not show this: the caller reads the restore
+/// marker.
 pub fn restore_condition() -> Condition {
     let action = "if it has stopped, run nokv cluster restore again, or with --abandon";
     Condition::new("restore", Severity::Unready, "a restore is not finished", action)
@@ -189,7 +190,8 @@ impl Survey {
         })
     }
 
-    /// All conditions: problems, then warnings, then wrong clocks. None is more severe than [`Severity::Degraded`].
+    /// All conditions: problems, then warnings, then wrong clocks. None is more severe than
+    /// [`Severity::Degraded`].
     pub fn conditions(&self) -> Vec<Condition> {
         let mut all = Vec::new();
         for store in self.members() {
@@ -203,7 +205,8 @@ impl Survey {
         all
     }
 
-    /// The conditions that a client such as a gateway reports. It tracks backups with [`Self::update_backup_warnings`].
+    /// The conditions that a client such as a gateway reports. It tracks backups with
+    /// [`Self::update_backup_warnings`].
     pub fn conditions_for_client(&self) -> Vec<Condition> {
         // A survey for a probe ends before the replicas have had their time to catch up.
         self.conditions()

@@ -2,14 +2,16 @@
 //!
 //! Who may call it: `raft`. The root manifest patches it in, because fxhash is no longer maintained.
 //!
-//! 1. It is not randomly seeded: map order determines message order, and a simulation must be reproducible from its
-//!    seed.
-//! 2. The keys are member ids and ReadIndex contexts that NoKV allocates, so an attacker cannot choose colliding keys.
+//! 1. It is not randomly seeded: map order determines message order, and a simulation must be reproducible
+//!    from its seed.
+//! 2. The keys are member ids and ReadIndex contexts that NoKV allocates, so an attacker cannot choose
+//!    colliding keys.
 #![forbid(unsafe_code)]
 
 use std::hash::Hasher;
 
-/// An odd number near 2^64 divided by the golden ratio. Multiplying by it spreads consecutive ids over the upper bits.
+/// An odd number near 2^64 divided by the golden ratio. Multiplying by it spreads consecutive ids over the
+/// upper bits.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A fast hasher with a fixed seed.

@@ -1,8 +1,8 @@
 //! The subset of protobuf 2 that the crate `raft` uses, implemented with prost.
 //!
-//! Who may call it: `raft` and NoKV's wrapper around it. The root manifest patches it in, because protobuf 2 has a
-//! security advisory and its code generator needs `protoc`. Any other crate that needs the real protobuf 2 fails to
-//! build, so dependent programs should patch only `raft-proto`.
+//! Who may call it: `raft` and NoKV's wrapper around it. The root manifest patches it in, because protobuf 2
+//! has a security advisory and its code generator needs `protoc`. Any other crate that needs the real
+//! protobuf 2 fails to build, so dependent programs should patch only `raft-proto`.
 #![forbid(unsafe_code)]
 
 use std::fmt;

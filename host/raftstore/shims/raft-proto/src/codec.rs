@@ -1,7 +1,7 @@
 //! Implements the published `protobuf::Message` with prost, for the messages that `raft` encodes or measures.
 //!
-//! 1. The `protobuf` shim implements its trait for every prost message, so this workspace does not compile this file.
-//!    `.ci/dependents` tests it.
+//! 1. The `protobuf` shim implements its trait for every prost message, so this workspace does not compile
+//!    this file. `.ci/dependents` tests it.
 //! 2. Reflection and editing unknown fields panic. `raft` uses neither.
 
 use std::any::Any;

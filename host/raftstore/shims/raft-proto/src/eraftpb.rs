@@ -1,5 +1,5 @@
-//! The Raft message types. Those that are encoded or measured carry protobuf field numbers. All have the accessors that
-//! `raft` calls, under their protobuf 2 names.
+//! The Raft message types. Those that are encoded or measured carry protobuf field numbers. All have the
+//! accessors that `raft` calls, under their protobuf 2 names.
 #![allow(missing_docs, reason = "the names are those of eraftpb.proto, which explains them")]
 
 use std::sync::LazyLock;
@@ -18,7 +18,8 @@ macro_rules! accessors {
     (@take $name:ident $field:ident $type:ty) => {
         pub fn $name(&mut self) -> $type { std::mem::take(&mut self.$field) }
     };
-    // prost stores an enum as an integer and generates the setter. An unknown value reads as the first variant.
+    // prost stores an enum as an integer and generates the setter. An unknown value reads as the first
+    // variant.
     (@kind $name:ident $field:ident $type:ty) => { pub fn $name(&self) -> $type { self.$field() } };
 }
 

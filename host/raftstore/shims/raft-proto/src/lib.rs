@@ -1,10 +1,10 @@
 //! The message types of the crate `raft`, without generated code.
 //!
-//! Who may call it: `raft` and NoKV's wrapper around it. The root manifest patches it in, because the published crate
-//! runs `protoc` at build time, which not every machine has.
+//! Who may call it: `raft` and NoKV's wrapper around it. The root manifest patches it in, because the
+//! published crate runs `protoc` at build time, which not every machine has.
 //!
-//! 1. Names, field numbers and accessors match the published `eraftpb.proto`, so the wrapper compiles with either
-//!    crate.
+//! 1. Names, field numbers and accessors match the published `eraftpb.proto`, so the wrapper compiles with
+//!    either crate.
 //! 2. Membership changes are stored in Raft logs, so their encoding must remain protobuf.
 #![forbid(unsafe_code)]
 

@@ -20,7 +20,8 @@ const FORGET_MS: u64 = 7 * 24 * 3_600_000;
 /// Bounds the row. The follower that is furthest behind makes room for a new one.
 const FOLLOWERS_MAX: usize = 16;
 
-/// For each follower's id: the time up to which it has stored all changes, and the lag at which it counts as stopped.
+/// For each follower's id: the time up to which it has stored all changes, and the lag at which it counts as
+/// stopped.
 #[derive(Debug, Default)]
 pub(super) struct Followers(BTreeMap<u64, (u64, u64)>);
 

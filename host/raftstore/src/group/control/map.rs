@@ -8,8 +8,9 @@
 //! 00 "l" store u64 BE  -> SetStore    a store that an administrator drains or removes
 //! ```
 //! 1. Only a region's leader reports its metadata, and only as applied.
-//! 2. Of two overlapping regions, the one with the higher version wins: each split or merge takes a version above any
-//!    that its keys had. After a split, one half may be missing from the map until both have been reported.
+//! 2. Of two overlapping regions, the one with the higher version wins: each split or merge takes a version
+//!    above any that its keys had. After a split, one half may be missing from the map until both have been
+//!    reported.
 
 use std::collections::BTreeMap;
 
@@ -61,8 +62,8 @@ pub fn first_rows(
     batch.put(CfId::DEFAULT, REPLICAS, &replicas.to_le_bytes())
 }
 
-/// The replication factor: the cluster setting, or else the value chosen at bootstrap. That is 0 in a cluster created
-/// by an earlier release, where each region keeps its current replica count.
+/// The replication factor: the cluster setting, or else the value chosen at bootstrap. That is 0 in a cluster
+/// created by an earlier release, where each region keeps its current replica count.
 ///
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.
@@ -98,8 +99,8 @@ pub fn states(data: &dyn Data) -> Result<BTreeMap<u64, StoreState>> {
     set.collect()
 }
 
-/// Appends to `ops` the cluster map update that records the state which an administrator has set for a store, such as
-/// draining or removed.
+/// Appends to `ops` the cluster map update that records the state which an administrator has set for a store,
+/// such as draining or removed.
 pub fn set_state(set: &SetStore, ops: &mut Vec<u8>) {
     let key = [STATES, &set.store.to_be_bytes()].concat();
     if set.state() == StoreState::Good {
@@ -135,7 +136,8 @@ pub fn locate(data: &dyn Data, key: &[u8]) -> Result<Option<Region>> {
     data.last_plain(REGIONS, &end)?.map(|(_, row)| decode(&row)).transpose()
 }
 
-/// Appends to `ops` the map updates for a store heartbeat: the store's own info, and the regions that it leads.
+/// Appends to `ops` the map updates for a store heartbeat: the store's own info, and the regions that it
+/// leads.
 ///
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.
@@ -170,8 +172,9 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
         return Ok(());
     }
     if let Some(known) = before {
-        // The cluster map has an older region that starts before the reported region and overlaps it, so the older one
-        // was split. Cut its range off at the reported region's start until its own leader reports the new range.
+        // The cluster map has an older region that starts before the reported region and overlaps it, so the
+        // older one was split. Cut its range off at the reported region's start until its own leader reports
+        // the new range.
         let key = region_key(&known.start);
         put(ops, &key, &Region { end: region.start.clone(), ..known }.encode_to_vec());
     }
@@ -182,7 +185,8 @@ fn update_region(region: &Region, data: &dyn Data, ops: &mut Vec<u8>) -> Result<
     Ok(())
 }
 
-/// Returns the exclusive end key for scanning the cluster map's rows for all regions that may overlap `region`.
+/// Returns the exclusive end key for scanning the cluster map's rows for all regions that may overlap
+/// `region`.
 fn end_key(region: &Region) -> Vec<u8> {
     if region.end.is_empty() { [&REGIONS[..1], &[REGIONS[1] + 1]].concat() } else { region_key(&region.end) }
 }

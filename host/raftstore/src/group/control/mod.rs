@@ -1,15 +1,15 @@
-//! The services of the control region's leader, which has the role of TiKV's PD: timestamps, ids, the cluster map and
-//! scheduling.
+//! The services of the control region's leader, which has the role of TiKV's PD: timestamps, ids, the cluster
+//! map and scheduling.
 //!
-//! Who may call it: the replica of region 1. Its state is stored as non-transactional rows in the column family
-//! `default`:
+//! Who may call it: the replica of region 1. Its state is stored as non-transactional rows in the column
+//! family `default`:
 //!
 //! ```text
 //! 00 "i"               -> u64         the lowest id that has not been allocated
 //! 00 "g"               -> u64         the shared-state version: that of the state which gateways cache
 //! ```
-//! The other rows belong to [`map`], the timestamp oracle, the snapshot pins, the settings, the store ids and the
-//! backup followers.
+//! The other rows belong to [`map`], the timestamp oracle, the snapshot pins, the settings, the store ids and
+//! the backup followers.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,8 @@ pub const CONTROL_BYTE: u8 = 0;
 const IDS: &[u8] = &[CONTROL_BYTE, b'i'];
 const SHARED_VERSION: &[u8] = &[CONTROL_BYTE, b'g'];
 
-/// The first id that the allocator issues. Lower ids are reserved for the regions and peers that `init` creates.
+/// The first id that the allocator issues. Lower ids are reserved for the regions and peers that `init`
+/// creates.
 pub const FIRST_ID: u64 = 1000;
 /// Width of a timestamp's logical counter. The bits above it hold milliseconds.
 pub(crate) const COUNTER_BITS: u32 = 18;
@@ -67,8 +68,9 @@ pub struct Control {
     proposed_shared_version: u64,
     /// Tracks store and region reports and creates operators.
     scheduler: Scheduler,
-    /// For each store, the last full heartbeat and the last brief one (without hibernating regions) that agreed with
-    /// the cluster map. A heartbeat identical to the cached one need not be compared with the cluster map again.
+    /// For each store, the last full heartbeat and the last brief one (without hibernating regions) that
+    /// agreed with the cluster map. A heartbeat identical to the cached one need not be compared with the
+    /// cluster map again.
     mapped: BTreeMap<(u64, bool), (StoreInfo, Vec<v1::Region>)>,
 }
 
@@ -109,8 +111,8 @@ pub fn time_limit(data: &dyn Data) -> Result<u64> {
 }
 
 impl Control {
-    /// Creates the state of a new leader, which must have applied all entries of earlier terms. Cluster time continues
-    /// from `now.unix_ms`.
+    /// Creates the state of a new leader, which must have applied all entries of earlier terms. Cluster time
+    /// continues from `now.unix_ms`.
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
@@ -128,9 +130,9 @@ impl Control {
         })
     }
 
-    /// Serves a TSO request `(count, above)` for `count` timestamps higher than `above`. The caller must have confirmed
-    /// its leadership with ReadIndex. `None` means that the request has to wait: repeat the call later with the same
-    /// request id (`ticket`).
+    /// Serves a TSO request `(count, above)` for `count` timestamps higher than `above`. The caller must have
+    /// confirmed its leadership with ReadIndex. `None` means that the request has to wait: repeat the call
+    /// later with the same request id (`ticket`).
     ///
     /// # Errors
     /// If `above` is too far in the future, returns the highest value that is allowed.
@@ -144,7 +146,8 @@ impl Control {
         Ok(range.map(|range| TimeRange { shared_version: self.shared_version, ..range }))
     }
 
-    /// Appends to `ops` a write that raises the shared-state version, unless it has already reached `version`.
+    /// Appends to `ops` a write that raises the shared-state version, unless it has already reached
+    /// `version`.
     pub(super) fn announce(&mut self, version: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Answer {
         if !Feature::SharedState.is_in(ctx.level) {
             let why = format!(
@@ -160,8 +163,8 @@ impl Control {
         Answer::Done(v1::Done {})
     }
 
-    /// Returns whether TSO requests are waiting for a new timestamp window (the persisted upper bound of issued
-    /// timestamps) that has not been proposed to Raft yet.
+    /// Returns whether TSO requests are waiting for a new timestamp window (the persisted upper bound of
+    /// issued timestamps) that has not been proposed to Raft yet.
     pub const fn has_waiters(&self) -> bool {
         self.oracle.is_due()
     }
@@ -176,8 +179,9 @@ impl Control {
         self.scheduler.note_erasure(now_ms);
     }
 
-    /// Updates the TSO and the scheduler after the control region has applied Raft entries. Returns the waiting
-    /// timestamp requests to retry, each as (request id, number of timestamps, timestamp that they must exceed).
+    /// Updates the TSO and the scheduler after the control region has applied Raft entries. Returns the
+    /// waiting timestamp requests to retry, each as (request id, number of timestamps, timestamp that they
+    /// must exceed).
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
@@ -192,8 +196,8 @@ impl Control {
         Ok(self.oracle.waiters())
     }
 
-    /// Call after Raft drops a proposal of the control region. Any extension of the TSO's timestamp window and any id
-    /// allocation in that proposal is then proposed again.
+    /// Call after Raft drops a proposal of the control region. Any extension of the TSO's timestamp window
+    /// and any id allocation in that proposal is then proposed again.
     pub fn dropped(&mut self) {
         self.oracle.dropped();
         self.scheduler.drop_pending_ids();
@@ -204,8 +208,8 @@ impl Control {
         self.oracle.waiters().into_iter().map(|(ticket, ..)| ticket).collect()
     }
 
-    /// Allocates a range of cluster-wide unique ids and appends the allocator's update to `ops`. The ids may be used
-    /// once the Raft entry that holds `ops` is applied.
+    /// Allocates a range of cluster-wide unique ids and appends the allocator's update to `ops`. The ids may
+    /// be used once the Raft entry that holds `ops` is applied.
     pub fn ids(&mut self, count: u32, ops: &mut Vec<u8>) -> v1::IdRange {
         let first = self.next_id;
         let count = count.clamp(1, COUNT_MAX);
@@ -241,8 +245,8 @@ impl Control {
         Ok(())
     }
 
-    /// Passes a store heartbeat to the scheduler. The leader's own heartbeat (`is_own`) also triggers a scheduling
-    /// pass, whose results [`Control::take_operators`] returns.
+    /// Passes a store heartbeat to the scheduler. The leader's own heartbeat (`is_own`) also triggers a
+    /// scheduling pass, whose results [`Control::take_operators`] returns.
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
@@ -354,8 +358,8 @@ impl Control {
         }))
     }
 
-    /// Returns whether the regions reported in store heartbeats covered the whole key space when the scheduler last
-    /// ran.
+    /// Returns whether the regions reported in store heartbeats covered the whole key space when the
+    /// scheduler last ran.
     pub const fn knows_all_regions(&self) -> bool {
         self.scheduler.knew_all_regions
     }

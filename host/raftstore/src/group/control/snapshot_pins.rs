@@ -6,8 +6,9 @@
 //! ```
 //! Recent snapshots need no row. Snapshots of similar age share one.
 //!
-//! A client waits between two reports as long as the leader tells it to. Below cluster version 5 that may be a quarter
-//! of the GC lifetime, so history must not shrink until that long after the upgrade: see [`ReportPace`].
+//! A client waits between two reports as long as the leader tells it to. Below cluster version 5 that may be
+//! a quarter of the GC lifetime, so history must not shrink until that long after the upgrade: see
+//! [`ReportPace`].
 
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
@@ -23,18 +24,21 @@ use crate::limits::SNAPSHOT_PIN_MS_MAX;
 
 const PINS: &[u8] = &[CONTROL_BYTE, b'h'];
 const SLOW_UNTIL: &[u8] = &[CONTROL_BYTE, b'u'];
-/// The cluster versions at which a leader may let clients wait longer than [`REPORT_MS_MAX`]. A new cluster skips them.
+/// The cluster versions at which a leader may let clients wait longer than [`REPORT_MS_MAX`]. A new cluster
+/// skips them.
 const SLOW_CLUSTER_VERSIONS: std::ops::Range<u32> =
     crate::rows::FORM + 1..Feature::FrequentPinReports.since();
-/// Minimum lease of a snapshot pin, in milliseconds. It outlasts an election and some retries even if the GC lifetime
-/// is short.
+/// Minimum lease of a snapshot pin, in milliseconds. It outlasts an election and some retries even if the GC
+/// lifetime is short.
 const LEASE_MS_MIN: u64 = 15_000;
-/// Maximum lease of a snapshot pin, in milliseconds. It bounds how long an abandoned pin overrides a lowered lifetime.
+/// Maximum lease of a snapshot pin, in milliseconds. It bounds how long an abandoned pin overrides a lowered
+/// lifetime.
 const LEASE_MS_MAX: u64 = 900_000;
-/// Clients report an open snapshot at least this often, in milliseconds, because the GC lifetime can be lowered at any
-/// time.
+/// Clients report an open snapshot at least this often, in milliseconds, because the GC lifetime can be
+/// lowered at any time.
 const REPORT_MS_MAX: u64 = 2_000;
-/// After a change of the GC lifetime, clients have this many milliseconds to report their open snapshots again.
+/// After a change of the GC lifetime, clients have this many milliseconds to report their open snapshots
+/// again.
 pub const GRACE_MS: u64 = 2 * REPORT_MS_MAX + 1_000;
 
 /// Knows whether every client with an open snapshot reports it at least every [`REPORT_MS_MAX`].
@@ -79,15 +83,15 @@ pub fn pin(at: u64, now: u64, history_ms: u64, ops: &mut Vec<u8>) -> Held {
     Held { again_ms: step_ms.min(REPORT_MS_MAX), lowest }
 }
 
-/// Pins every timestamp until all clients have reported again. Open snapshots that needed no row under the old GC
-/// lifetime may need one now.
+/// Pins every timestamp until all clients have reported again. Open snapshots that needed no row under the
+/// old GC lifetime may need one now.
 pub(super) fn pin_all(now: u64, pace: ReportPace, ops: &mut Vec<u8>) {
     let until = pace.slow_until_ms.max(unix_ms(now) + GRACE_MS);
     put(ops, &[PINS, &0_u64.to_be_bytes()].concat(), &until.to_le_bytes());
 }
 
-/// Computes the GC safe point: the lowest timestamp that must stay readable. Appends deletes of expired pins to `ops`.
-/// While `history_ms` is below the configured GC lifetime, also shortens the leases from before.
+/// Computes the GC safe point: the lowest timestamp that must stay readable. Appends deletes of expired pins
+/// to `ops`. While `history_ms` is below the configured GC lifetime, also shortens the leases from before.
 ///
 /// # Errors
 /// Returns the engine's error if a read fails or a row is corrupt.

@@ -1,4 +1,5 @@
-//! The timestamp oracle (TSO): issues timestamps, and maintains the offset between cluster time and wall time.
+//! The timestamp oracle (TSO): issues timestamps, and maintains the offset between cluster time and wall
+//! time.
 //!
 //! Who may call it: the leader of the control region.
 //!
@@ -6,18 +7,19 @@
 //! 00 "c"  -> TimeWindow   the reserved window of timestamps, and the clock readings at its reservation
 //! 00 "t"  -> u64          a bound some seconds above it: stores refuse higher timestamps; earlier releases resume there
 //! ```
-//! 1. A timestamp is issued only below the applied window limit, and only after ReadIndex has confirmed the leader for
-//!    the request. The next leader starts above that limit, so every timestamp is above all that were issued before it
-//!    was requested.
-//!    `store::time::stamps` takes timestamps earlier, and shows them to nobody until then.
-//! 2. *Cluster time* is the millisecond part of a timestamp. It follows the leader's monotonic clock from a start value
-//!    that `store::time::clock` supplies. Key expiry uses it, so it must not jump: a timestamp is issued only once cluster
-//!    time has reached it. A new leader therefore waits for the end of the last window, and a request with a high
-//!    `above` waits too.
+//! 1. A timestamp is issued only below the applied window limit, and only after ReadIndex has confirmed the
+//!    leader for the request. The next leader starts above that limit, so every timestamp is above all that
+//!    were issued before it was requested. `store::time::stamps` takes timestamps earlier, and shows them to
+//!    nobody until then.
+//! 2. *Cluster time* is the millisecond part of a timestamp. It follows the leader's monotonic clock from a
+//!    start value that `store::time::clock` supplies. Key expiry uses it, so it must not jump: a timestamp is
+//!    issued only once cluster time has reached it. A new leader therefore waits for the end of the last
+//!    window, and a request with a high `above` waits too.
 //! 3. A timestamp is never older than its request.
 //! 4. Wall clocks affect only the *clock offset*, which clients use to convert absolute times.
-//! 5. Before a leader transfer, the leader releases the unused part of its window, so that its successor need not wait.
-//!    It obeys the lower limit from the moment it proposes it, so rule 1 holds whether or not that entry commits.
+//! 5. Before a leader transfer, the leader releases the unused part of its window, so that its successor need
+//!    not wait. It obeys the lower limit from the moment it proposes it, so rule 1 holds whether or not that
+//!    entry commits.
 
 use std::collections::BTreeMap;
 
@@ -35,25 +37,25 @@ use crate::planted::{self, Bug};
 const WINDOW: &[u8] = &[CONTROL_BYTE, b'c'];
 pub(super) const BOUND: &[u8] = &[CONTROL_BYTE, b't'];
 
-/// Length of a timestamp window: how many milliseconds ahead the TSO reserves timestamps. This bounds a new leader's
-/// wait.
+/// Length of a timestamp window: how many milliseconds ahead the TSO reserves timestamps. This bounds a new
+/// leader's wait.
 const WINDOW_MS: u64 = 250;
 /// A timestamp window that is in use is renewed this many milliseconds before it ends.
 const RENEW_MS: u64 = 150;
-/// If the last two windows took longer than [`WINDOW_MS`] to commit, both times above grow, by at most this much.
-/// Otherwise every request would wait for several slow syncs.
+/// If the last two windows took longer than [`WINDOW_MS`] to commit, both times above grow, by at most this
+/// much. Otherwise every request would wait for several slow syncs.
 const STRETCH_MS_MAX: u64 = 2500;
 const _: () = assert!(WINDOW_MS + STRETCH_MS_MAX < BOUND_MS);
-/// An idle TSO still persists a timestamp window at this interval, in milliseconds. The downtime of the whole cluster
-/// is measured from the last window.
+/// An idle TSO still persists a timestamp window at this interval, in milliseconds. The downtime of the whole
+/// cluster is measured from the last window.
 const IDLE_MS: u64 = 1000;
-/// The TSO persists an upper bound on timestamps this many milliseconds ahead of cluster time; stores refuse higher
-/// timestamps. A new bound reaches all stores well within this time. Earlier releases used the same value as their
-/// timestamp window.
+/// The TSO persists an upper bound on timestamps this many milliseconds ahead of cluster time; stores refuse
+/// higher timestamps. A new bound reaches all stores well within this time. Earlier releases used the same
+/// value as their timestamp window.
 const BOUND_MS: u64 = 3002;
-/// The clock offset (wall time minus cluster time) is corrected only after it has been off by `OFFSET_ERROR_MS` for
-/// `OFFSET_DELAY_MS`. This ignores the jitter in remote clock readings: every correction shifts the absolute expiry
-/// times that clients read back.
+/// The clock offset (wall time minus cluster time) is corrected only after it has been off by
+/// `OFFSET_ERROR_MS` for `OFFSET_DELAY_MS`. This ignores the jitter in remote clock readings: every
+/// correction shifts the absolute expiry times that clients read back.
 const OFFSET_ERROR_MS: u64 = 250;
 const OFFSET_DELAY_MS: u64 = 1500;
 
@@ -78,8 +80,8 @@ pub(crate) fn last_window(data: &dyn Data) -> Result<TimeWindow> {
 struct Waiter {
     count: u32,
     above: u64,
-    /// The cluster time, as a timestamp, at which the request arrived. The next timestamp window can serve the request
-    /// from this timestamp, however long that window takes to commit.
+    /// The cluster time, as a timestamp, at which the request arrived. The next timestamp window can serve
+    /// the request from this timestamp, however long that window takes to commit.
     arrived: u64,
 }
 
@@ -139,14 +141,14 @@ impl Oracle {
         self.time_ms(now) << COUNTER_BITS
     }
 
-    /// The expected wall time in Unix milliseconds, assuming that no wall clock was set since the clock offset last
-    /// changed.
+    /// The expected wall time in Unix milliseconds, assuming that no wall clock was set since the clock
+    /// offset last changed.
     pub fn expected_wall_ms(&self, now: Now) -> u64 {
         self.time_ms(now).saturating_add_signed(self.window.clock_offset_ms)
     }
 
-    /// The cluster time, as a timestamp, at which the last timestamp window was reserved, at most [`IDLE_MS`] ago. It
-    /// is persisted, so cluster time under a later leader cannot fall below it.
+    /// The cluster time, as a timestamp, at which the last timestamp window was reserved, at most [`IDLE_MS`]
+    /// ago. It is persisted, so cluster time under a later leader cannot fall below it.
     pub const fn durable_time(&self) -> u64 {
         self.window.time_ms << COUNTER_BITS
     }
@@ -197,7 +199,8 @@ impl Oracle {
         self.waiting.remove(&ticket);
     }
 
-    /// Returns the waiting timestamp requests, as (request ticket, number of timestamps, value that they must exceed).
+    /// Returns the waiting timestamp requests, as (request ticket, number of timestamps, value that they must
+    /// exceed).
     pub fn waiters(&self) -> Vec<(Ticket, u32, u64)> {
         self.waiting.iter().map(|(ticket, waiter)| (*ticket, waiter.count, waiter.above)).collect()
     }
@@ -211,8 +214,8 @@ impl Oracle {
         self.is_exhausted && self.proposed.is_none()
     }
 
-    /// Appends the writes that reserve the next timestamp window to `ops`, if a renewal is due. The caller must pass
-    /// the wall time of the majority of stores in `now.unix_ms`.
+    /// Appends the writes that reserve the next timestamp window to `ops`, if a renewal is due. The caller
+    /// must pass the wall time of the majority of stores in `now.unix_ms`.
     pub fn renew_window(&mut self, now: Now, ops: &mut Vec<u8>) {
         let time_ms = self.time_ms(now);
         let old = self.window;
@@ -238,8 +241,9 @@ impl Oracle {
         );
     }
 
-    /// Ends the current window at the last issued timestamp, and appends the writes that record this to `ops`. They
-    /// supersede a renewal that is proposed but not yet applied. `now` is as for [`Oracle::renew_window`].
+    /// Ends the current window at the last issued timestamp, and appends the writes that record this to
+    /// `ops`. They supersede a renewal that is proposed but not yet applied. `now` is as for
+    /// [`Oracle::renew_window`].
     pub fn release_window(&mut self, now: Now, ops: &mut Vec<u8>) {
         let limit = self.time(now).max(self.last + 1);
         // ORDER: stop issuing timestamps before the entry can commit.

@@ -51,8 +51,8 @@ pub trait Applied: Data + Send + Sync {
     fn outcome_with_reply(&self, first_key: &[u8], start: u64) -> Result<Option<(FinalStatus, Bytes)>>;
 }
 
-/// Splits a transaction status record (a row of the `write` column family) into the status and the stored reply to the
-/// transaction's coprocessor request.
+/// Splits a transaction status record (a row of the `write` column family) into the status and the stored
+/// reply to the transaction's coprocessor request.
 fn split_outcome(row: &[u8]) -> Result<(FinalStatus, &[u8])> {
     let (outcome, reply) = row.split_at(row.len().min(COMMITTED_BYTES));
     let commit = decode_outcome(outcome).map_err(|m| Error::malformed("family write", 0, m))?;

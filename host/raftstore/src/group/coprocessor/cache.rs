@@ -1,11 +1,12 @@
-//! What a leader keeps in memory between commands: the region's locked keys, its recent writes, and range indexes.
+//! What a leader keeps in memory between commands: the region's locked keys, its recent writes, and range
+//! indexes.
 //!
-//! 1. The cache shows the newest proposed state. The overlay passes every proposed version and lock on to it, whichever
-//!    command wrote it.
+//! 1. The cache shows the newest proposed state. The overlay passes every proposed version and lock on to it,
+//!    whichever command wrote it.
 //! 2. The cache is dropped when the leadership or the region's range changes, and when a proposal is dropped.
 //!    [`RecentWrites`] has its own rules.
-//! 3. The caches of a store share one [`CacheMemory`]. An index in use is never evicted for another one, so indexes
-//!    that do not fit together cannot keep each other from completing.
+//! 3. The caches of a store share one [`CacheMemory`]. An index in use is never evicted for another one, so
+//!    indexes that do not fit together cannot keep each other from completing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -31,7 +32,8 @@ const IDLE_MS_WHEN_FULL: u64 = 10_000;
 /// The memory of one region's locked keys, and that of each key beside its bytes.
 const LOCKS_BYTES_MAX: usize = 256 << 10;
 const LOCK_BYTES: usize = 64;
-/// How long a region that failed to load its locks waits before it reads them again, and how often that time doubles.
+/// How long a region that failed to load its locks waits before it reads them again, and how often that time
+/// doubles.
 const LOCKS_RETRY_MS: u64 = 100;
 const LOCKS_RETRY_DOUBLINGS: u32 = 5;
 
@@ -242,8 +244,8 @@ impl LeaderCache {
         Some(index)
     }
 
-    /// The index of exactly this range, which is created if there is none. Returns `None` if the range overlaps another
-    /// index, or cannot be indexed.
+    /// The index of exactly this range, which is created if there is none. Returns `None` if the range
+    /// overlaps another index, or cannot be indexed.
     pub(super) fn open(&mut self, (start, end): (&[u8], &[u8])) -> Option<&mut RangeIndex> {
         let last = self.indexes.range::<[u8], _>((Unbounded, Excluded(end))).next_back();
         if last.is_none_or(|(_, last)| *last.end <= *start) {

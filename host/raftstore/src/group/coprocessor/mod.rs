@@ -1,20 +1,21 @@
-//! Coprocessor requests: commands that read and write at the region's leader in one step, without a client transaction.
+//! Coprocessor requests: commands that read and write at the region's leader in one step, without a client
+//! transaction.
 //!
 //! The store treats a request's `program` as opaque bytes; an [`Evaluator`] interprets them.
 //!
 //! ```text
 //! status record := status of a committed transaction, reply      column family `write`, at the request's key and start timestamp
 //! ```
-//! 1. A request sees the newest rows, including proposed ones. Its writes commit like a one-phase write, above every
-//!    version it read.
-//! 2. The reply is stored in the same Raft entry as the writes. A retried request gets the stored reply and does not
-//!    run again.
+//! 1. A request sees the newest rows, including proposed ones. Its writes commit like a one-phase write,
+//!    above every version it read.
+//! 2. The reply is stored in the same Raft entry as the writes. A retried request gets the stored reply and
+//!    does not run again.
 //! 3. A request that writes nothing is a read: its reply waits for ReadIndex.
-//! 4. Coprocessor requests never conflict, so they could starve transactions. After a transaction hits a write conflict
-//!    on a key, they back off from that key briefly.
+//! 4. Coprocessor requests never conflict, so they could starve transactions. After a transaction hits a
+//!    write conflict on a key, they back off from that key briefly.
 //! 5. A lock or full disks fail only the command of the request that runs into them: see [`Obstacle`].
-//! 6. A request evaluates expiry at the region's `max_read_ts`, and commits before any value that it read expires. The
-//!    client shows the reply only after cluster time has reached that timestamp.
+//! 6. A request evaluates expiry at the region's `max_read_ts`, and commits before any value that it read
+//!    expires. The client shows the reply only after cluster time has reached that timestamp.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,37 +53,38 @@ pub use self::rows::{CoprocessorRows, NeedsTransaction, Obstacle, Page};
 
 /// Maximum size of a coprocessor reply, in bytes.
 const REPLY_BYTES_MAX: usize = 4 << 20;
-/// Coprocessor requests yield to a conflicting transaction for twice the duration of its failed attempt, within these
-/// bounds in milliseconds.
+/// Coprocessor requests yield to a conflicting transaction for twice the duration of its failed attempt,
+/// within these bounds in milliseconds.
 const YIELD_MS_MIN: u64 = 20;
 const YIELD_MS_MAX: u64 = 1000;
 /// Maximum number of contended keys tracked per region.
 const CONTENDED_MAX: usize = 64;
 
-/// Executes coprocessor requests. The result must depend only on the arguments. A request may run more than once and on
-/// any thread; only one run takes effect.
+/// Executes coprocessor requests. The result must depend only on the arguments. A request may run more than
+/// once and on any thread; only one run takes effect.
 pub trait Evaluator: std::fmt::Debug + Send + Sync {
-    /// Runs `program`. Returns `rows`, which now holds its writes, and the reply. Returns `None` if the program is not
-    /// supported.
+    /// Runs `program`. Returns `rows`, which now holds its writes, and the reply. Returns `None` if the
+    /// program is not supported.
     fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)>;
 
-    /// Returns the prefix of `key`, if any, that marks all keys with it as used together. Automatic splits avoid
-    /// separating them.
+    /// Returns the prefix of `key`, if any, that marks all keys with it as used together. Automatic splits
+    /// avoid separating them.
     #[doc(hidden)]
     fn affinity<'a>(&self, _key: &'a [u8]) -> Option<&'a [u8]> {
         None
     }
 
     /// Divides `program` into at most the given number of programs that together read about the same rows.
-    /// Their disk reads overlap to fill the caches, and their results are discarded. Returns `None` if it cannot be divided.
+    /// Their disk reads overlap to fill the caches, and their results are discarded. Returns `None` if it
+    /// cannot be divided.
     #[doc(hidden)]
     fn divide(&self, _program: &Bytes, _parts_max: usize) -> Option<Vec<Bytes>> {
         None
     }
 }
 
-/// Keys on which a transaction recently hit a write conflict. Each maps to the conflicting version and the monotonic
-/// time until which the transaction has priority over coprocessor requests.
+/// Keys on which a transaction recently hit a write conflict. Each maps to the conflicting version and the
+/// monotonic time until which the transaction has priority over coprocessor requests.
 #[derive(Debug, Default)]
 pub(super) struct Contended(BTreeMap<Vec<u8>, (u64, u64)>);
 
@@ -95,8 +97,9 @@ impl Contended {
         }
     }
 
-    /// Whether a coprocessor request's `writes` must yield to a transaction that hit a write conflict on one of those
-    /// keys and is expected to retry. The transaction loses this priority once the key has a newer version.
+    /// Whether a coprocessor request's `writes` must yield to a transaction that hit a write conflict on one
+    /// of those keys and is expected to retry. The transaction loses this priority once the key has a newer
+    /// version.
     fn holds_up(&self, writes: &[Mutation], rows: &Evaluation<'_>, now_ms: u64) -> Result<bool> {
         for write in writes {
             if let Some((version, until)) = self.0.get(&write.key[..])
@@ -110,9 +113,9 @@ impl Contended {
     }
 }
 
-/// A view of the rows that reads nothing, used to commit a coprocessor request. The request has already checked that
-/// its written keys are unlocked and that it has no status record, and it knows their newest version. Locks and
-/// versions of the key of its transaction status record do not matter.
+/// A view of the rows that reads nothing, used to commit a coprocessor request. The request has already
+/// checked that its written keys are unlocked and that it has no status record, and it knows their newest
+/// version. Locks and versions of the key of its transaction status record do not matter.
 struct Admitted<'a, R>(&'a mut R);
 
 impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
@@ -135,8 +138,9 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
     }
 }
 
-/// Runs a request against the applied rows and discards the result, so that the rows it reads are in memory afterwards.
-/// It builds no range index, because it lacks the leader's progress. [`ColdRanges`] covers those rows.
+/// Runs a request against the applied rows and discards the result, so that the rows it reads are in memory
+/// afterwards. It builds no range index, because it lacks the leader's progress. [`ColdRanges`] covers those
+/// rows.
 pub(super) fn rehearse(
     evaluator: &dyn Evaluator,
     program: &Bytes,
@@ -192,13 +196,14 @@ impl Group {
         }
         let disk_space = self.disk_space(ctx);
         let run_at = run_at.max(run.start);
-        // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at the
-        // newest one can then still commit at its start timestamp + 1.
+        // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at
+        // the newest one can then still commit at its start timestamp + 1.
         let known = self.timestamps.max_issued_ts().saturating_sub(1).max(run_at);
         self.timestamps.count_as_read(known);
         let at = self.timestamps.max_read_ts().max(known);
-        // The coprocessor takes ownership of its view of the rows, so move the overlay (the proposed but unapplied
-        // writes) and the cache out of `self` during the call. The cache is lost if the view is not returned.
+        // The coprocessor takes ownership of its view of the rows, so move the overlay (the proposed but
+        // unapplied writes) and the cache out of `self` during the call. The cache is lost if the view is not
+        // returned.
         let mut cache = std::mem::take(&mut self.leader.overlay.cache);
         cache.prepare(ctx.now.mono_ms);
         let overlay = Arc::new(std::mem::take(&mut self.leader.overlay));
@@ -248,8 +253,8 @@ impl Group {
         self.commit_coprocessor(run, run_at, effects, reply, ctx)
     }
 
-    /// Returns the stored response if this coprocessor request is a retry of one that already committed or was rolled
-    /// back.
+    /// Returns the stored response if this coprocessor request is a retry of one that already committed or
+    /// was rolled back.
     fn earlier_answer(&mut self, run: &Run, ctx: &StoreContext<'_>) -> Result<Option<Answer>> {
         if !run.writes || !self.leader.overlay.cache.recent.may_have_outcome(&run.key, run.start) {
             return Ok(None);
@@ -312,8 +317,8 @@ impl Group {
                 self.timestamps.count_as_read(written.commit);
                 Ok(self.coprocessor_answer(reply, written.commit))
             }
-            // A value that the request read would expire before the commit timestamp. The retry sees that value as
-            // expired.
+            // A value that the request read would expire before the commit timestamp. The retry sees that
+            // value as expired.
             Ok(None) => {
                 self.timestamps.on_read(deadline_ms << control::COUNTER_BITS);
                 Ok(refused(Why::Busy(0)))
@@ -322,8 +327,8 @@ impl Group {
         }
     }
 
-    /// Builds the response for a coprocessor reply that exposes versions up to `newest`. If the TSO may not have
-    /// reached `newest` yet, the response tells the client to wait until it has.
+    /// Builds the response for a coprocessor reply that exposes versions up to `newest`. If the TSO may not
+    /// have reached `newest` yet, the response tells the client to wait until it has.
     fn coprocessor_answer(&self, reply: Bytes, newest: u64) -> Answer {
         Answer::Ran(Ran {
             reply,

@@ -1,11 +1,12 @@
-//! An in-memory index of the live rows in one key range. It answers ranks, and scans that would otherwise step over
-//! every tombstone that awaits garbage collection.
+//! An in-memory index of the live rows in one key range. It answers ranks, and scans that would otherwise
+//! step over every tombstone that awaits garbage collection.
 //!
 //! 1. An index shows the newest proposed state: every version that the leader proposes passes through
 //!    [`RangeIndex::write`].
-//! 2. It is built in steps, from the start of the range. A step reads the engine, then the overlay, so it agrees with
-//!    the writes that came between the steps.
-//! 3. A range with a row that expires is not indexed, because garbage collection removes such a row without a write.
+//! 2. It is built in steps, from the start of the range. A step reads the engine, then the overlay, so it
+//!    agrees with the writes that came between the steps.
+//! 3. A range with a row that expires is not indexed, because garbage collection removes such a row without a
+//!    write.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +28,8 @@ pub(super) enum Progress {
     /// The rows from this key on are not yet read.
     Building(Bytes),
     Complete,
-    /// The range cannot be indexed. The empty index remains for a while, so that it is not built again and again.
+    /// The range cannot be indexed. The empty index remains for a while, so that it is not built again and
+    /// again.
     Abandoned,
 }
 
@@ -123,7 +125,8 @@ impl RangeIndex {
     /// Reads further rows into the index, until it is complete or `budget` bytes are spent.
     ///
     /// # Errors
-    /// Returns the engine's error if a read fails. The index is then abandoned, unless a row was not in memory.
+    /// Returns the engine's error if a read fails. The index is then abandoned, unless a row was not in
+    /// memory.
     pub(super) fn build(
         &mut self,
         applied: &dyn Applied,
@@ -147,7 +150,8 @@ impl RangeIndex {
             self.progress != Progress::Abandoned
         });
         if matches!(read, Err(nokv_db::Error::WouldBlock)) {
-            // A later request reads this part again. Until then, the rows read so far must not hide proposed ones.
+            // A later request reads this part again. Until then, the rows read so far must not hide proposed
+            // ones.
             for (key, version) in overlay.versions(&from, &end) {
                 self.write(key, version);
             }
@@ -177,8 +181,8 @@ impl RangeIndex {
         [&self.start[..self.shared], suffix].concat().into()
     }
 
-    /// The rows in `start..end`, which is within the bounds. A value is `None` if the index does not hold it. Otherwise
-    /// it carries the newest version of the whole range.
+    /// The rows in `start..end`, which is within the bounds. A value is `None` if the index does not hold it.
+    /// Otherwise it carries the newest version of the whole range.
     pub(super) fn rows(
         &self,
         (start, end): (&[u8], &[u8]),

@@ -1,11 +1,12 @@
-//! Upper bounds of the timestamps in a region's rows. They spare most writes the lookups of the key's newest version
-//! and of the transaction's status record.
+//! Upper bounds of the timestamps in a region's rows. They spare most writes the lookups of the key's newest
+//! version and of the transaction's status record.
 //!
-//! 1. The *floor* covers everything written before it was set, under any leader. Hashed slots cover the writes since.
-//! 2. A bound may be too high, which costs a lookup, but is never too low. So the bounds outlive a dropped proposal and
-//!    a split.
-//! 3. The floor holds for one leadership period (`Group::time_token`), because an election or a merge brings in rows
-//!    that another leader wrote.
+//! 1. The *floor* covers everything written before it was set, under any leader. Hashed slots cover the
+//!    writes since.
+//! 2. A bound may be too high, which costs a lookup, but is never too low. So the bounds outlive a dropped
+//!    proposal and a split.
+//! 3. The floor holds for one leadership period (`Group::time_token`), because an election or a merge brings
+//!    in rows that another leader wrote.
 
 use nokv_db::CfId;
 use nokv_db::core::formats::KeyRef;
@@ -15,12 +16,14 @@ use super::cache::Reservation;
 use crate::group::control::COUNTER_BITS;
 use crate::planted::{self, Bug};
 
-/// How far the floor lies above a fresh timestamp. A store accepts timestamps up to the TSO's published bound, which is
-/// about three seconds ahead. Each commit adds at most 1 to the highest timestamp, so the remaining second has room for
-/// 260 million commits in a row during which the TSO does not advance. Restores and imports are ordinary writes.
+/// How far the floor lies above a fresh timestamp. A store accepts timestamps up to the TSO's published
+/// bound, which is about three seconds ahead. Each commit adds at most 1 to the highest timestamp, so the
+/// remaining second has room for 260 million commits in a row during which the TSO does not advance. Restores
+/// and imports are ordinary writes.
 const FLOOR_LEAD_MS: u64 = 4000;
-/// Each write raises two slots, and the lower one is its bound. Other writes cause a needless lookup only if they have
-/// raised both to the request's start timestamp, so the number of slots has to exceed the writes in flight, not the keys.
+/// Each write raises two slots, and the lower one is its bound. Other writes cause a needless lookup only if
+/// they have raised both to the request's start timestamp, so the number of slots has to exceed the writes in
+/// flight, not the keys.
 const SLOTS: usize = 1024;
 
 /// The bounds of one region.
@@ -29,7 +32,8 @@ pub(crate) struct RecentWrites {
     /// The leadership period in which `floor` was set.
     token: Option<u64>,
     floor: u64,
-    /// The highest commit timestamp by hash of the key, and the highest start timestamp by hash of the transaction.
+    /// The highest commit timestamp by hash of the key, and the highest start timestamp by hash of the
+    /// transaction.
     slots: Option<(Box<[u64; SLOTS]>, Reservation)>,
     is_in_use: bool,
 }
@@ -47,8 +51,9 @@ const fn slots_of(hash: u64) -> [usize; 2] {
 }
 
 impl RecentWrites {
-    /// Prepares for a command in the leadership period `token`. `fresh` is at least as high as a timestamp that was
-    /// requested in this period, and as all timestamps accepted since; `None` if the leader has no such timestamp yet.
+    /// Prepares for a command in the leadership period `token`. `fresh` is at least as high as a timestamp
+    /// that was requested in this period, and as all timestamps accepted since; `None` if the leader has no
+    /// such timestamp yet.
     pub(crate) fn prepare(&mut self, token: u64, fresh: Option<u64>) {
         if self.token != Some(token) {
             self.token = fresh.map(|_| token);

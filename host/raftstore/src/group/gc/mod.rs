@@ -7,15 +7,17 @@
 //! Raft entries    delete them; the next safe point tells every replica how many bytes a compaction would free
 //! region report   gives the start timestamp below which this region has no lock and never will
 //! ```
-//! 1. The safe point is applied before anything is deleted, so no read that is still served can miss a version.
-//! 2. A write that started below the safe point is refused unless it has already committed: its conflict check would be
-//!    incomplete.
-//! 3. A status record stays while any region may hold a lock of that transaction. Later status checks get "forgotten",
-//!    never "rolled back".
+//! 1. The safe point is applied before anything is deleted, so no read that is still served can miss a
+//!    version.
+//! 2. A write that started below the safe point is refused unless it has already committed: its conflict
+//!    check would be incomplete.
+//! 3. A status record stays while any region may hold a lock of that transaction. Later status checks get
+//!    "forgotten", never "rolled back".
 //! 4. Garbage stays garbage, so a page is valid however late it arrives.
 //! 5. Each safe point entry carries the progress of the passes before it, from which a new leader continues.
-//! 6. A pass for expired values reads from the first to the last key that expires; a new leader reads the whole region
-//!    once. The configured GC lifetime limits how often it runs, also while history is shortened.
+//! 6. A pass for expired values reads from the first to the last key that expires; a new leader reads the
+//!    whole region once. The configured GC lifetime limits how often it runs, also while history is
+//!    shortened.
 
 use std::task::Poll;
 
@@ -45,8 +47,8 @@ mod pass;
 pub(crate) const GC_PAGE_DELETES: usize = 2000;
 /// A region whose GC falls behind doubles the deletes of its pages up to this many times.
 const SPEEDUP_SHIFT_MAX: u32 = 5;
-/// The most passes for expired values per GC lifetime. It is one more than the safe points that normally arrive in that
-/// time, so that none of those comes too early.
+/// The most passes for expired values per GC lifetime. It is one more than the safe points that normally
+/// arrive in that time, so that none of those comes too early.
 const FULL_PASSES_MAX: u64 = 5;
 /// Deleted bytes are reported to the replicas from this amount on.
 const REPORT_BYTES_MIN: u64 = 256 << 10;
@@ -77,8 +79,8 @@ pub(super) struct GcState {
     collected: Bounds,
     /// The log index with the last deletes of a pass.
     deletes_index: u64,
-    /// The last GC pass saw all versions below this timestamp. A transaction whose lock the pass found may add versions
-    /// later, but only above its start timestamp, so the value is at most that start timestamp.
+    /// The last GC pass saw all versions below this timestamp. A transaction whose lock the pass found may
+    /// add versions later, but only above its start timestamp, so the value is at most that start timestamp.
     seen: u64,
     /// In this store's engine, all versions up to this sequence number are below `seen`.
     seen_seq: Seq,
@@ -87,8 +89,8 @@ pub(super) struct GcState {
     expiring: ExpiringKeys,
     /// The region has no lock with a start timestamp below this one.
     settled: u64,
-    /// The region's old locks, which keep the cluster from collecting their transactions' status records. The next
-    /// field holds the transaction statuses that this region looked up for old locks of other regions.
+    /// The region's old locks, which keep the cluster from collecting their transactions' status records. The
+    /// next field holds the transaction statuses that this region looked up for old locks of other regions.
     pub locks: Vec<OldLock>,
     pub verdicts: Vec<Verdict>,
 }
@@ -135,9 +137,11 @@ impl GcState {
 }
 
 impl Group {
-    /// Proposes a safe point if it is higher than the applied one, or if there are deleted bytes to report with it.
+    /// Proposes a safe point if it is higher than the applied one, or if there are deleted bytes to report
+    /// with it.
     pub(super) fn propose_safe_point(&mut self, from: u64, outcomes_from: u64, ctx: &StoreContext<'_>) {
-        // ORDER: propose the pending deletes first. If they are dropped, so is the progress that they stand for.
+        // ORDER: propose the pending deletes first. If they are dropped, so is the progress that they stand
+        // for.
         self.propose_change();
         let gc_progress = (Feature::ReplicatedGcProgress.is_in(ctx.level) && self.gc.seen > 0)
             .then_some(GcProgress { seen: self.gc.seen, expires_at: self.gc.expires_at });
@@ -188,8 +192,8 @@ impl Group {
         (std::mem::take(&mut self.gc.collected_bytes), std::mem::take(&mut self.gc.collected_samples))
     }
 
-    /// Returns the refusal for a command whose transaction started below the GC safe point, or whose transaction status
-    /// record may have been garbage-collected.
+    /// Returns the refusal for a command whose transaction started below the GC safe point, or whose
+    /// transaction status record may have been garbage-collected.
     pub(super) fn too_old(&mut self, command: &Command, ctx: &StoreContext<'_>) -> Result<Option<Why>> {
         let (start, first) = match command {
             Command::Prewrite(prewrite) => {
@@ -219,8 +223,9 @@ impl Group {
         Ok(rows.outcome(first, start)?.is_none().then_some(Why::RolledBack(true)))
     }
 
-    /// Reports this leader's region if it holds nothing that was deleted or overwritten up to the timestamp `up_to`, and
-    /// no older snapshot of it is on its way. Status records count too, because they hold replies.
+    /// Reports this leader's region if it holds nothing that was deleted or overwritten up to the timestamp
+    /// `up_to`, and no older snapshot of it is on its way. Status records count too, because they hold
+    /// replies.
     pub(crate) fn collected_up_to(&self, up_to: u64) -> Option<CollectedRegion> {
         let Bounds { versions, outcomes } = self.gc.collected;
         let index = self.applied.index();
@@ -254,8 +259,9 @@ impl Group {
         Some(BackgroundScan::Gc(Box::new(pass), self.gc.speedup_shift, theirs))
     }
 
-    /// If this replica is the leader and a GC pass is due, scans the next page on the calling thread and deletes its
-    /// garbage. Returns the cost, in rows. A [`Store`](crate::store::Store) scans in the background instead.
+    /// If this replica is the leader and a GC pass is due, scans the next page on the calling thread and
+    /// deletes its garbage. Returns the cost, in rows. A [`Store`](crate::store::Store) scans in the
+    /// background instead.
     ///
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
@@ -329,7 +335,8 @@ impl Group {
     }
 
     fn begin_gc_pass(&mut self, ctx: &StoreContext<'_>) -> GcPass {
-        // If the region's highest write timestamp is unknown, assume that earlier leaders wrote up to the current time.
+        // If the region's highest write timestamp is unknown, assume that earlier leaders wrote up to the
+        // current time.
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
         if let (0, Some(GcProgress { seen, expires_at })) = (self.gc.seen, self.applied.state().gc_progress) {

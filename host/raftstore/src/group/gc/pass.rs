@@ -1,5 +1,5 @@
-//! A GC pass over one region: the scans for old locks, old versions and old transaction status records. It advances
-//! page by page on any thread, and writes nothing.
+//! A GC pass over one region: the scans for old locks, old versions and old transaction status records. It
+//! advances page by page on any thread, and writes nothing.
 
 use nokv_db::{CfId, Db, MemIndex, Result, Seq, Vfs};
 use nokv_proto::Bytes;
@@ -58,7 +58,8 @@ impl GcPass {
         self.advance(db, GC_PAGE_DELETES, speedup_shift, |scan, findings| scan.run(db, findings))
     }
 
-    /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage, or which keys expire.
+    /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage, or which
+    /// keys expire.
     pub(super) fn next_small_page(mut self, data: &dyn Data) -> Result<GcPage> {
         self.findings.seqs.next = Seq(0);
         self.findings.expiring = ExpiringKeys::Anywhere;

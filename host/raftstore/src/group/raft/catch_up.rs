@@ -6,8 +6,8 @@
 //! send_fetched                they become one append; nothing stays in memory
 //! ```
 //! 1. Only applied entries are fetched. They never change, so a result cannot become outdated.
-//! 2. The disk also holds overwritten entries and copies. An entry is taken only if the log has its term at its index,
-//!    which identifies it (Raft's Log Matching property).
+//! 2. The disk also holds overwritten entries and copies. An entry is taken only if the log has its term at
+//!    its index, which identifies it (Raft's Log Matching property).
 
 use nokv_proto::v1::RaftEntry;
 use raft::{Progress, ProgressState};
@@ -103,7 +103,8 @@ impl Raft {
         })
     }
 
-    /// The index after which active followers need the log. Those that wait for a new snapshot need none of it.
+    /// The index after which active followers need the log. Those that wait for a new snapshot need none of
+    /// it.
     pub(crate) fn needed_after(&self) -> u64 {
         let all = self.active_followers().map(|(_, progress)| reached(progress));
         all.filter(|index| index + 1 >= self.first_index()).min().unwrap_or(u64::MAX)
@@ -137,8 +138,8 @@ impl Raft {
     pub(crate) fn fetch(&self, to: u64, bytes_max: u64) -> Option<Fetch> {
         let progress = self.node.raft.prs().get(to)?;
         let next = progress.next_idx;
-        // A probe is repeated at each heartbeat, so it is short. Other appends reach into the cached entries, or a member
-        // would never overtake the eviction.
+        // A probe is repeated at each heartbeat, so it is short. Other appends reach into the cached entries,
+        // or a member would never overtake the eviction.
         let last = if progress.state == ProgressState::Probe { next } else { self.applied_index() };
         Some(Fetch {
             to,
@@ -150,8 +151,8 @@ impl Raft {
         })
     }
 
-    /// Sends the fetched entries, if their member still needs them. If there are none, the log has a gap, and the member
-    /// gets a snapshot.
+    /// Sends the fetched entries, if their member still needs them. If there are none, the log has a gap, and
+    /// the member gets a snapshot.
     pub(crate) fn send_fetched(&mut self, fetch: Fetch) {
         if fetch.entries.is_empty() {
             tracing::warn!(

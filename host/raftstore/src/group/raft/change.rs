@@ -1,10 +1,10 @@
 //! Raft membership changes.
 //!
 //! 1. Only one change is in progress at a time. It takes effect when it is applied.
-//! 2. A change of one member takes effect directly. A change of several uses joint consensus, which the leader leaves
-//!    on its own.
-//! 3. A leader cannot remove or demote itself; it must transfer leadership first. If an earlier leader's change takes
-//!    its vote anyway, it steps down, because raft-rs would continue and panic.
+//! 2. A change of one member takes effect directly. A change of several uses joint consensus, which the
+//!    leader leaves on its own.
+//! 3. A leader cannot remove or demote itself; it must transfer leadership first. If an earlier leader's
+//!    change takes its vote anyway, it steps down, because raft-rs would continue and panic.
 
 use std::collections::BTreeSet;
 
@@ -54,8 +54,8 @@ impl Raft {
         if self.has_pending_conf_change() {
             return Err(Dropped::Changing);
         }
-        // Validate the resulting configuration now. Nothing else can change the membership before this entry is
-        // applied.
+        // Validate the resulting configuration now. Nothing else can change the membership before this entry
+        // is applied.
         let (after, _) =
             Changer::new(raft.prs()).enter_joint(false, &change.changes).map_err(|_| Dropped::BadChange)?;
         let after = convert::members_out(&after.to_conf_state());
@@ -67,9 +67,9 @@ impl Raft {
         self.append(entry)
     }
 
-    /// Applies a committed membership change and returns the new membership. Store that atomically with the entry's
-    /// index, before calling [`applied`](Self::applied). A change that is invalid for the current membership is a no-op
-    /// on every member.
+    /// Applies a committed membership change and returns the new membership. Store that atomically with the
+    /// entry's index, before calling [`applied`](Self::applied). A change that is invalid for the current
+    /// membership is a no-op on every member.
     pub fn apply_change(&mut self, entry: &RaftEntry) -> RaftMembers {
         let mut change = ConfChangeV2::default();
         if entry.kind() == RaftEntryKind::ChangeV2

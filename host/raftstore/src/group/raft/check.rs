@@ -1,5 +1,5 @@
-//! Validates Raft messages from the network before they reach raft-rs, which trusts its input and panics on bad
-//! messages.
+//! Validates Raft messages from the network before they reach raft-rs, which trusts its input and panics on
+//! bad messages.
 //!
 //! A correct member never sends a message that is rejected here. A rejected message changes no state.
 
@@ -36,8 +36,8 @@ pub enum BadMessage {
         /// A description of what is wrong with the Raft message.
         what: &'static str,
     },
-    /// This member once acknowledged more entries than its log now holds. It has lost data and must not vote or
-    /// acknowledge again: replace it with a new member.
+    /// This member once acknowledged more entries than its log now holds. It has lost data and must not vote
+    /// or acknowledge again: replace it with a new member.
     #[error("entries up to {commit} were acknowledged here, but the log ends at {last}")]
     LostLog {
         /// The log index up to which this member had acknowledged entries.
@@ -47,7 +47,8 @@ pub enum BadMessage {
     },
 }
 
-/// Returns the type of a message that is safe for raft-rs, or `None` for a stale message that should be ignored.
+/// Returns the type of a message that is safe for raft-rs, or `None` for a stale message that should be
+/// ignored.
 pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<MessageType>, BadMessage> {
     if m.to != at.id || m.from == 0 || m.from == at.id {
         return Err(BadMessage::Misdirected { from: m.from, to: m.to, at: at.id });
@@ -89,22 +90,23 @@ pub(super) fn check(at: &raft::Raft<Log>, m: &RaftMessage) -> Result<Option<Mess
             if leads && m.index > last {
                 return bad("the response acknowledges entries that were never sent");
             }
-            // Ignore a rejected append at or below the follower's matched index. The rejection is stale, and raft-rs
-            // would move the follower's progress back.
+            // Ignore a rejected append at or below the follower's matched index. The rejection is stale, and
+            // raft-rs would move the follower's progress back.
             let matched = at.prs().get(m.from).map_or(0, |progress| progress.matched);
             if leads && m.reject && m.index <= matched {
                 return Ok(None);
             }
         }
-        // Ignore MsgTimeoutNow while entries are unpersisted. The leader sends it only to a follower that has persisted
-        // its whole log, so the message is older than those entries.
+        // Ignore MsgTimeoutNow while entries are unpersisted. The leader sends it only to a follower that has
+        // persisted its whole log, so the message is older than those entries.
         MessageType::MsgTimeoutNow if at.raft_log.persisted != last => return Ok(None),
         _ => {}
     }
     Ok(Some(kind))
 }
 
-/// Checks that `entries` validly follow `before` in the log of a member at `term`. Returns the last entry's position.
+/// Checks that `entries` validly follow `before` in the log of a member at `term`. Returns the last entry's
+/// position.
 pub(super) fn check_entries(
     before: LogPosition,
     entries: &[RaftEntry],

@@ -1,15 +1,16 @@
-//! Converts between NoKV's wire messages and those of raft-rs, field by field. Payloads are shared, not copied.
+//! Converts between NoKV's wire messages and those of raft-rs, field by field. Payloads are shared, not
+//! copied.
 //!
-//! The code uses accessors, iterators and `Default` instead of struct literals, so that it also compiles against the
-//! published `raft-proto` and `protobuf` crates.
+//! The code uses accessors, iterators and `Default` instead of struct literals, so that it also compiles
+//! against the published `raft-proto` and `protobuf` crates.
 #![allow(clippy::field_reassign_with_default, reason = "the published messages have private fields")]
 
 use nokv_proto::Bytes;
 use nokv_proto::v1::{RaftEntry, RaftEntryKind, RaftMembers, RaftMessage, RaftSnapshot};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot};
 
-/// The message types that members exchange, with their wire numbers. raft-rs also has local messages, and requests
-/// forwarded by followers, which this wrapper never sends.
+/// The message types that members exchange, with their wire numbers. raft-rs also has local messages, and
+/// requests forwarded by followers, which this wrapper never sends.
 const KINDS: [(u32, MessageType); 10] = [
     (3, MessageType::MsgAppend),
     (4, MessageType::MsgAppendResponse),
@@ -109,8 +110,8 @@ pub(super) fn snapshot_out(snapshot: &Snapshot) -> RaftSnapshot {
     }
 }
 
-/// Converts a wire Raft message to a raft-rs message. It must have passed validation (`check`), which returns its type
-/// `kind`.
+/// Converts a wire Raft message to a raft-rs message. It must have passed validation (`check`), which returns
+/// its type `kind`.
 pub(super) fn message_in(kind: MessageType, message: RaftMessage) -> Message {
     let mut to = Message::default();
     to.set_msg_type(kind);

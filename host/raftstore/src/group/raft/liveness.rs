@@ -20,9 +20,9 @@ struct FollowerProgress {
 pub(crate) struct HeartbeatFilter(Vec<FollowerProgress>);
 
 impl Raft {
-    /// Ticks, but sends no heartbeat to a follower that was sent entries and has acknowledged entries since the last
-    /// one was due. Those did the heartbeat's work. When they stop, the next but one heartbeat is sent at the latest,
-    /// with the final commit index.
+    /// Ticks, but sends no heartbeat to a follower that was sent entries and has acknowledged entries since
+    /// the last one was due. Those did the heartbeat's work. When they stop, the next but one heartbeat is
+    /// sent at the latest, with the final commit index.
     pub(crate) fn tick_filtered(&mut self, filter: &mut HeartbeatFilter) {
         let mut at = self.node.raft.msgs.len();
         self.tick();
@@ -58,8 +58,8 @@ impl Raft {
         self.node.raft.state == StateRole::Candidate
     }
 
-    /// Makes a follower forget its leader, so that it grants pre-votes before its election timeout has passed. The
-    /// leader's next message undoes this.
+    /// Makes a follower forget its leader, so that it grants pre-votes before its election timeout has
+    /// passed. The leader's next message undoes this.
     pub(crate) fn forget_leader(&mut self) {
         let raft = &mut self.node.raft;
         if raft.state == StateRole::Follower {

@@ -14,7 +14,8 @@ use raft::{Error, GetEntriesContext, RaftState, StorageError};
 
 use super::{LogPosition, Terms};
 
-/// Capacity, in entries, that compaction leaves allocated. A busy log is emptied often and would keep reallocating.
+/// Capacity, in entries, that compaction leaves allocated. A busy log is emptied often and would keep
+/// reallocating.
 const CAPACITY_KEPT: usize = 16;
 
 pub(super) struct Log {
@@ -140,7 +141,8 @@ impl Log {
         self.evicted = before.index;
     }
 
-    /// The cached entries in `from..=to` that fit into `bytes_max`. The first is returned regardless of its size.
+    /// The cached entries in `from..=to` that fit into `bytes_max`. The first is returned regardless of its
+    /// size.
     pub fn read(&self, from: u64, to: u64, bytes_max: u64) -> impl Iterator<Item = &Entry> {
         let start = self.position(from).unwrap_or(self.entries.len());
         let mut bytes = 0;
@@ -193,8 +195,8 @@ impl raft::Storage for Log {
         Ok(self.last())
     }
 
-    /// Returns the snapshot prepared for member `to`. If there is none yet, raft-rs asks again after that member's next
-    /// heartbeat response.
+    /// Returns the snapshot prepared for member `to`. If there is none yet, raft-rs asks again after that
+    /// member's next heartbeat response.
     fn snapshot(&self, _: u64, to: u64) -> raft::Result<Snapshot> {
         let offer = self.offers.get(&to).cloned();
         offer.ok_or(Error::Store(StorageError::SnapshotTemporarilyUnavailable))

@@ -22,11 +22,13 @@ pub struct Raft {
     pub(super) node: RawNode<Log>,
     /// The membership as of the applied index.
     pub(super) members: RaftMembers,
-    /// The last index that is both committed and durable in this member's log. Entries up to it may be applied.
+    /// The last index that is both committed and durable in this member's log. Entries up to it may be
+    /// applied.
     pub(super) committed: u64,
     /// The persisted term and vote.
     pub(super) durable: (u64, u64),
-    /// The raft-rs `Ready`s that were handed out for persisting and are not yet reported as durable, oldest first.
+    /// The raft-rs `Ready`s that were handed out for persisting and are not yet reported as durable, oldest
+    /// first.
     pub(super) pending: VecDeque<PendingReady>,
     /// The ReadIndex rounds that raft-rs has confirmed since the last report.
     pub(super) confirmed_reads: Vec<(u64, u64)>,
@@ -36,7 +38,8 @@ pub struct Raft {
     pub(super) log_bytes_kept: usize,
     /// The highest index that all members are known to have persisted. A member added later gets a snapshot.
     pub(super) everywhere: u64,
-    /// The members that were active at the last quorum check. raft-rs clears its own activity flags at that check.
+    /// The members that were active at the last quorum check. raft-rs clears its own activity flags at that
+    /// check.
     pub(super) active: Vec<u64>,
 }
 
@@ -69,8 +72,8 @@ pub enum Dropped {
     /// A membership change is in progress, or the leader has not yet applied the entries of earlier terms.
     #[error("a membership change is in progress")]
     Changing,
-    /// The resulting membership is invalid, or would take the leader's vote. In the second case, transfer leadership
-    /// first.
+    /// The resulting membership is invalid, or would take the leader's vote. In the second case, transfer
+    /// leadership first.
     #[error("the new membership is invalid or takes the leader's vote")]
     BadChange,
 }
@@ -115,8 +118,8 @@ impl Raft {
     pub fn tick(&mut self) {
         let is_voting = self.waits_for_log() && (self.term(), self.node.raft.vote) != self.durable;
         if !self.leads() && (!self.log_is_stored() || is_voting) {
-            // A member must not win an election with entries that it has not persisted. And until its vote has been
-            // sent, it cannot expect to hear from a leader.
+            // A member must not win an election with entries that it has not persisted. And until its vote
+            // has been sent, it cannot expect to hear from a leader.
             return;
         }
         let election_elapsed = self.node.raft.election_elapsed;
@@ -162,11 +165,12 @@ impl Raft {
         can_propose.then(|| LogPosition { term: self.term(), index: self.last_index() + 1 })
     }
 
-    /// Appends an entry to the log and returns its position. The entry is not yet committed: an entry of a later term
-    /// may replace it. Entries with empty data are what new leaders append.
+    /// Appends an entry to the log and returns its position. The entry is not yet committed: an entry of a
+    /// later term may replace it. Entries with empty data are what new leaders append.
     ///
     /// # Errors
-    /// Returns [`Dropped`] with the reason if nothing was appended. A proposal is never forwarded to another leader.
+    /// Returns [`Dropped`] with the reason if nothing was appended. A proposal is never forwarded to another
+    /// leader.
     pub fn propose(&mut self, data: Bytes) -> Result<LogPosition, Dropped> {
         self.append(convert::entry_in(RaftEntry { data, ..RaftEntry::default() }))
     }
@@ -186,8 +190,8 @@ impl Raft {
         Ok(position)
     }
 
-    /// Starts a leader transfer if this member is the leader. Proposals are dropped until the transfer completes, or
-    /// times out after `election_ticks`.
+    /// Starts a leader transfer if this member is the leader. Proposals are dropped until the transfer
+    /// completes, or times out after `election_ticks`.
     pub fn transfer(&mut self, to: u64) {
         if self.leads() {
             self.node.transfer_leader(to);
@@ -207,7 +211,8 @@ impl Raft {
         }
     }
 
-    /// Records that the entries up to `index` are applied. An index below the current applied index is ignored.
+    /// Records that the entries up to `index` are applied. An index below the current applied index is
+    /// ignored.
     ///
     /// # Panics
     /// Panics if `index` is above the commit index.
@@ -221,8 +226,8 @@ impl Raft {
         }
     }
 
-    /// Evicts applied entries until the in-memory Raft log holds at most `bytes`. If `waits` is true, keeps the
-    /// entries that active followers still need.
+    /// Evicts applied entries until the in-memory Raft log holds at most `bytes`. If `waits` is true, keeps
+    /// the entries that active followers still need.
     pub fn trim(&mut self, bytes: usize, waits: bool) {
         let needed = if waits { self.needed_after() } else { u64::MAX }.min(self.applied_index());
         self.node.mut_store().keep(bytes, needed);
@@ -240,8 +245,8 @@ impl Raft {
         self.node.store().holds_more(bytes, self.applied_index())
     }
 
-    /// The committed entries in `from..=to` that fit into `bytes_max`, but at least one. Empty if `from` is not
-    /// committed or has left the memory.
+    /// The committed entries in `from..=to` that fit into `bytes_max`, but at least one. Empty if `from` is
+    /// not committed or has left the memory.
     #[must_use]
     pub fn entries(&self, from: u64, to: u64, bytes_max: usize) -> Vec<RaftEntry> {
         self.node
@@ -251,7 +256,8 @@ impl Raft {
             .collect()
     }
 
-    /// The size of the committed entries that are not yet applied, if it is at most `bytes_max` and they only write data.
+    /// The size of the committed entries that are not yet applied, if it is at most `bytes_max` and they only
+    /// write data.
     pub(crate) fn committed_data_bytes(&self, bytes_max: usize) -> Option<usize> {
         let mut entries = self.node.store().read(self.applied_index() + 1, self.committed, u64::MAX);
         entries.try_fold(0, |bytes, entry| {
@@ -273,7 +279,8 @@ impl Raft {
         self.node.mut_store().compact(up_to.min(applied));
     }
 
-    /// Raises the commit index to `index` without a quorum. Only for offline recovery: the member must not run again.
+    /// Raises the commit index to `index` without a quorum. Only for offline recovery: the member must not
+    /// run again.
     pub(crate) fn assume_committed(&mut self, index: u64) {
         self.configure_log(self.log_bytes_kept, false);
         self.committed = self.committed.max(index.min(self.last_index()));
@@ -308,8 +315,8 @@ impl Raft {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Whether this member is the leader and has applied an entry of its own term. Until then it may lack writes that
-    /// earlier leaders acknowledged.
+    /// Whether this member is the leader and has applied an entry of its own term. Until then it may lack
+    /// writes that earlier leaders acknowledged.
     #[must_use]
     pub fn serves(&self) -> bool {
         self.leads() && (self.node.raft.apply_to_current_term() || planted::is(Bug::NewLeadersServeAtOnce))
@@ -327,7 +334,8 @@ impl Raft {
         Some(self.node.raft.leader_id).filter(|id| *id != 0)
     }
 
-    /// The commit index, but at most the last durable index of this member's log. Entries up to it may be applied.
+    /// The commit index, but at most the last durable index of this member's log. Entries up to it may be
+    /// applied.
     #[must_use]
     pub fn committed(&self) -> u64 {
         self.committed
@@ -449,7 +457,8 @@ impl ElectionTimeout {
         Self { rng_state: mix(seed ^ mix(id)), min, ticks: min }
     }
 
-    /// The current election timeout, in ticks. A new one is drawn whenever raft-rs restarts its election timer.
+    /// The current election timeout, in ticks. A new one is drawn whenever raft-rs restarts its election
+    /// timer.
     fn ticks(&mut self, elapsed: usize) -> usize {
         if elapsed == 0 {
             self.rng_state = mix(self.rng_state);

@@ -1,8 +1,8 @@
-//! A wrapper around raft-rs for one member of one group. It takes ticks and messages, and returns what to persist, send
-//! and apply.
+//! A wrapper around raft-rs for one member of one group. It takes ticks and messages, and returns what to
+//! persist, send and apply.
 //!
-//! Who may call it: the replica, from one thread at a time. This is the only module that uses the crate `raft`, and
-//! none of that crate's types are exposed.
+//! Who may call it: the replica, from one thread at a time. This is the only module that uses the crate
+//! `raft`, and none of that crate's types are exposed.
 //!
 //! ```text
 //! tick, step, propose, read_index ...    any number of times
@@ -11,12 +11,14 @@
 //! applied, compact                       at any later time
 //! ```
 //!
-//! 1. Inputs are accepted between `work` and `stored`. An entry is applied only once it is durable in this member's log.
+//! 1. Inputs are accepted between `work` and `stored`. An entry is applied only once it is durable in this
+//!    member's log.
 //! 2. No message is sent before the term, vote and entries that it promises are durable.
-//! 3. Bad input returns a typed error. raft-rs panics on many invalid messages and logs, so all are validated first.
+//! 3. Bad input returns a typed error. raft-rs panics on many invalid messages and logs, so all are validated
+//!    first.
 //! 4. The same calls with the same seed give the same results on every machine.
-//! 5. A log starts after a position with term and index of at least 1. So a new member always starts from a snapshot,
-//!    which tells it the membership.
+//! 5. A log starts after a position with term and index of at least 1. So a new member always starts from a
+//!    snapshot, which tells it the membership.
 
 mod catch_up;
 mod change;
@@ -64,5 +66,6 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-/// The maximum Raft term and log index. Higher values are rejected, so that arithmetic on them cannot overflow.
+/// The maximum Raft term and log index. Higher values are rejected, so that arithmetic on them cannot
+/// overflow.
 const NUMBER_MAX: u64 = u64::MAX >> 2;

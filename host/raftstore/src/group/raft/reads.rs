@@ -1,9 +1,9 @@
-//! ReadIndex rounds. A read is answered only after a quorum has confirmed the leader in a round that started after the
-//! read arrived.
+//! ReadIndex rounds. A read is answered only after a quorum has confirmed the leader in a round that started
+//! after the read arrived.
 //!
 //! 1. Each request to raft-rs has a unique context.
-//! 2. raft-rs silently drops pending rounds when the leader steps down. They are requested again if this member regains
-//!    leadership.
+//! 2. raft-rs silently drops pending rounds when the leader steps down. They are requested again if this
+//!    member regains leadership.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,15 @@ use raft::ReadState;
 
 use super::Raft;
 
-/// ReadIndex rounds, numbered consecutively: those up to `started` have started, those up to `confirmed` are complete.
+/// ReadIndex rounds, numbered consecutively: those up to `started` have started, those up to `confirmed` are
+/// complete.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     started: u64,
     confirmed: u64,
     contexts: u64,
-    /// Maps the context id of each unanswered raft-rs ReadIndex request to the last ReadIndex round that it confirms.
+    /// Maps the context id of each unanswered raft-rs ReadIndex request to the last ReadIndex round that it
+    /// confirms.
     open: BTreeMap<u64, u64>,
 }
 
@@ -46,12 +48,12 @@ impl Reads {
 }
 
 impl Raft {
-    /// Starts a ReadIndex round for all reads that arrived before this call. Returns the round's number, which is
-    /// reported in [`AfterPersist::reads`](super::AfterPersist::reads). Returns `None` unless this member is the leader
-    /// and has committed an entry of its own term.
+    /// Starts a ReadIndex round for all reads that arrived before this call. Returns the round's number,
+    /// which is reported in [`AfterPersist::reads`](super::AfterPersist::reads). Returns `None` unless this
+    /// member is the leader and has committed an entry of its own term.
     ///
-    /// If the member loses leadership, its readers should retry at the next leader. The round is kept, and may still be
-    /// confirmed if this member leads again.
+    /// If the member loses leadership, its readers should retry at the next leader. The round is kept, and
+    /// may still be confirmed if this member leads again.
     pub fn read_index(&mut self) -> Option<u64> {
         if !self.can_confirm() {
             return None;
@@ -73,14 +75,14 @@ impl Raft {
         }
     }
 
-    /// The read index of a round that starts now and that the caller confirms itself. `None` unless this member is the
-    /// leader and has committed an entry of its own term.
+    /// The read index of a round that starts now and that the caller confirms itself. `None` unless this
+    /// member is the leader and has committed an entry of its own term.
     pub(crate) fn commit_for_reads(&self) -> Option<u64> {
         self.can_confirm().then_some(self.node.raft.raft_log.committed)
     }
 
-    /// The highest number that a quorum has reached, given each voter's number. During joint consensus, both sets of
-    /// voters must have such a quorum.
+    /// The highest number that a quorum has reached, given each voter's number. During joint consensus, both
+    /// sets of voters must have such a quorum.
     pub(crate) fn reached_by_quorum(&self, number_of: impl Fn(u64) -> u64) -> u64 {
         let reached = |voters: &Vec<u64>| {
             let numbers = || voters.iter().map(|id| number_of(*id));

@@ -1,8 +1,10 @@
-//! Keeps raft-rs from sending entries again while they are on their way. It takes each heartbeat response as a sign that
-//! unacknowledged appends were lost, but heartbeats overtake them on a slow link.
+//! Keeps raft-rs from sending entries again while they are on their way. It takes each heartbeat response as
+//! a sign that unacknowledged appends were lost, but heartbeats overtake them on a slow link.
 //!
-//! 1. A *probe*, which looks for the end of a follower's log and is repeated at each heartbeat, carries no large entries.
-//! 2. A heartbeat response does not widen a full window. It causes an empty append, which is rejected after a loss.
+//! 1. A *probe*, which looks for the end of a follower's log and is repeated at each heartbeat, carries no
+//!    large entries.
+//! 2. A heartbeat response does not widen a full window. It causes an empty append, which is rejected after a
+//!    loss.
 
 use nokv_proto::v1::RaftMessage;
 use raft::ProgressState;

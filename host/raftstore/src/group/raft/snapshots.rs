@@ -6,7 +6,8 @@
 //! snapshot_left(id)       the data has arrived and the message was sent
 //! snapshot_lost(id)       the data or the message was lost; a snapshot is wanted again
 //! ```
-//! Until it responds, the member receives only heartbeats. This module detects a lost snapshot message by a timeout.
+//! Until it responds, the member receives only heartbeats. This module detects a lost snapshot message by a
+//! timeout.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ use raft::{ProgressState, SnapshotStatus};
 
 use super::{Raft, convert};
 
-/// The members that are being sent a snapshot, each with the ticks since the snapshot message was sent (`None` before
-/// that).
+/// The members that are being sent a snapshot, each with the ticks since the snapshot message was sent
+/// (`None` before that).
 #[derive(Debug, Default)]
 pub(super) struct Sent(BTreeMap<u64, Option<usize>>);
 
@@ -55,8 +56,8 @@ impl Raft {
         members.map(|(id, _)| *id).min()
     }
 
-    /// Offers `snapshot` for the next message to member `to`. Returns false if this member is no longer the leader,
-    /// `to` is no other member, or the log has been compacted past the snapshot.
+    /// Offers `snapshot` for the next message to member `to`. Returns false if this member is no longer the
+    /// leader, `to` is no other member, or the log has been compacted past the snapshot.
     ///
     /// # Panics
     /// Panics if the snapshot's index is not committed, or its term differs from the log's.
@@ -85,8 +86,8 @@ impl Raft {
         self.node.report_snapshot(to, SnapshotStatus::Failure);
     }
 
-    /// Detects lost snapshot messages. A member is silent while it installs a snapshot, so one that still answers
-    /// heartbeats long after the message was sent never received it.
+    /// Detects lost snapshot messages. A member is silent while it installs a snapshot, so one that still
+    /// answers heartbeats long after the message was sent never received it.
     pub(super) fn give_up_snapshots(&mut self) {
         if !self.leads() {
             self.sent.0.clear();

@@ -1,7 +1,8 @@
 //! A member's options and initial state, and their validation.
 //!
-//! raft-rs panics, at startup or days later, on a log with a gap, a commit index past the log's end and the like. So
-//! the state is validated before the first call. A member whose log fails is lost and must be replaced under a new id.
+//! raft-rs panics, at startup or days later, on a log with a gap, a commit index past the log's end and the
+//! like. So the state is validated before the first call. A member whose log fails is lost and must be
+//! replaced under a new id.
 
 use nokv_proto::v1::{RaftEntry, RaftMembers};
 use raft::{Config, NO_LIMIT};
@@ -11,8 +12,8 @@ use super::{HardState, LogPosition, NUMBER_MAX, change, check};
 /// Raft timing and size limits. All members of a group should use the same options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftOptions {
-    /// The election timeout in ticks. A follower waits a random time between this and twice this. A leader that hears
-    /// from no quorum for this long steps down.
+    /// The election timeout in ticks. A follower waits a random time between this and twice this. A leader
+    /// that hears from no quorum for this long steps down.
     pub election_ticks: usize,
     /// Ticks between heartbeats. Must be less than `election_ticks`.
     pub heartbeat_ticks: usize,
@@ -145,8 +146,8 @@ impl Start {
             check_quorum: true,
             pre_vote: true,
             max_uncommitted_size: self.options.uncommitted_bytes_max,
-            // No limit is needed: NoKV reads committed entries from the log itself, in batches, and raft-rs only tracks
-            // their index.
+            // No limit is needed: NoKV reads committed entries from the log itself, in batches, and raft-rs
+            // only tracks their index.
             max_committed_size_per_ready: NO_LIMIT,
             ..Config::default()
         }

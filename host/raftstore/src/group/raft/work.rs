@@ -1,13 +1,16 @@
 //! Handles raft-rs's `Ready`: what to persist and send, and in which order.
 //!
 //! ORDER: a message may be sent before the state is persisted only if a crash cannot invalidate the message.
-//! - A follower's responses and a candidate's requests promise a vote, a term or entries, so they are sent afterwards.
-//! - A leader's appends promise nothing about its own disk, so they may be sent first. But its term must be durable, or
-//!   after a crash it could lead the same term again with other entries. That can happen only if it is the sole voter.
-//! - Heartbeat responses and pre-votes promise only the term, so they may be sent first once the term is durable.
+//! - A follower's responses and a candidate's requests promise a vote, a term or entries, so they are sent
+//!   afterwards.
+//! - A leader's appends promise nothing about its own disk, so they may be sent first. But its term must be
+//!   durable, or after a crash it could lead the same term again with other entries. That can happen only if
+//!   it is the sole voter.
+//! - Heartbeat responses and pre-votes promise only the term, so they may be sent first once the term is
+//!   durable.
 //!
-//! The member keeps running while its state is written. raft-rs reports an entry as committed only once it is also durable
-//! in the member's own log.
+//! The member keeps running while its state is written. raft-rs reports an entry as committed only once it is
+//! also durable in the member's own log.
 
 use nokv_proto::v1::{RaftEntry, RaftMembers, RaftMessage, RaftSnapshot};
 use raft::eraftpb::{Message, MessageType};
@@ -15,14 +18,14 @@ use raft::eraftpb::{Message, MessageType};
 use super::{HardState, LogPosition, Raft, convert};
 use crate::planted::{self, Bug};
 
-/// What a member must persist and send: raft-rs's `Ready`. Everything except the messages must be persisted in one
-/// atomic record.
+/// What a member must persist and send: raft-rs's `Ready`. Everything except the messages must be persisted
+/// in one atomic record.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Work {
     /// Raft messages that may be sent before the snapshot, entries and hard state are persisted.
     pub messages: Vec<RaftMessage>,
-    /// A Raft snapshot to install before the entries and the hard state are persisted. It replaces the whole log and
-    /// all applied state.
+    /// A Raft snapshot to install before the entries and the hard state are persisted. It replaces the whole
+    /// log and all applied state.
     pub snapshot: Option<RaftSnapshot>,
     /// Entries to append. They replace any existing entries from their first index on.
     pub entries: Vec<RaftEntry>,
@@ -31,8 +34,8 @@ pub struct Work {
 }
 
 impl Work {
-    /// Whether there is a snapshot, an entry or a hard state to persist. If not, the caller may report this `Ready` as
-    /// durable at once.
+    /// Whether there is a snapshot, an entry or a hard state to persist. If not, the caller may report this
+    /// `Ready` as durable at once.
     #[must_use]
     pub fn stores(&self) -> bool {
         self.snapshot.is_some() || !self.entries.is_empty() || self.hard.is_some()
@@ -46,8 +49,8 @@ pub struct AfterPersist {
     pub messages: Vec<RaftMessage>,
     /// The commit index. Entries up to it may be applied.
     pub committed: u64,
-    /// Confirmed ReadIndex rounds in order, each with the index to apply before answering its reads. A round also
-    /// confirms all earlier rounds.
+    /// Confirmed ReadIndex rounds in order, each with the index to apply before answering its reads. A round
+    /// also confirms all earlier rounds.
     pub reads: Vec<(u64, u64)>,
 }
 
@@ -89,8 +92,8 @@ impl Raft {
         self.node.has_ready()
     }
 
-    /// Sets whether a new commit index is broadcast at once. Otherwise followers learn it from the next append or
-    /// heartbeat. The commit of a membership change is always broadcast.
+    /// Sets whether a new commit index is broadcast at once. Otherwise followers learn it from the next
+    /// append or heartbeat. The commit of a membership change is always broadcast.
     pub fn announce_commits(&mut self, announces: bool) {
         self.node.skip_bcast_commit(!announces);
     }
@@ -104,14 +107,14 @@ impl Raft {
         }
     }
 
-    /// Takes the state to persist and the messages to send, or `None` if there are none. Call [`stored`](Self::stored)
-    /// once that state is durable.
+    /// Takes the state to persist and the messages to send, or `None` if there are none. Call
+    /// [`stored`](Self::stored) once that state is durable.
     pub fn work(&mut self) -> Option<Work> {
         self.work_at(LogProgress::default())
     }
 
-    /// Like [`work`](Self::work), for a caller that writes the state with the batch `log.next`, and reports durable
-    /// batches to [`stored_up_to`](Self::stored_up_to).
+    /// Like [`work`](Self::work), for a caller that writes the state with the batch `log.next`, and reports
+    /// durable batches to [`stored_up_to`](Self::stored_up_to).
     pub(crate) fn work_at(&mut self, log: LogProgress) -> Option<Work> {
         if !self.node.has_ready() {
             return None;
@@ -157,8 +160,9 @@ impl Raft {
             (snapshot.index, convert::members_out(ready.snapshot().get_metadata().get_conf_state()))
         });
         self.node.mut_store().append(ready.take_entries());
-        // ORDER: a response waits for all earlier records of the log, not only for this member's. Those of a replica that
-        // this one replaced can hold its vote, and those of a parent region can hold the split that created it.
+        // ORDER: a response waits for all earlier records of the log, not only for this member's. Those of a
+        // replica that this one replaced can hold its vote, and those of a parent region can hold the split
+        // that created it.
         let batch = match (work.stores(), messages.is_empty()) {
             (true, _) => log.next,
             (false, false) => log.last,
@@ -172,7 +176,8 @@ impl Raft {
     /// Reports that every [`Work`] (raft-rs's `Ready`) taken so far is durable and its snapshot is installed.
     pub fn stored(&mut self) -> AfterPersist {
         let mut after = self.stored_up_to(u64::MAX);
-        // Entries that have just become durable may be committed now. raft-rs reports them in another `Ready`.
+        // Entries that have just become durable may be committed now. raft-rs reports them in another
+        // `Ready`.
         let raft = &self.node.raft;
         let has_new_state = !raft.raft_log.unstable_entries().is_empty()
             || self.node.snap().is_some()
@@ -214,8 +219,8 @@ impl Raft {
         !self.pending.is_empty()
     }
 
-    /// Converts outgoing messages and sorts them by receiver, because raft-rs emits them in hash map order. The sort is
-    /// stable.
+    /// Converts outgoing messages and sorts them by receiver, because raft-rs emits them in hash map order.
+    /// The sort is stable.
     fn send(&mut self, mut messages: Vec<Message>) -> Vec<RaftMessage> {
         messages.sort_by_key(|message| message.to);
         for message in messages.iter().filter(|m| m.get_msg_type() == MessageType::MsgSnapshot) {

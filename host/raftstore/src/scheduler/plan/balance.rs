@@ -1,8 +1,8 @@
 //! Chooses the moves that nothing forces: for zones, then for load, then for bytes.
 //!
 //! 1. A store is compared only with those that could take its replica without the loss of a zone.
-//! 2. A replica moves from above their mean to below it, and leaves the source with no less than the target. So moves
-//!    converge, and few replicas move twice.
+//! 2. A replica moves from above their mean to below it, and leaves the source with no less than the target.
+//!    So moves converge, and few replicas move twice.
 //! 3. The control region moves only for zones, or to a store that holds no data.
 //! 4. A copy is expensive. Load causes one only if the source feels it, and a leader transfer would not do.
 
@@ -23,7 +23,8 @@ const LOAD_MIN: u64 = 20 * COMMAND;
 /// Nor do differences below these fractions of the source's load and bytes.
 const LOAD_TOLERANCE_DIVISOR: u64 = 4;
 const BYTES_TOLERANCE_DIVISOR: u64 = 20;
-/// A store sheds leaders above the first percentage of its share, and takes more for other reasons up to the second.
+/// A store sheds leaders above the first percentage of its share, and takes more for other reasons up to the
+/// second.
 const SHED_PERCENT: u64 = 160;
 const TAKE_PERCENT: u64 = 120;
 /// A busy store sheds earlier.
@@ -101,7 +102,8 @@ fn best_target(view: &RegionView<'_>, voters: &[Peer], from: u64, stores: &Store
         .map(|(gap, to)| (Gain::Bytes(gap), to))
 }
 
-/// The mean load that a data store leads. `None` while every store holds every region: their leaders stay together.
+/// The mean load that a data store leads. `None` while every store holds every region: their leaders stay
+/// together.
 pub fn leader_share(stores: &Stores, replicas: u64) -> Option<u64> {
     let count =
         stores.values().filter(|store| store.state == StoreState::Good && !store.no_data).count() as u64;

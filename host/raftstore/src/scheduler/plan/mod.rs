@@ -1,5 +1,5 @@
-//! Chooses the next scheduling action for one region. It is a pure function of the current state, so a change of
-//! scheduler leaves no half-finished plan.
+//! Chooses the next scheduling action for one region. It is a pure function of the current state, so a change
+//! of scheduler leaves no half-finished plan.
 //!
 //! | state of the region, in order of priority | action |
 //! |---|---|
@@ -127,8 +127,8 @@ pub struct RegionView<'a> {
     pub split_key: &'a Bytes,
     /// The id of the leader's store.
     pub leader: u64,
-    /// The neighbour that this region is to be merged with, if any. This region's replicas must first move to the
-    /// neighbour's stores.
+    /// The neighbour that this region is to be merged with, if any. This region's replicas must first move to
+    /// the neighbour's stores.
     pub partner: Option<&'a Region>,
     /// The preferred store for the voter of every region that has just one voter and a learner.
     pub primary: Option<u64>,
@@ -157,20 +157,20 @@ pub enum Action {
 pub const REGION_BYTES: u64 = 1 << 20;
 /// The moves that one store sends, and that it receives, at once.
 pub const MOVES_MAX: usize = 4;
-/// Rebalancing moves a replica only to a store with at least this multiple of the disk space that the replica needs
-/// free.
+/// Rebalancing moves a replica only to a store with at least this multiple of the disk space that the replica
+/// needs free.
 const FREE_SPACE_FACTOR: u64 = 4;
 
 pub type Stores = BTreeMap<u64, StoreView>;
 
-/// Returns the largest odd number not above `count`. Voter counts are kept odd, because an even count tolerates no more
-/// failures than the odd count below it.
+/// Returns the largest odd number not above `count`. Voter counts are kept odd, because an even count
+/// tolerates no more failures than the odd count below it.
 pub const fn odd(count: usize) -> usize {
     if count.is_multiple_of(2) { count.saturating_sub(1) } else { count }
 }
 
-/// The next action for a region. `replicas` is the replication factor. `moves` allows optional replica moves, for
-/// balance or merges.
+/// The next action for a region. `replicas` is the replication factor. `moves` allows optional replica moves,
+/// for balance or merges.
 pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool) -> Option<Action> {
     let &RegionView { region, members, ready, .. } = view;
     if !members.voters_outgoing.is_empty() {
@@ -220,8 +220,8 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         && to.is_none()
         && voters.iter().filter(is_sound).count() * 2 > voters.len()
     {
-        // A replica on a full disk receives no Raft entries, not even deletes, so only removing the replica frees
-        // space. The scheduler adds it again later if the region fits.
+        // A replica on a full disk receives no Raft entries, not even deletes, so only removing the replica
+        // frees space. The scheduler adds it again later if the region fits.
         return Some(Action::Members(Vec::new(), vec![starved.id]));
     }
     if let Some(action) = roles.demote(to) {
@@ -264,8 +264,8 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
         .map(Action::Leader)
 }
 
-/// The voter to remove once `new` has joined. In order of priority: one on a gone or leaving store, one that blocks a
-/// merge, the source of the move, one that shares a zone, the one on the store with the most data.
+/// The voter to remove once `new` has joined. In order of priority: one on a gone or leaving store, one that
+/// blocks a merge, the source of the move, one that shares a zone, the one on the store with the most data.
 fn worst(view: &RegionView<'_>, voters: &[Peer], new: &Peer, stores: &Stores) -> Option<Peer> {
     let zone = |store: u64| stores.get(&store).map(|store| &store.zone[..]).unwrap_or_default();
     let shared = |peer: &Peer| {
@@ -304,8 +304,8 @@ fn transferee(voters: &[Peer], ready: &[u64], leader: &Peer, stores: &Stores) ->
     voters.iter().filter(can).filter_map(|peer| Some((led(&peer)?, peer.id))).min().map(|(_, id)| id)
 }
 
-/// The store for a new replica. Prefers a healthy store with ample space, then a zone without a voter, then the least
-/// load for a hot region, and the least data.
+/// The store for a new replica. Prefers a healthy store with ample space, then a zone without a voter, then
+/// the least load for a hot region, and the least data.
 fn target(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64> {
     let taken = |zone: &str| {
         let mut others = voters.iter().filter_map(|peer| stores.get(&peer.store));

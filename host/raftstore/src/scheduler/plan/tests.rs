@@ -52,8 +52,8 @@ impl Case {
         self.plan_for(stores, 3)
     }
 
-    /// Plans the region's next scheduling action. If the region is to have only one voter, the first healthy store is
-    /// the preferred store for it.
+    /// Plans the region's next scheduling action. If the region is to have only one voter, the first healthy
+    /// store is the preferred store for it.
     fn plan_for(&self, stores: &Stores, replicas: usize) -> Option<Action> {
         let primary = stores.iter().find(|(_, store)| store.state == StoreState::Good).map(|(id, _)| *id);
         let Self { region, members, ready, split_key } = self;

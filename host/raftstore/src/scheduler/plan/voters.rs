@@ -1,10 +1,10 @@
 //! Chooses which replicas of a region are voters.
 //!
-//! 1. In steady state the number of voters is odd. An even number tolerates no more failures than one fewer, and has
-//!    one more store that can fail. So learners are promoted in pairs, and a second or fourth replica stays a learner.
-//!    When the replication factor is lowered, voters are removed in pairs too.
-//! 2. If regions have one voter and one learner, all those voters are on the same store. Otherwise the cluster would
-//!    need both stores.
+//! 1. In steady state the number of voters is odd. An even number tolerates no more failures than one fewer,
+//!    and has one more store that can fail. So learners are promoted in pairs, and a second or fourth replica
+//!    stays a learner. When the replication factor is lowered, voters are removed in pairs too.
+//! 2. If regions have one voter and one learner, all those voters are on the same store. Otherwise the
+//!    cluster would need both stores.
 //! 3. A voter on a failed store is never removed without a replacement, because the store may return. Only an
 //!    administrator's removal of the store does that.
 
@@ -51,8 +51,8 @@ impl<'a> Roles<'a> {
         if self.copies == 2 { self.view.primary } else { None }
     }
 
-    /// How many learners to promote to reach the next odd number of voters. `None` if the region should have no more
-    /// voters.
+    /// How many learners to promote to reach the next odd number of voters. `None` if the region should have
+    /// no more voters.
     fn step(&self) -> Option<usize> {
         Some(1 + self.voters.len() % 2).filter(|step| self.voters.len() + step <= self.copies)
     }
@@ -63,8 +63,8 @@ impl<'a> Roles<'a> {
             || !self.voters.iter().all(|peer| self.is_good(peer))
     }
 
-    /// Returns the next scheduling action that adds voters to the region, or replaces a voter with a promoted learner.
-    /// `to` is a store that can accept a new replica.
+    /// Returns the next scheduling action that adds voters to the region, or replaces a voter with a promoted
+    /// learner. `to` is a store that can accept a new replica.
     pub fn promote(&self, to: Option<u64>) -> Option<Action> {
         let ready: Vec<&Peer> = self.learners.iter().filter(|peer| self.is_ready(peer)).collect();
         if let Some(step) = self.step() {
@@ -89,8 +89,8 @@ impl<'a> Roles<'a> {
         if worst.id != self.leader.id {
             return Some(Action::Members(vec![new.id], vec![worst.id]));
         }
-        // The voter to replace is the leader, which cannot be removed. Transfer leadership, or if no voter can take
-        // over, promote the new peer first.
+        // The voter to replace is the leader, which cannot be removed. Transfer leadership, or if no voter
+        // can take over, promote the new peer first.
         Some(self.transfer_leader().unwrap_or_else(|| Action::Members(vec![new.id], Vec::new())))
     }
 
@@ -98,8 +98,8 @@ impl<'a> Roles<'a> {
         transferee(self.voters, self.view.ready, &self.leader, self.stores).map(Action::Leader)
     }
 
-    /// Returns the next scheduling action that reduces the region's number of voters. `to` is a store that can accept a
-    /// new replica.
+    /// Returns the next scheduling action that reduces the region's number of voters. `to` is a store that
+    /// can accept a new replica.
     pub fn demote(&self, to: Option<u64>) -> Option<Action> {
         let count = self.voters.len();
         let has_replacement = to.is_some() && (self.step().is_some() || self.lacks_replica() && count > 2);
@@ -113,8 +113,8 @@ impl<'a> Roles<'a> {
         if count % 2 == 1 && count >= self.replicas + 2 {
             return self.remove_pair();
         }
-        // When going from two voters to one, the leader may be chosen for removal too, because the remaining voter must
-        // be on the preferred store.
+        // When going from two voters to one, the leader may be chosen for removal too, because the remaining
+        // voter must be on the preferred store.
         let extra = self.most_dispensable(self.voters, count == 2)?;
         if extra.id == self.leader.id {
             return self.transfer_leader();
@@ -165,8 +165,8 @@ impl<'a> Roles<'a> {
         voters.iter().filter(|peer| peer.id != self.leader.id || may_be_leader).max_by_key(badness).copied()
     }
 
-    /// Whether the region should keep two voters while a full disk has no space for the third, instead of dropping to
-    /// one voter. With two voters, each write still reaches two disks.
+    /// Whether the region should keep two voters while a full disk has no space for the third, instead of
+    /// dropping to one voter. With two voters, each write still reaches two disks.
     fn waits_for_space(&self) -> bool {
         let is_control = self.view.region.id == control::REGION;
         let present = || {

@@ -1,7 +1,8 @@
 //! Admits the requests of one client stream.
 //!
-//! Requests that have arrived together reach the event loop together, so that they wake it once and share a Raft entry.
-//! Admitted requests are never held back during a wait, because the wait may be for the quota that they hold.
+//! Requests that have arrived together reach the event loop together, so that they wake it once and share a
+//! Raft entry. Admitted requests are never held back during a wait, because the wait may be for the quota
+//! that they hold.
 
 use std::future::poll_fn;
 use std::pin::pin;

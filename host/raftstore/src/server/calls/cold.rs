@@ -1,7 +1,7 @@
 //! A queue of one client stream's reads for the read pool.
 //!
-//! A read whose deadline has passed is not started. Its client has sent it again or given up, so on an overloaded disk
-//! it would only make the reads behind it late too.
+//! A read whose deadline has passed is not started. Its client has sent it again or given up, so on an
+//! overloaded disk it would only make the reads behind it late too.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -70,8 +70,8 @@ impl ReadQueue {
         let permits = readers.permits.clone();
         let pool = readers.blocking.clone();
         let long_permits = is_long(&permit).then(|| readers.long_permits.clone());
-        // Reserve memory quota for the response before the read runs, so that under memory pressure client streams stop
-        // starting reads before their responses exceed the limit.
+        // Reserve memory quota for the response before the read runs, so that under memory pressure client
+        // streams stop starting reads before their responses exceed the limit.
         share.held.set(share.held.bytes() + limits::ANSWER_BYTES);
         self.running.spawn(async move {
             let long = if let Some(permits) = long_permits { Some(permits.take(1).await) } else { None };

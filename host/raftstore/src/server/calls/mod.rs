@@ -5,11 +5,12 @@
 //! respond   executes permitted reads, and sends batches of responses
 //! cold      queues the reads that need the read pool
 //! ```
-//! 1. A request needs quota from both its stream and the store. While it waits, no more requests are read from the
-//!    stream.
-//! 2. Store quota is released without waiting for the client, so a client that stops reading blocks only itself.
-//! 3. Reads execute only after the client has consumed earlier responses. Other responses are produced regardless, so
-//!    commands with large responses need a slot, and wait while the stream has a backlog.
+//! 1. A request needs quota from both its stream and the store. While it waits, no more requests are read
+//!    from the stream.
+//! 2. Store quota is released without waiting for the client, so a client that stops reading blocks only
+//!    itself.
+//! 3. Reads execute only after the client has consumed earlier responses. Other responses are produced
+//!    regardless, so commands with large responses need a slot, and wait while the stream has a backlog.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -146,8 +147,8 @@ pub(super) struct ReplyTo {
 }
 
 impl ReplyTo {
-    /// Queues the reply. It is dropped if the client has disconnected. Of several replies in a row, only the first wakes
-    /// the stream.
+    /// Queues the reply. It is dropped if the client has disconnected. Of several replies in a row, only the
+    /// first wakes the stream.
     pub fn send(mut self, reply: Reply) {
         if let Some(audited) = &mut self.audited {
             audited.answered(&reply);
@@ -192,7 +193,8 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
         requests: impl Requests,
         responses: impl Responses,
     ) -> Result<(), Status> {
-        // The reply channel can be unbounded, because the client stream's quota limits the commands in flight.
+        // The reply channel can be unbounded, because the client stream's quota limits the commands in
+        // flight.
         let (stream, replies) = mpsc::unbounded_channel();
         tokio::try_join!(
             admit::run(self, caller, actor, requests, stream),

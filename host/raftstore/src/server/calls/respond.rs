@@ -5,8 +5,8 @@
 //! | a point read that hits memory | on the stream's thread; of many at once, most on the other network threads |
 //! | a point read that would wait for the disk, or any range read | on the read pool |
 //!
-//! Reads that wait for the pool queue beside the stream's other replies, and do not delay them. Point reads have
-//! their own queue, so they do not wait behind scans.
+//! Reads that wait for the pool queue beside the stream's other replies, and do not delay them. Point reads
+//! have their own queue, so they do not wait behind scans.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -79,8 +79,8 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
 }
 
 impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
-    /// Starts reads, and waits for replies to send. Returns false if none can come. Reads start only here, when all
-    /// earlier results have been sent, which bounds the results in memory.
+    /// Starts reads, and waits for replies to send. Returns false if none can come. Reads start only here,
+    /// when all earlier results have been sent, which bounds the results in memory.
     async fn refill(
         &mut self,
         replies: &mut mpsc::UnboundedReceiver<(Reply, Share)>,
@@ -108,8 +108,8 @@ impl<V: Vfs, I: MemIndex> Responder<'_, V, I> {
         Ok(true)
     }
 
-    /// Queues replies for sending. Passes chunks of their point reads to other network threads, so that one connection
-    /// can use several cores.
+    /// Queues replies for sending. Passes chunks of their point reads to other network threads, so that one
+    /// connection can use several cores.
     fn spread(&mut self, replies: Replies) {
         let Some(network) = &self.calls.readers.network else {
             self.ready = replies.into();
@@ -198,8 +198,8 @@ fn read_cached<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Option<An
     read::point::try_run(db, permit).unwrap_or(None)
 }
 
-/// Replaces the reads that hit memory by their answers. It stops at the limits of one turn, and returns the other reads
-/// as they are.
+/// Replaces the reads that hit memory by their answers. It stops at the limits of one turn, and returns the
+/// other reads as they are.
 fn read_chunk<V: Vfs, I: MemIndex>(db: &Db<V, I>, mut chunk: Replies) -> Replies {
     let mut bytes = 0;
     let mut keys = 0;

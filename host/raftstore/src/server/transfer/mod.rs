@@ -1,7 +1,8 @@
 //! Rate-limited, resumable transfer of snapshot data between stores.
 //!
-//! The receiver acknowledges each chunk that it has written. The sender keeps unacknowledged chunks and resends them on
-//! a new connection. It reads the data only once, so the chunks of all connections belong to the same file.
+//! The receiver acknowledges each chunk that it has written. The sender keeps unacknowledged chunks and
+//! resends them on a new connection. It reads the data only once, so the chunks of all connections belong to
+//! the same file.
 //!
 //! | event | result |
 //! |---|---|
@@ -31,7 +32,8 @@ pub(super) use send::send;
 
 /// Maximum number of unacknowledged chunks per transfer.
 const WINDOW: usize = 16;
-/// Burst allowance of the snapshot rate limiter. It compensates for timers that fire late while the store syncs.
+/// Burst allowance of the snapshot rate limiter. It compensates for timers that fire late while the store
+/// syncs.
 const BURST: Duration = Duration::from_millis(50);
 
 /// Counters of a store's snapshot transfers since it started.
@@ -85,7 +87,8 @@ impl Budget {
         self.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
     }
 
-    /// Waits until the rate limit allows `bytes`, and adds them to `counter`. Waiting transfers are served in order.
+    /// Waits until the rate limit allows `bytes`, and adds them to `counter`. Waiting transfers are served in
+    /// order.
     async fn spend(&self, bytes: usize, counter: &AtomicU64) {
         let mut spent_until = self.spent_until.lock().await;
         let unused = spent_until.elapsed().saturating_sub(BURST);

@@ -1,4 +1,5 @@
-//! The receiving side of snapshot transfers. Partial files outlive their connections, so that a transfer can resume.
+//! The receiving side of snapshot transfers. Partial files outlive their connections, so that a transfer can
+//! resume.
 //!
 //! 1. A replica has at most one partial file. The first chunk of another snapshot replaces it.
 //! 2. A chunk may arrive twice, even on two connections at once. It is written only once.
@@ -55,8 +56,8 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
             return Err(Status::failed_precondition("this node belongs to another cluster"));
         }
         self.budget.spend(piece.bytes.len(), &self.budget.counters.received).await;
-        // Lock the partial files asynchronously, so that the wait occupies no thread and is cancelled if the snapshot's
-        // sender disconnects.
+        // Lock the partial files asynchronously, so that the wait occupies no thread and is cancelled if the
+        // snapshot's sender disconnects.
         let mut parts = self.by_peer.clone().lock_owned().await;
         let written = spawn_blocking(move || self.write(&mut parts, &piece).map(|()| piece.last)).await;
         written.unwrap_or(Err(Error::Closed)).map_err(|error| Status::failed_precondition(error.to_string()))
@@ -66,7 +67,8 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
         let peer = piece.to_peer;
         let file = piece.file;
         if parts.get(&peer).is_none_or(|part| part.file != file) {
-            // The file is already complete, and the sender is retrying because the last acknowledgements were lost.
+            // The file is already complete, and the sender is retrying because the last acknowledgements were
+            // lost.
             if snapshot::is_here(&self.db, peer, file) {
                 return Ok(());
             }
@@ -79,8 +81,8 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
                 return Err(Error::Busy("too many snapshots are being received"));
             }
         }
-        // Take the partial snapshot file out of the map. After an error it is not put back, and dropping it deletes the
-        // file.
+        // Take the partial snapshot file out of the map. After an error it is not put back, and dropping it
+        // deletes the file.
         let mut receive = match parts.remove(&peer) {
             Some(part) => part.receive,
             None => Receive::new(&self.db, peer, file)?,
@@ -89,7 +91,8 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
             receive.piece(piece.offset, &piece.bytes)?;
         }
         if piece.last {
-            // ORDER: finish under the lock, so that a duplicate chunk cannot see the file before it is durable.
+            // ORDER: finish under the lock, so that a duplicate chunk cannot see the file before it is
+            // durable.
             return receive.finish();
         }
         parts.insert(peer, Part { file, receive, touched: Instant::now() });

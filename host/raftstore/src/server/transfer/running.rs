@@ -1,7 +1,8 @@
-//! The transfers that a store is sending: at most one for each replica, and only while its leader's term lasts.
+//! The transfers that a store is sending: at most one for each replica, and only while its leader's term
+//! lasts.
 //!
-//! A replica keeps one partial file. Two transfers to it would replace each other's file, and each failure would start a
-//! new one, without end.
+//! A replica keeps one partial file. Two transfers to it would replace each other's file, and each failure
+//! would start a new one, without end.
 
 use std::collections::BTreeMap;
 

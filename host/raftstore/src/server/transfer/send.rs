@@ -64,8 +64,8 @@ fn read<V: Vfs, I: MemIndex>(export: Export<V, I>, label: SnapshotPiece) -> Piec
     tokio::task::spawn_blocking(move || {
         let mut offset = 0;
         let read = export.frames(|mut frame| {
-            // Split a large snapshot frame into several chunks, so that limiting the number of unacknowledged chunks
-            // also limits their bytes.
+            // Split a large snapshot frame into several chunks, so that limiting the number of unacknowledged
+            // chunks also limits their bytes.
             while !frame.is_empty() {
                 let len = if frame.len() < 2 * PIECE_BYTES { frame.len() } else { PIECE_BYTES };
                 let piece = SnapshotPiece { offset, bytes: frame.split_to(len), ..label.clone() };
@@ -89,8 +89,8 @@ struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    /// Sends the remaining chunks over one connection. [`Code::FailedPrecondition`] means that reconnecting would not
-    /// help.
+    /// Sends the remaining chunks over one connection. [`Code::FailedPrecondition`] means that reconnecting
+    /// would not help.
     async fn over(&mut self, mut client: StoreClient<Connection>) -> Result<(), Status> {
         let (wire, receiver) = mpsc::channel(WINDOW);
         let mut acks = match client.transfer(ReceiverStream::new(receiver)).await {
@@ -118,7 +118,8 @@ impl Transfer<'_> {
                 piece = self.piece(sent), if sent < WINDOW && !is_all_sent => {
                     let piece = piece?;
                     budget.spend(piece.bytes.len(), &budget.counters.sent).await;
-                    // Ignore a send error: if the stream has ended, reading the next acknowledgement reports why.
+                    // Ignore a send error: if the stream has ended, reading the next acknowledgement reports
+                    // why.
                     let _ = wire.send(piece).await;
                     sent += 1;
                 }

@@ -134,7 +134,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         EraseProgress { waits_for, ..EraseProgress::default() }
     }
 
-    /// An affinity can be the whole name of a key. Drops those without rows, and returns whether the stored ones are clean.
+    /// An affinity can be the whole name of a key. Drops those without rows, and returns whether the stored
+    /// ones are clean.
     fn erase_affinities(&mut self, region: u64) -> bool {
         let Some(group) = self.groups.get_mut(&region) else { return false };
         // An affinity is only a hint, so one whose rows cannot be read goes too.

@@ -1,5 +1,5 @@
-//! Tracks the disk health of this store and the others. A degraded store transfers its leaders away without waiting for
-//! the scheduler.
+//! Tracks the disk health of this store and the others. A degraded store transfers its leaders away without
+//! waiting for the scheduler.
 //!
 //! | disk fault | detection | response |
 //! |---|---|---|
@@ -34,8 +34,8 @@ pub(in crate::store) const LONG_SYNC_MS: u64 = 400;
 const VOTE_DELAY_MS_MAX: u64 = 8000;
 /// The engine counts as stalled after rejecting writes for this many milliseconds.
 const STALL_MS: u64 = 3000;
-/// A slow or stalled store stays degraded for this many milliseconds, because without leaders it may look healthier
-/// than it is.
+/// A slow or stalled store stays degraded for this many milliseconds, because without leaders it may look
+/// healthier than it is.
 const RECOVERY_MS: u64 = 30_000;
 const RECOVERY_DOUBLINGS_MAX: u32 = 6;
 /// Read faults are forgotten after this many milliseconds in service.
@@ -70,8 +70,8 @@ struct SyncWindow {
 pub(in crate::store) struct Health {
     state: Sickness,
     pub free_bytes: Option<u64>,
-    /// The last detected disk fault (slow or stalled), and the time in milliseconds until which the store stays
-    /// degraded.
+    /// The last detected disk fault (slow or stalled), and the time in milliseconds until which the store
+    /// stays degraded.
     recovering: Option<(Sickness, u64)>,
     pub reads: ReadWatch,
     /// Reads have hung or failed since the store was last healthy.
@@ -135,8 +135,8 @@ impl Health {
         self.syncing_ms.is_some_and(|began_ms| self.is_slow(now_ms.saturating_sub(began_ms)))
     }
 
-    /// How long slow disks may delay the votes for a candidate: the candidate and the voter each finish one sync, and
-    /// make another.
+    /// How long slow disks may delay the votes for a candidate: the candidate and the voter each finish one
+    /// sync, and make another.
     pub fn vote_delay_ms(&self) -> u64 {
         let slowest = self.others.values().map(|other| other.sync_ms).fold(self.sync_ms, u64::max);
         if slowest < SLOW_MS { 0 } else { slowest.saturating_mul(4).min(VOTE_DELAY_MS_MAX) }
@@ -183,7 +183,8 @@ impl Health {
         self.others.get(&store).is_none_or(|other| other.watches_readers)
     }
 
-    /// Ranks another store as the target of a leader transfer; higher is better. `None` if it is silent or stopping.
+    /// Ranks another store as the target of a leader transfer; higher is better. `None` if it is silent or
+    /// stopping.
     pub fn fitness_to_lead(&self, store: u64) -> Option<(bool, bool)> {
         let other = self.others.get(&store).filter(|other| !other.is_stopping)?;
         Some((other.is_reachable, other.state == Sickness::Well))
@@ -193,8 +194,8 @@ impl Health {
     pub fn heartbeat(&self, options: &StoreOptions) -> Beat {
         Beat {
             sick: self.state.into(),
-            // A store without data regions reports no sync latency: it writes so little that every other store would
-            // look slow in comparison.
+            // A store without data regions reports no sync latency: it writes so little that every other
+            // store would look slow in comparison.
             sync_ms: if options.no_data { 0 } else { self.sync_ms.max(1) },
             free_bytes: self.free_bytes.map_or(0, |free| free.max(1)),
             reserve_bytes: options.reserve_bytes,
@@ -207,8 +208,8 @@ impl Health {
         self.others.get(&store).map(|other| other.state)
     }
 
-    /// Returns whether to withhold the region's entries and snapshots from `store`: its disk is exhausted and the
-    /// region can commit without it.
+    /// Returns whether to withhold the region's entries and snapshots from `store`: its disk is exhausted and
+    /// the region can commit without it.
     pub fn withholds_data(&self, store: u64, group: &Group) -> bool {
         let region = group.region();
         let members = group.raft().members();
@@ -235,8 +236,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         store != self.options.id && self.health.of(store).is_none()
     }
 
-    /// Checks free disk space, updates this store's health, and expires the state of stores whose heartbeats have
-    /// stopped.
+    /// Checks free disk space, updates this store's health, and expires the state of stores whose heartbeats
+    /// have stopped.
     pub(in crate::store) fn check_health(&mut self, now: Now) {
         let hangs = self.disk_hangs();
         let engine = self.db.engine();
@@ -283,14 +284,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         health.exhausted = at_least(Sickness::Exhausted);
     }
 
-    /// If this store is degraded or lacks links, transfers each leader to a caught-up voter on a better store.
+    /// If this store is degraded or lacks links, transfers each leader to a caught-up voter on a better
+    /// store.
     pub(in crate::store) fn evict_leaders(&mut self) {
         let is_well = self.health.state == Sickness::Well;
         let links = &self.contacts.connectivity;
         if is_well && !links.lacks_links(self.ticks) {
             return;
         }
-        // A new leader would start a snapshot anew. One long sync is not worth that, and often is caused by it.
+        // A new leader would start a snapshot anew. One long sync is not worth that, and often is caused by
+        // it.
         let is_brief = self.health.state == Sickness::Slow && self.health.recovering.is_none();
         let may_move = |group: &Group| {
             group.leader_term().is_some() && !(is_brief && group.raft().is_sending_snapshot())

@@ -1,12 +1,14 @@
-//! The store's part in garbage collection: paces the leaders' scans, and gives the space of deleted rows back.
+//! The store's part in garbage collection: paces the leaders' scans, and gives the space of deleted rows
+//! back.
 //!
 //! One delete can cover any number of versions, so the engine's samples can miss the garbage of a few hot
-//! keys. Leaders therefore report through the Raft log how many bytes they have deleted, and each store compacts
-//! a region, or a subrange of a large one, once those are a large share of it.
+//! keys. Leaders therefore report through the Raft log how many bytes they have deleted, and each store
+//! compacts a region, or a subrange of a large one, once those are a large share of it.
 //! The counts are hints: after a crash, regular compactions free the space.
 //!
 //! 1. These compactions run at the engine's pace, unless the disk is short of space.
-//! 2. Tables span regions, so one compaction often frees the garbage of others too. Their counts then fall with it.
+//! 2. Tables span regions, so one compaction often frees the garbage of others too. Their counts then fall
+//!    with it.
 //! 3. All replicas get the same counts at the same time. They take turns, so that a quorum has quiet disks.
 
 use std::collections::BTreeMap;
@@ -30,23 +32,26 @@ const LOG_TARGET: &str = "nokv_raftstore::store::reclaim";
 const REMOVED_BYTES_MIN: u64 = 1 << 20;
 /// The number of regions whose GC scans run or wait to be proposed at once.
 const SCANS_MAX: usize = 8;
-/// The number of probes for deleted keys that run at once. They have their own limit, so that they cannot starve GC.
+/// The number of probes for deleted keys that run at once. They have their own limit, so that they cannot
+/// starve GC.
 const PROBES_MAX: usize = 8;
 /// Ticks between two looks for a region to compact.
 const COMPACT_TICKS: u64 = 16;
-/// A region is compacted when its garbage has at least this many bytes, and is one part in so many of the region.
+/// A region is compacted when its garbage has at least this many bytes, and is one part in so many of the
+/// region.
 const WORTH: (u64, u64) = (8 << 20, 4);
 const WORTH_WHEN_SHORT: (u64, u64) = (256 << 10, 16);
 /// On a disk that is short of space, value-log segments with this share of dead bytes are collected at once.
 const DISCARD_RATIO: f64 = 0.2;
 /// The column families that hold versions.
 const FAMILIES: [CfId; 2] = [CfId::DEFAULT, CfId::WRITE];
-/// A replica's turn lasts one tick for this many bytes of its region: about the lowest pace, with the default tick.
+/// A replica's turn lasts one tick for this many bytes of its region: about the lowest pace, with the default
+/// tick.
 const TURN_BYTES_PER_TICK: u64 = 400 << 10;
 const TURN_TICKS_MAX: u64 = 200;
 
-/// A background task that finds garbage, or compacts a key range to free its space. Regular compactions would do that
-/// only after many more writes.
+/// A background task that finds garbage, or compacts a key range to free its space. Regular compactions would
+/// do that only after many more writes.
 pub struct Reclaim<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     task: Task,
@@ -102,7 +107,8 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         Self { db, task: Task::Erase(job) }
     }
 
-    /// Whether the task is short, and should not wait behind compactions. The store bounds the number of such tasks.
+    /// Whether the task is short, and should not wait behind compactions. The store bounds the number of such
+    /// tasks.
     #[doc(hidden)]
     pub const fn is_short(&self) -> bool {
         matches!(self.task, Task::Scan(..) | Task::Log(_))
@@ -153,7 +159,8 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
 
 fn release_log<V: Vfs, I: MemIndex>(db: &Db<V, I>, before: Position) -> Result<()> {
     db.wal().release_typed_before(before)?;
-    // The watchdog's own passes delete a few segments each, and would take minutes for a log that was retained.
+    // The watchdog's own passes delete a few segments each, and would take minutes for a log that was
+    // retained.
     for _ in db.wal().segments().iter().filter(|segment| segment.number < before.segment) {
         if db.wal_watchdog_step()?.remove_below.is_none() {
             break;
@@ -180,8 +187,8 @@ struct Plan {
     start_tick: u64,
 }
 
-/// How long `store` leaves to the replicas before it. All regions use the order of the stores' ids, because they share
-/// tables.
+/// How long `store` leaves to the replicas before it. All regions use the order of the stores' ids, because
+/// they share tables.
 fn ticks_until_turn(region: &Region, store: u64, range_bytes: u64) -> u64 {
     let earlier = region.peers.iter().filter(|peer| peer.store < store).count() as u64;
     earlier * (range_bytes / TURN_BYTES_PER_TICK).min(TURN_TICKS_MAX)
@@ -192,7 +199,8 @@ fn ticks_until_turn(region: &Region, store: u64, range_bytes: u64) -> u64 {
 pub(in crate::store) struct Space {
     /// The tick at which the active memtable is to be flushed; `None` if no flush is scheduled.
     flush_at: Option<u64>,
-    /// For each region, the bytes that GC has deleted since its last compaction. A running compaction shares the count.
+    /// For each region, the bytes that GC has deleted since its last compaction. A running compaction shares
+    /// the count.
     bytes: BTreeMap<u64, Arc<AtomicU64>>,
     /// Where in each region those bytes are.
     samples: BTreeMap<u64, Samples>,

@@ -1,5 +1,5 @@
-//! The disk watchdog. The store's loop does not wait for the log, so a hanging disk would not silence it by itself: its
-//! leaders would keep their regions and commit nothing.
+//! The disk watchdog. The store's loop does not wait for the log, so a hanging disk would not silence it by
+//! itself: its leaders would keep their regions and commit nothing.
 //!
 //! | the log batch has been in flight for | and | the store |
 //! |---|---|---|
@@ -7,9 +7,9 @@
 //! | two election timeouts | all its regions can commit without it | falls silent |
 //! | 25 election timeouts | | falls silent |
 //!
-//! A silent store stops ticking, so all its heartbeats stop. It redirects commands, and ignores Raft requests, whose
-//! responses would pile up. The transfers begin one tick after the report, so that other stores can report their disks
-//! too: if all disks hang, no leader moves.
+//! A silent store stops ticking, so all its heartbeats stop. It redirects commands, and ignores Raft
+//! requests, whose responses would pile up. The transfers begin one tick after the report, so that other
+//! stores can report their disks too: if all disks hang, no leader moves.
 
 use nokv_db::{MemIndex, Vfs};
 

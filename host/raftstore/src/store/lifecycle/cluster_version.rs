@@ -1,12 +1,13 @@
 //! The cluster version, which lets stores of different releases work together during a rolling upgrade.
 //!
-//! Each store reports the highest version it supports. Once all support a higher one, the control region records it and
-//! every Raft batch propagates it. The cluster version never decreases.
+//! Each store reports the highest version it supports. Once all support a higher one, the control region
+//! records it and every Raft batch propagates it. The cluster version never decreases.
 //!
-//! 1. A store writes the new version to its disk before it applies anything that needs it. An older release then
-//!    refuses to open that disk.
+//! 1. A store writes the new version to its disk before it applies anything that needs it. An older release
+//!    then refuses to open that disk.
 //! 2. Messages from a store that does not support the cluster version are ignored.
-//! 3. A new cluster has its version before it issues a timestamp, provided that `init` has reached all of its stores.
+//! 3. A new cluster has its version before it issues a timestamp, provided that `init` has reached all of its
+//!    stores.
 
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::features::Feature;
@@ -38,10 +39,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         stores.iter().map(|store| store.level).fold(self.info().level, u32::min).max(rows::FORM)
     }
 
-    /// Adopts the control region's version. Call after applying its entries, and before raising the timestamp limit.
+    /// Adopts the control region's version. Call after applying its entries, and before raising the timestamp
+    /// limit.
     pub(in crate::store) fn reload_cluster_version(&mut self) -> Result<()> {
         let mut version = control::map::cluster_version(&self.db)?;
-        // A promoted database was founded offline, where the version that its node would advertise was unknown.
+        // A promoted database was founded offline, where the version that its node would advertise was
+        // unknown.
         let is_new_and_alone = self.clock.limit() == 0 && self.others().next().is_none();
         if is_new_and_alone && control::map::stores(&self.db)?.len() == 1 {
             version = version.max(self.info().level);
@@ -49,8 +52,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.raise_cluster_version(version).map(drop)
     }
 
-    /// Raises the cluster version to `level`. Returns false if this build does not support it, or the engine cannot
-    /// take the write now.
+    /// Raises the cluster version to `level`. Returns false if this build does not support it, or the engine
+    /// cannot take the write now.
     pub(in crate::store) fn raise_cluster_version(&mut self, level: u32) -> Result<bool> {
         let Some(identity) = self.identity else { return Ok(true) };
         if level <= self.cluster_version {

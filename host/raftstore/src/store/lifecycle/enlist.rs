@@ -1,4 +1,5 @@
-//! Gives an id to a store that was started without one. Until then its id is 0, and it sends and accepts no Raft batch.
+//! Gives an id to a store that was started without one. Until then its id is 0, and it sends and accepts no
+//! Raft batch.
 //!
 //! The id comes from `init`, or from the control region of the cluster that the node joins.
 //!
@@ -8,8 +9,8 @@
 //! | b. the store flushes the id | the id, but no cluster; the store announces itself under that id |
 //! | c. the store joins a cluster, which moves the id to its identity row in one batch | a member |
 //!
-//! Two runs of `init` that discover different stores may assign one id twice. Only one of these stores becomes a member.
-//! The other durably gives its id up, which returns it to the state before step a.
+//! Two runs of `init` that discover different stores may assign one id twice. Only one of these stores
+//! becomes a member. The other durably gives its id up, which returns it to the state before step a.
 
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::response::Answer;
@@ -32,7 +33,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut batch = WriteBatch::new();
         rows::put_founder_vote(&mut batch, vote)?;
         self.db.apply(batch)?;
-        // ORDER: the id must be durable before `init` gives it replicas, or the new cluster might never get a quorum.
+        // ORDER: the id must be durable before `init` gives it replicas, or the new cluster might never get a
+        // quorum.
         self.db.flush()?;
         self.options.id = id;
         self.log.sync_counters.set_store(id);

@@ -1,4 +1,5 @@
-//! Cluster bootstrap. `Init` is sent to one store, the *founder*; the others receive their replicas as Raft snapshots.
+//! Cluster bootstrap. `Init` is sent to one store, the *founder*; the others receive their replicas as Raft
+//! snapshots.
 //!
 //! The client first has the founder elected, so that stores which list each other never form two clusters.
 //! `bootstrap.rs` in `nokv_client` describes that protocol.
@@ -23,8 +24,8 @@ use crate::store::Store;
 
 /// Maximum replication factor, which tolerates two failures.
 const REPLICAS_MAX: usize = 5;
-/// The default replication factor. A cluster that starts with fewer stores adds replicas up to this number as stores
-/// join.
+/// The default replication factor. A cluster that starts with fewer stores adds replicas up to this number as
+/// stores join.
 const REPLICAS: usize = 3;
 /// The term and index at which every new region's Raft log begins.
 pub(in crate::store) const LOG_START: LogPosition = LogPosition { term: 1, index: 1 };
@@ -64,16 +65,17 @@ const fn odd(count: usize) -> usize {
     (count - 1) | 1
 }
 
-/// Assigns roles to a region's initial peers. With an even number, the last is a learner: its vote would enlarge the
-/// quorum without tolerating more failures.
+/// Assigns roles to a region's initial peers. With an even number, the last is a learner: its vote would
+/// enlarge the quorum without tolerating more failures.
 fn roles(peers: &[Peer]) -> RaftMembers {
     let mut voters: Vec<u64> = peers.iter().map(|peer| peer.id).collect();
     let learners = voters.split_off(odd(voters.len()));
     RaftMembers { voters, learners, ..RaftMembers::default() }
 }
 
-/// Chooses a region's initial peers, starting with `own`, the store that bootstraps the cluster. Stores configured to
-/// hold no user data are preferred for the control (cluster metadata) region, and get no other region.
+/// Chooses a region's initial peers, starting with `own`, the store that bootstraps the cluster. Stores
+/// configured to hold no user data are preferred for the control (cluster metadata) region, and get no other
+/// region.
 fn members(init: &v1::Init, region: u64, own: u64, next: &mut u64) -> Vec<Peer> {
     let control = init.stores.iter().filter(|store| store.no_data && region == control::REGION);
     let others = control
@@ -97,9 +99,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let vote = rows::founder_vote(&self.db)?;
         let mut founder = vote.founder;
-        // In the election of the store that bootstraps the cluster, a store that has already voted may not vote for
-        // itself again. It may have withdrawn as a candidate, and other stores may have changed their votes as a
-        // result.
+        // In the election of the store that bootstraps the cluster, a store that has already voted may not
+        // vote for itself again. It may have withdrawn as a candidate, and other stores may have changed
+        // their votes as a result.
         let stands_again = form.founder == self.options.id && founder != 0;
         if form.founder != 0 && form.previous == founder && !stands_again {
             let mut batch = WriteBatch::new();
@@ -125,8 +127,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let left_out =
             self.others().filter(|(id, _)| init.stores.iter().all(|store| store.id != *id)).count();
         Ok(match rows::founder_vote(&self.db)?.founder {
-            // Older clients send `Init` without first electing a store to bootstrap the cluster. Accept such a request
-            // only if it lists a majority of the known stores.
+            // Older clients send `Init` without first electing a store to bootstrap the cluster. Accept such
+            // a request only if it lists a majority of the known stores.
             0 if left_out >= init.stores.len() => {
                 Some(Why::Invalid("this node has peers that are not listed: list all of them".to_owned()))
             }

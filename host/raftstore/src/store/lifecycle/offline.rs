@@ -1,7 +1,7 @@
 //! Applies a store's Raft logs to their ends without a quorum, for offline recovery.
 //!
-//! Who may call it: the owner of a store that was opened on a disposable copy of its directory. The store must never
-//! run afterwards, because it has applied entries that its groups may have discarded.
+//! Who may call it: the owner of a store that was opened on a disposable copy of its directory. The store
+//! must never run afterwards, because it has applied entries that its groups may have discarded.
 
 use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
@@ -19,8 +19,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     #[doc(hidden)]
     pub fn apply_committed(&mut self) -> Result<()> {
         loop {
-            // ORDER: from right to left. A merge discards the right region's log, so that log is applied first. If it
-            // continues after its freeze, the merge was aborted, and the left region stops before its merge entry.
+            // ORDER: from right to left. A merge discards the right region's log, so that log is applied
+            // first. If it continues after its freeze, the merge was aborted, and the left region stops
+            // before its merge entry.
             let mut behind: Vec<&Group> = self.groups().filter(|group| group.has_unapplied()).collect();
             behind.sort_by(|a, b| b.region().start.cmp(&a.region().start));
             let mut has_advanced = false;
@@ -35,8 +36,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Applies all remaining entries. Call it after [`Store::apply_committed`].
     ///
-    /// `last_term` returns the highest term in any surviving log of a region. A log that ends in a lower term may have
-    /// diverged. It is applied only up to its first split or merge, whose region version would outrank the better log.
+    /// `last_term` returns the highest term in any surviving log of a region. A log that ends in a lower term
+    /// may have diverged. It is applied only up to its first split or merge, whose region version would
+    /// outrank the better log.
     ///
     /// # Errors
     /// See [`Store::apply_committed`].

@@ -53,9 +53,9 @@ impl ReplayedLog {
         Self { vote: Some(vote), ..Self::default() }
     }
 
-    /// Replays one record of entries, which replaces the existing entries from its first index on. As an exception,
-    /// later entries are kept if the record's last entry matches the existing one: log cleanup rewrites entries in
-    /// several records, and a crash may interrupt it.
+    /// Replays one record of entries, which replaces the existing entries from its first index on. As an
+    /// exception, later entries are kept if the record's last entry matches the existing one: log cleanup
+    /// rewrites entries in several records, and a crash may interrupt it.
     fn take(&mut self, record: RaftRecord) {
         if record.generation != self.generation && !planted::is(Bug::OldLogJoinsSnapshot) {
             return;
@@ -68,8 +68,8 @@ impl ReplayedLog {
         });
         self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
         let before = LogPosition { term: record.previous_term, index: first.index.saturating_sub(1) };
-        // A gap in the entry indexes means that the Raft log was compacted up to this record, so the entries before
-        // the gap are no longer needed.
+        // A gap in the entry indexes means that the Raft log was compacted up to this record, so the entries
+        // before the gap are no longer needed.
         if self.terms.get(before.index).is_none() {
             self.entries.clear();
             self.terms = Terms::new(if before.term == 0 { position(first) } else { before });
@@ -138,12 +138,13 @@ fn replay<V: Vfs, I: MemIndex>(
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Opens and recovers the store in `db`. An empty database becomes a store that belongs to no cluster yet.
+    /// Opens and recovers the store in `db`. An empty database becomes a store that belongs to no cluster
+    /// yet.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the database belongs to another store or to no cluster store. [`Error::Corrupt`]
-    /// if it is damaged: the store is then lost, and its replicas must be rebuilt elsewhere. The engine's error if I/O
-    /// fails.
+    /// [`Error::InvalidArgument`] if the database belongs to another store or to no cluster store.
+    /// [`Error::Corrupt`] if it is damaged: the store is then lost, and its replicas must be rebuilt
+    /// elsewhere. The engine's error if I/O fails.
     pub fn open(db: Db<V, I>, mut options: StoreOptions) -> Result<Self> {
         let Stored { identity, mut peers, disks, removed } = rows::load(&db)?;
         if options.id == 0 {
@@ -222,8 +223,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let applied = LogPosition { term: row.term, index: row.index };
         let stored = row.vote.unwrap_or_default();
         let vote = newer(stored, logged.vote);
-        // The replica's applied state was read from an SSTable, since memtables do not survive a restart, so report it
-        // to the Raft log as already flushed.
+        // The replica's applied state was read from an SSTable, since memtables do not survive a restart, so
+        // report it to the Raft log as already flushed.
         self.log.retention.applied(peer, Seq(0), applied.index, vote == stored);
         let commit = logged.commit.max(applied.index);
         let ReplayedLog { entries, terms, .. } = logged;
@@ -297,8 +298,8 @@ mod tests {
         let old: &[(u64, u64)] = &[(1, 4), (1, 5), (2, 6), (2, 7)];
         assert_eq!(replayed(&[old, &old[..2]]), old);
         assert_eq!(replayed(&[old, &old[..2], &old[2..]]), old);
-        // The first entries exist only in a rewritten record, because their original WAL segment was deleted. Replay
-        // still restores the whole log.
+        // The first entries exist only in a rewritten record, because their original WAL segment was deleted.
+        // Replay still restores the whole log.
         assert_eq!(replayed(&[&old[2..], &old[..3]]), old);
     }
 }

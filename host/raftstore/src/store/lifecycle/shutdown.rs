@@ -1,10 +1,13 @@
-//! Graceful shutdown: the store transfers its leaders away and completes its commands before the driver drops it.
+//! Graceful shutdown: the store transfers its leaders away and completes its commands before the driver drops
+//! it.
 //!
-//! 1. The store announces the shutdown in its heartbeats. No store transfers a leader to it, and it ignores transfers
-//!    that were already on their way. It still votes and acknowledges entries, because the others may need its quorum.
-//! 2. A region that no other store can lead is served until the other transfers have ended. Then it admits no new
-//!    commands, so that those in flight can complete.
-//! 3. The shutdown writes nothing that recovery depends on. The store may be dropped at any point, as in a crash.
+//! 1. The store announces the shutdown in its heartbeats. No store transfers a leader to it, and it ignores
+//!    transfers that were already on their way. It still votes and acknowledges entries, because the others
+//!    may need its quorum.
+//! 2. A region that no other store can lead is served until the other transfers have ended. Then it admits no
+//!    new commands, so that those in flight can complete.
+//! 3. The shutdown writes nothing that recovery depends on. The store may be dropped at any point, as in a
+//!    crash.
 
 use nokv_db::core::splitmix;
 use nokv_db::{MemIndex, Result, Vfs};
@@ -16,9 +19,11 @@ use crate::store::{Outbox, Store};
 
 /// A shutdown ends after this many milliseconds, even if leaders or commands are left.
 const SHUTDOWN_MS_MAX: u64 = 5_000;
-/// The store keeps running for this many ticks after its last work, so that its replies and redirects are delivered.
+/// The store keeps running for this many ticks after its last work, so that its replies and redirects are
+/// delivered.
 const LINGER_TICKS: u64 = 3;
-/// Maximum number of hibernating regions that start a transfer per tick, so that they do not delay the active ones.
+/// Maximum number of hibernating regions that start a transfer per tick, so that they do not delay the active
+/// ones.
 const WAKES_MAX: usize = 256;
 /// The retry delay for a command that a stopping leader does not admit, in milliseconds.
 const RETRY_MS: u32 = 20;
@@ -51,13 +56,15 @@ impl Lifecycle {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Reports in heartbeats and in the status that the store is about to stop. It continues to serve as before.
+    /// Reports in heartbeats and in the status that the store is about to stop. It continues to serve as
+    /// before.
     pub(crate) const fn announce_shutdown(&mut self) {
         self.lifecycle.is_announced = true;
         self.reports.send_soon();
     }
 
-    /// Starts a graceful shutdown. The driver continues to run the store until [`Store::is_shut_down`] returns true.
+    /// Starts a graceful shutdown. The driver continues to run the store until [`Store::is_shut_down`]
+    /// returns true.
     ///
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
@@ -109,8 +116,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Chooses the peer that is to lead `group` next. Ties are broken by a hash that changes with every tick, which
-    /// spreads the leaders and lets a retry choose another peer.
+    /// Chooses the peer that is to lead `group` next. Ties are broken by a hash that changes with every tick,
+    /// which spreads the leaders and lets a retry choose another peer.
     fn successor(&self, group: &Group) -> Option<u64> {
         let raft = group.raft();
         let ready = raft.ready();
@@ -125,8 +132,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         group.region().peers.iter().filter_map(rank).max().map(|(.., peer)| peer)
     }
 
-    /// Checks whether a shutdown still allows the request. Turns a follower read into an ordinary one, which a
-    /// follower redirects to its leader.
+    /// Checks whether a shutdown still allows the request. Turns a follower read into an ordinary one, which
+    /// a follower redirects to its leader.
     pub(in crate::store) fn admit(&self, request: &mut Request) -> std::result::Result<(), Why> {
         let Some(shutdown) = &self.lifecycle.shutdown else { return Ok(()) };
         request.any_replica = false;

@@ -1,14 +1,15 @@
 //! Tracks the addresses of other stores, across restarts and address changes.
 //!
-//! Raft messages go to one address per store. Its sources, in order of precedence, are: that store's own messages, this
-//! store's metadata rows, the local replica of the control region, the startup hints, and reports from other stores.
+//! Raft messages go to one address per store. Its sources, in order of precedence, are: that store's own
+//! messages, this store's metadata rows, the local replica of the control region, the startup hints, and
+//! reports from other stores.
 //!
 //! 1. A hint never replaces a known address, so a wrong hint cannot cut a member off from its cluster.
-//! 2. Every other candidate address of an unresponsive store is sent a *probe*: a Raft batch without messages. The
-//!    intended store learns the sender's address and replies with its next heartbeat. Any other store rejects the
-//!    probe.
-//! 3. A store's first address is persisted together with its disk id. Later ones are flushed in the background; if a
-//!    crash loses one, the store is rediscovered as if it had moved.
+//! 2. Every other candidate address of an unresponsive store is sent a *probe*: a Raft batch without
+//!    messages. The intended store learns the sender's address and replies with its next heartbeat. Any other
+//!    store rejects the probe.
+//! 3. A store's first address is persisted together with its disk id. Later ones are flushed in the
+//!    background; if a crash loses one, the store is rediscovered as if it had moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,20 +23,20 @@ use crate::rows;
 use crate::store::reporting::heartbeat::HEARTBEAT_TICKS;
 use crate::store::{Store, StoreOptions};
 
-/// Maximum number of probes per round, since each opens a connection. The next round continues with the remaining
-/// addresses.
+/// Maximum number of probes per round, since each opens a connection. The next round continues with the
+/// remaining addresses.
 const PROBES_MAX: usize = 32;
-/// For this many ticks after startup or after learning a new address, address probes are sent with every store
-/// heartbeat.
+/// For this many ticks after startup or after learning a new address, address probes are sent with every
+/// store heartbeat.
 const EAGER_TICKS: u64 = 40 * HEARTBEAT_TICKS;
-/// Ticks between rounds of address probes once `EAGER_TICKS` have passed. Probing slows down because a store that is
-/// permanently gone never responds.
+/// Ticks between rounds of address probes once `EAGER_TICKS` have passed. Probing slows down because a store
+/// that is permanently gone never responds.
 const LAZY_TICKS: u64 = 8 * HEARTBEAT_TICKS;
 /// Maximum number of reported candidate addresses kept per store.
 const REPORTED_MAX: usize = 4;
 
-/// A store's address book: the store addresses that it has persisted, and unconfirmed addresses at which other stores
-/// may be reachable.
+/// A store's address book: the store addresses that it has persisted, and unconfirmed addresses at which
+/// other stores may be reachable.
 #[derive(Debug, Default)]
 pub(in crate::store) struct AddressBook {
     /// The address to which each store's messages are sent.
@@ -138,8 +139,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.reports.send_soon();
     }
 
-    /// Records an unconfirmed network address for `store`. Raft messages use it only if no address is known for that
-    /// store. Otherwise, if the store is unresponsive, the address is kept to be probed.
+    /// Records an unconfirmed network address for `store`. Raft messages use it only if no address is known
+    /// for that store. Otherwise, if the store is unresponsive, the address is kept to be probed.
     pub(in crate::store) fn add_reported_address(&mut self, store: u64, address: &str) {
         if store == 0 || store == self.options.id || address.is_empty() {
             return;
@@ -169,7 +170,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Returns the address probes that are due, each with its destination. Call it after each [`crate::store::Event::Tick`].
+    /// Returns the address probes that are due, each with its destination. Call it after each
+    /// [`crate::store::Event::Tick`].
     pub fn probes(&mut self, now: Now) -> Vec<(String, RaftBatch)> {
         let mut probes = self.probes_for_members(now);
         probes.extend(self.probes_for_copies(now));
@@ -195,8 +197,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let heard: BTreeSet<&str> =
             self.others().filter(|(id, _)| !self.is_silent(*id)).map(|(_, address)| address).collect();
         let mut targets = self.all_addresses();
-        // A configured address hint may have no store id or a wrong one, so probe that address for every cluster
-        // member. If no store responds, do the same with the persisted addresses: members may have swapped them.
+        // A configured address hint may have no store id or a wrong one, so probe that address for every
+        // cluster member. If no store responds, do the same with the persisted addresses: members may have
+        // swapped them.
         let mut candidates: Vec<&str> =
             self.directory.addresses.hints.iter().map(|(_, address)| &address[..]).collect();
         if heard.is_empty() {

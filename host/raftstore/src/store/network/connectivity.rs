@@ -1,11 +1,12 @@
-//! Moves leaders away from a store that reaches fewer stores than another does, so that the gateways beside both ends of
-//! a failed link keep working.
+//! Moves leaders away from a store that reaches fewer stores than another does, so that the gateways beside
+//! both ends of a failed link keep working.
 //!
-//! Two stores are *linked* if each gets the other's heartbeats. A heartbeat lists the stores that its sender hears, and
-//! counts its links.
+//! Two stores are *linked* if each gets the other's heartbeats. A heartbeat lists the stores that its sender
+//! hears, and counts its links.
 //!
 //! 1. Leaders move only to a store with more links, and nothing moves them back when a link recovers.
-//! 2. For [`AVOIDED_TICKS`] afterwards, the scheduler gives the store no leaders. So a flapping link moves them once.
+//! 2. For [`AVOIDED_TICKS`] afterwards, the scheduler gives the store no leaders. So a flapping link moves
+//!    them once.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ use nokv_proto::v1::Beat;
 use crate::planted::{self, Bug};
 use crate::store::reporting::heartbeat::HEARTBEAT_TICKS;
 
-/// A difference counts after this many ticks. When a store starts or stops, the others notice at different times.
+/// A difference counts after this many ticks. When a store starts or stops, the others notice at different
+/// times.
 const SETTLE_TICKS: u64 = 2 * HEARTBEAT_TICKS;
 /// About five minutes.
 const AVOIDED_TICKS: u64 = 6000;

@@ -42,8 +42,8 @@ pub(in crate::store) struct Checks {
     pub answers: Vec<LeaderCheck>,
 }
 
-/// The [`Checks`] by store. The mutex is never contended: it lets `Store::take_raft_batches` take them through
-/// `&self`.
+/// The [`Checks`] by store. The mutex is never contended: it lets `Store::take_raft_batches` take them
+/// through `&self`.
 #[derive(Default)]
 pub(in crate::store) struct Outgoing(Mutex<BTreeMap<u64, Checks>>);
 

@@ -1,17 +1,19 @@
-//! Tells a member from a process that runs on a copy of its directory. Both have the same cluster, store and disk ids.
+//! Tells a member from a process that runs on a copy of its directory. Both have the same cluster, store and
+//! disk ids.
 //!
-//! A batch *accuses* its receiver if the sender knows another disk of that store, or syncs that the disk lacks.
-//! `docs/decisions/0012-whom-to-believe.md` gives the reasons for these rules, and their limits.
+//! A batch *accuses* its receiver if the sender knows another disk of that store, or syncs that the disk
+//! lacks. `docs/decisions/0012-whom-to-believe.md` gives the reasons for these rules, and their limits.
 //!
-//! 1. A batch has no effect on the replicas if it accuses this store, or if its sender has lost synced writes. Such a
-//!    sender is told so at its own address.
-//! 2. A new process at a new address replaces a member only once that member is silent, and never if both have run at
-//!    the same time.
-//! 3. One accuser stops this store only if it has lost nothing itself, and either saw the lost writes at this store's
-//!    address or finds this store away from the address in its directory. It must speak from its recorded address,
-//!    unless its member has not been heard since startup. Otherwise it takes a majority of the members.
-//! 4. A store without a cluster ignores accusers once it has been assigned its id or has voted in `init`. They call an
-//!    earlier node that had the same address and id.
+//! 1. A batch has no effect on the replicas if it accuses this store, or if its sender has lost synced
+//!    writes. Such a sender is told so at its own address.
+//! 2. A new process at a new address replaces a member only once that member is silent, and never if both
+//!    have run at the same time.
+//! 3. One accuser stops this store only if it has lost nothing itself, and either saw the lost writes at this
+//!    store's address or finds this store away from the address in its directory. It must speak from its
+//!    recorded address, unless its member has not been heard since startup. Otherwise it takes a majority of
+//!    the members.
+//! 4. A store without a cluster ignores accusers once it has been assigned its id or has voted in `init`.
+//!    They call an earlier node that had the same address and id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +30,8 @@ use crate::store::reporting::heartbeat::{HEARTBEAT_TICKS, SILENT_TICKS};
 /// Log filters rely on this name.
 const LOG_TARGET: &str = "nokv_raftstore::store::copies";
 
-/// If a member is still heard this many ticks after a newcomer with its id appeared, both run at the same time. A
-/// delayed heartbeat of a process that has ended does not last that long.
+/// If a member is still heard this many ticks after a newcomer with its id appeared, both run at the same
+/// time. A delayed heartbeat of a process that has ended does not last that long.
 const CONCURRENT_TICKS: u64 = 3 * SILENT_TICKS;
 /// Maximum number of newcomers that are remembered, and of stale processes that wait to be told.
 const PROCESSES_MAX: usize = 32;
@@ -52,8 +54,8 @@ pub(in crate::store) struct Copies {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Returns whether to handle a batch that is addressed to this store. Fails if the batch proves that this store's
-    /// disk was replaced or is stale.
+    /// Returns whether to handle a batch that is addressed to this store. Fails if the batch proves that this
+    /// store's disk was replaced or is stale.
     pub(in crate::store) fn believes(&mut self, batch: &RaftBatch) -> Result<bool> {
         let is_same_disk = [0, self.disk()].contains(&batch.to_disk) || planted::is(Bug::EmptyDisksMayVote);
         let lost = self.log.sync_counters.lost(batch);
@@ -90,14 +92,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.options.id, batch.cluster
             )));
         }
-        // ORDER: before stopping, durably record that this store's disk has lost synced writes. After a restart, the
-        // store might reach only stores that cannot detect the loss.
+        // ORDER: before stopping, durably record that this store's disk has lost synced writes. After a
+        // restart, the store might reach only stores that cannot detect the loss.
         let marks = self.log.sync_counters.next(self.db.engine().flushed_seq());
         sync_counters::write(&self.db, &StoredMarks { lost, ..marks })?;
         Err(sync_counters::refusal(self.options.id, lost))
     }
 
-    /// Weighs a batch that accuses this store. Returns whether the evidence so far requires the store to stop.
+    /// Weighs a batch that accuses this store. Returns whether the evidence so far requires the store to
+    /// stop.
     fn is_convicted(&mut self, batch: &RaftBatch) -> bool {
         let Some(from) = &batch.from else { return false };
         let addresses = &self.directory.addresses;
@@ -114,7 +117,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return true;
         }
         if !is_in_place && (!was_seen_here || counters.is_confirmed()) {
-            // An unknown address counts only for a store that no member has accepted: its records may all be outdated.
+            // An unknown address counts only for a store that no member has accepted: its records may all be
+            // outdated.
             return false;
         }
         let members = 1 + self.directory.members().filter(|id| **id != self.options.id).count();

@@ -1,9 +1,11 @@
-//! Detects that another store's process has ended, and replaces its leaders without waiting for an election timeout.
+//! Detects that another store's process has ended, and replaces its leaders without waiting for an election
+//! timeout.
 //!
-//! A process that ends breaks its connections and refuses new ones. So a store counts as down after two transport
-//! failures with no message from it in between. If it is restarted sooner, its new incarnation id tells the same. A
-//! wrong verdict costs only pre-votes: see `group::contact`. A machine that falls silent causes no failures, and is
-//! left to the election timeout, and to the [watch on hibernating regions](crate::store::replicas::idle).
+//! A process that ends breaks its connections and refuses new ones. So a store counts as down after two
+//! transport failures with no message from it in between. If it is restarted sooner, its new incarnation id
+//! tells the same. A wrong verdict costs only pre-votes: see `group::contact`. A machine that falls silent
+//! causes no failures, and is left to the election timeout, and to the [watch on hibernating
+//! regions](crate::store::replicas::idle).
 
 use std::collections::BTreeMap;
 
@@ -27,7 +29,8 @@ enum Verdict {
     /// A message has arrived since the last failure.
     Heard,
     Suspected,
-    /// The store's leaders are being replaced. If only the link is broken, its further failures start no elections.
+    /// The store's leaders are being replaced. If only the link is broken, its further failures start no
+    /// elections.
     Down,
 }
 
@@ -60,8 +63,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Records that a batch from `store` has arrived. `life` is the store's incarnation id before that batch. Call it
-    /// before the batch's messages are handled.
+    /// Records that a batch from `store` has arrived. `life` is the store's incarnation id before that batch.
+    /// Call it before the batch's messages are handled.
     pub(in crate::store) fn on_sign_of_life(&mut self, store: u64, life: Option<u64>) {
         let has_restarted = life.is_some() && life != self.life_of(store);
         let stores = &mut self.contacts.suspects.stores;

@@ -1,13 +1,15 @@
 //! Keeps heartbeats, votes and responses from queueing behind Raft entries.
 //!
-//! A store has two connections to each other store. Everything takes the *log lane* until that has a backlog. Then only
-//! appends stay there, in their order, and the rest takes the *express lane*. So a light load pays for no second message.
+//! A store has two connections to each other store. Everything takes the *log lane* until that has a backlog.
+//! Then only appends stay there, in their order, and the rest takes the *express lane*. So a light load pays
+//! for no second message.
 //!
-//! The backlog is measured end to end, because socket buffers hide it: a batch on the log lane states how many bytes of
-//! entries have been sent, and the other store echoes that. Earlier releases echo nothing, and get both lanes.
+//! The backlog is measured end to end, because socket buffers hide it: a batch on the log lane states how
+//! many bytes of entries have been sent, and the other store echoes that. Earlier releases echo nothing, and
+//! get both lanes.
 //!
-//! If entries stop arriving, as on a path that drops large packets, heartbeats return to the log lane. They stall with it,
-//! so the followers replace a leader that can commit nothing.
+//! If entries stop arriving, as on a path that drops large packets, heartbeats return to the log lane. They
+//! stall with it, so the followers replace a leader that can commit nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,13 +1,13 @@
 //! Handles Raft batches from other stores, and creates replicas on demand.
 //!
-//! 1. A store without a cluster announces itself to its configured peers, and joins the first cluster that contacts it.
-//!    It never joins another.
-//! 2. A message creates a replica only if no other local replica overlaps its range. The replica starts with any vote
-//!    that its peer id cast earlier.
-//! 3. A store whose disk was wiped has lost its votes and entries. Stores that knew the old disk id ignore its messages
-//!    and inform it. The loss goes undetected only if no store it contacts knew the old disk.
-//! 4. After a restart, a replica votes only once a majority of its group has had the chance to report that the disk is
-//!    stale: see [`crate::store::raft_log::sync_counters`].
+//! 1. A store without a cluster announces itself to its configured peers, and joins the first cluster that
+//!    contacts it. It never joins another.
+//! 2. A message creates a replica only if no other local replica overlaps its range. The replica starts with
+//!    any vote that its peer id cast earlier.
+//! 3. A store whose disk was wiped has lost its votes and entries. Stores that knew the old disk id ignore
+//!    its messages and inform it. The loss goes undetected only if no store it contacts knew the old disk.
+//! 4. After a restart, a replica votes only once a majority of its group has had the chance to report that
+//!    the disk is stale: see [`crate::store::raft_log::sync_counters`].
 //! 5. Batches from copies of stores are dropped before they have any effect: see [`super::copies`].
 
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
@@ -160,9 +160,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         if let Some(offer) = &raft.snapshot {
             let Some(range) = message.range else { return Ok(()) };
-            // Drop a snapshot that is unsafe to install; the leader will retry. One from before a split would overwrite
-            // the new region's data. One that arrives before the log is reapplied after a crash could skip a split that
-            // another local replica depends on.
+            // Drop a snapshot that is unsafe to install; the leader will retry. One from before a split would
+            // overwrite the new region's data. One that arrives before the log is reapplied after a crash
+            // could skip a split that another local replica depends on.
             if !snapshot::is_here(&self.db, to.id, offer.file)
                 || !self.is_free(region, &range, |group| self.is_superseded(group, &range))
                 || self.snapshots.reserved().contains_key(&region)
@@ -182,7 +182,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if !self.has_witnesses(region, from.store) {
                 return Ok(());
             }
-            // The candidate may be unable to reach a hibernating leader, which must send heartbeats to stay in office.
+            // The candidate may be unable to reach a hibernating leader, which must send heartbeats to stay
+            // in office.
             self.wake_all(region);
         }
         if let Some(group) = self.groups.get_mut(&region).filter(|group| group.peer() == to.id) {
@@ -203,8 +204,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Returns whether this store has heard from a majority of the region's voters since startup. This store and the
-    /// election candidate always count as voters, because log entries not yet applied here may have promoted them.
+    /// Returns whether this store has heard from a majority of the region's voters since startup. This store
+    /// and the election candidate always count as voters, because log entries not yet applied here may have
+    /// promoted them.
     fn has_witnesses(&self, region: u64, candidate: u64) -> bool {
         let Some(group) = self.groups.get(&region) else { return false };
         let members = group.raft().members();
@@ -228,8 +230,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 address,
             });
             let mut batch = WriteBatch::new();
-            // ORDER: write the sender's address in the same batch as this store's cluster id, so that every cluster
-            // member always knows another member's address.
+            // ORDER: write the sender's address in the same batch as this store's cluster id, so that every
+            // cluster member always knows another member's address.
             if let Some(sender) = &sender {
                 rows::put_store(&mut batch, sender)?;
             }
@@ -246,7 +248,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.identity.as_ref().map_or(self.options.seed.max(1), |identity| identity.disk)
     }
 
-    /// Returns whether `disk` is the disk id that the sending store has always had. Persists the id on first contact.
+    /// Returns whether `disk` is the disk id that the sending store has always had. Persists the id on first
+    /// contact.
     fn knows(&mut self, from: &StoreInfo, disk: u64) -> Result<bool> {
         let store = from.id;
         if let Some(known) = self.directory.disk_of(store) {
@@ -276,14 +279,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let own =
             KnownStore { store: identity.store, disk: identity.disk, address: self.options.address.clone() };
         rows::put_store(&mut batch, &own)?;
-        // Delete this store's vote on which store bootstraps the cluster: older releases refuse to open a database that
-        // has this row.
+        // Delete this store's vote on which store bootstraps the cluster: older releases refuse to open a
+        // database that has this row.
         if rows::founder_vote(&self.db)? != FounderVote::default() {
             rows::put_founder_vote(&mut batch, FounderVote::default())?;
         }
         self.db.apply(batch)?;
-        // ORDER: this store's cluster id, store id and disk id must be durable before it sends any message as a cluster
-        // member.
+        // ORDER: this store's cluster id, store id and disk id must be durable before it sends any message as
+        // a cluster member.
         self.db.flush()?;
         self.identity = Some(identity);
         self.set_cluster_version(version);
@@ -291,8 +294,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Returns whether `range` overlaps no other local replica or incoming snapshot, ignoring replicas for which
-    /// `is_superseded` is true.
+    /// Returns whether `range` overlaps no other local replica or incoming snapshot, ignoring replicas for
+    /// which `is_superseded` is true.
     fn is_free(&self, region: u64, range: &Region, is_superseded: impl Fn(&Group) -> bool) -> bool {
         let here = self
             .groups
@@ -303,7 +306,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             || planted::is(Bug::SnapshotsOverlap)
     }
 
-    /// Creates an uninitialised replica. Returns false if it would overlap another replica, or has been removed.
+    /// Creates an uninitialised replica. Returns false if it would overlap another replica, or has been
+    /// removed.
     fn make_peer(&mut self, peer: Peer, range: Region) -> Result<bool> {
         if range.id == 0
             || self.absent.was_removed(range.id, peer.id)
@@ -323,8 +327,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(true)
     }
 
-    /// Starts a replica. If an uninitialised replica with the same peer id voted in a Raft election, that vote is
-    /// restored.
+    /// Starts a replica. If an uninitialised replica with the same peer id voted in a Raft election, that
+    /// vote is restored.
     pub(in crate::store) fn start_group(
         &mut self,
         state: PeerState,

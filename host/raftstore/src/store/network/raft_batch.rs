@@ -1,5 +1,5 @@
-//! Packs outgoing Raft messages, leadership questions and answers, scheduling operators and the store heartbeat into
-//! batches for each destination store.
+//! Packs outgoing Raft messages, leadership questions and answers, scheduling operators and the store
+//! heartbeat into batches for each destination store.
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::Message;
@@ -11,7 +11,8 @@ use crate::group::{Group, Now};
 use crate::limits::BATCH_BYTES;
 use crate::store::{Outbox, Store};
 
-/// Upper bounds on the encoded bytes of a message without range and entries, and of an entry without its payloads.
+/// Upper bounds on the encoded bytes of a message without range and entries, and of an entry without its
+/// payloads.
 const MESSAGE_BYTES: usize = 192;
 const ENTRY_BYTES: usize = 48;
 
@@ -26,7 +27,8 @@ pub(in crate::store) fn range_of(region: &Region) -> Region {
     Region { peers: Vec::new(), start: region.start.clone(), end: region.end.clone(), ..*region }
 }
 
-/// Removes the peers from a message whose Raft message and batch imply them. Returns a bound on its encoded size.
+/// Removes the peers from a message whose Raft message and batch imply them. Returns a bound on its encoded
+/// size.
 fn abridge(message: &mut GroupMessage) -> usize {
     let (Some(raft), None) = (&message.message, &message.range) else { return message.encoded_len() };
     message.from = None;
@@ -36,9 +38,9 @@ fn abridge(message: &mut GroupMessage) -> usize {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Takes the Raft messages, operators and heartbeat from `out` and returns them as batches, together with the
-    /// store's leadership questions and answers. Batches for the same store must be sent in order, except that an
-    /// `express` one may overtake the others.
+    /// Takes the Raft messages, operators and heartbeat from `out` and returns them as batches, together with
+    /// the store's leadership questions and answers. Batches for the same store must be sent in order, except
+    /// that an `express` one may overtake the others.
     pub fn take_raft_batches(&self, now: Now, out: &mut Outbox<V, I>) -> Vec<RaftBatch> {
         let pending_heartbeat = out.beat.take();
         let heartbeat = if self.options.id == 0 { None } else { pending_heartbeat };
@@ -46,8 +48,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if out.messages.is_empty() && out.orders.is_empty() && heartbeat.is_none() && checks.is_empty() {
             return Vec::new();
         }
-        // The batch that is being filled for each store, with its size. Unknown stores have no entry, so whatever is
-        // addressed to them is dropped.
+        // The batch that is being filled for each store, with its size. Unknown stores have no entry, so
+        // whatever is addressed to them is dropped.
         let mut open: Vec<(u64, Option<RaftBatch>, usize)> =
             self.others().map(|(id, _)| (id, None, 0)).collect();
         let index = |open: &[(u64, _, _)], store: u64| open.binary_search_by_key(&store, |(id, ..)| *id).ok();

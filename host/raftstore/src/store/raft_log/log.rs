@@ -1,4 +1,5 @@
-//! The log stage: collects the Raft records of all groups into batches, which a writer appends and syncs one at a time.
+//! The log stage: collects the Raft records of all groups into batches, which a writer appends and syncs one
+//! at a time.
 //!
 //! | crash | result |
 //! |---|---|
@@ -45,8 +46,8 @@ impl Record {
         Self { kind: RecordKind::RaftState, peer, bytes: vote.encode_to_vec(), indexes: None }
     }
 
-    /// The records of a replica's entries, each within the size limit of `db`. `previous_term` is that of the entry
-    /// before them, or 0.
+    /// The records of a replica's entries, each within the size limit of `db`. `previous_term` is that of the
+    /// entry before them, or 0.
     pub fn entries<V: Vfs, I: MemIndex>(
         db: &Db<V, I>,
         peer: u64,
@@ -87,8 +88,8 @@ pub struct LogBatch {
 }
 
 impl LogBatch {
-    /// Appends the records to the log of `db` and makes them durable with one sync. Returns false if the disk is full;
-    /// call it again later.
+    /// Appends the records to the log of `db` and makes them durable with one sync. Returns false if the disk
+    /// is full; call it again later.
     ///
     /// # Errors
     /// Any error is fatal, because it is unknown which records reached the disk.
@@ -280,17 +281,20 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.health.syncing_ms = Some(now.mono_ms);
     }
 
-    /// Returns the position before which all replicas have flushed their records, and queues copies of the records that
-    /// keep older segments alive. No batch may be in flight: its records are not yet known to the retention.
+    /// Returns the position before which all replicas have flushed their records, and queues copies of the
+    /// records that keep older segments alive. No batch may be in flight: its records are not yet known to
+    /// the retention.
     fn clean_log(&mut self) -> Option<Position> {
         self.drop_logs_of_removed();
         let is_hasty = planted::is(Bug::LogGoesBeforeFlush);
         let flushed = if is_hasty { self.db.published_seq() } else { self.db.engine().flushed_seq() };
         self.log.retention.flushed(flushed);
         let end = self.db.wal().end()?;
-        // ORDER: computed before any replica is forgotten below, so its old records stay until their copies are durable.
+        // ORDER: computed before any replica is forgotten below, so its old records stay until their copies
+        // are durable.
         let unneeded = self.log.retention.first().unwrap_or(end);
-        // An inactive replica must not pin old segments: rewrite the records it still needs at the end of the log.
+        // An inactive replica must not pin old segments: rewrite the records it still needs at the end of the
+        // log.
         for peer in self.log.retention.behind(Position { segment: end.segment, offset: 0 }) {
             let group = self.groups.values().find(|group| group.peer() == peer);
             if peer == sync_counters::PEER

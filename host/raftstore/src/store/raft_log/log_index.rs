@@ -1,6 +1,7 @@
 //! A sparse index from each replica's log indexes to positions in the shared log. Recovery rebuilds it.
 //!
-//! It only says where to look: a span may hold overwritten entries, and several spans may hold the same index.
+//! It only says where to look: a span may hold overwritten entries, and several spans may hold the same
+//! index.
 
 use std::collections::{BTreeMap, VecDeque};
 

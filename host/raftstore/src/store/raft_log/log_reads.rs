@@ -1,8 +1,8 @@
 //! Reads entries for lagging followers from the shared log, on the read pool.
 //!
 //! 1. A region has one read at a time, and the regions take turns.
-//! 2. A read pins no segment. If it fails, the log is released through the failed span, and the followers that need that
-//!    part get a snapshot.
+//! 2. A read pins no segment. If it fails, the log is released through the failed span, and the followers
+//!    that need that part get a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;

@@ -1,5 +1,5 @@
-//! Decides how much of the shared log stays on disk for lagging replicas, beyond what recovery needs. Followers retain
-//! it too, because they may become leaders.
+//! Decides how much of the shared log stays on disk for lagging replicas, beyond what recovery needs.
+//! Followers retain it too, because they may become leaders.
 //!
 //! | limit | reason |
 //! |---|---|
@@ -10,8 +10,8 @@
 //! | nothing from before an erasure | |
 //! | without [`Feature::LongRaftLogs`], 16 log caches | after a rollback, the earlier release loads it all |
 //!
-//! A follower that is catching up could need snapshots without end. So the log that it needs may exceed the region's
-//! size, and may take the disk down to one and a half reserves.
+//! A follower that is catching up could need snapshots without end. So the log that it needs may exceed the
+//! region's size, and may take the disk down to one and a half reserves.
 //! No decision is stored: after a crash, a replica retains the entries that recovery finds.
 
 use nokv_db::{CfId, MemIndex, Position, Vfs};
@@ -37,8 +37,8 @@ const fn disk_share(space: u64, reserve: u64, is_in_use: bool) -> u64 {
     if !is_in_use {
         return spare / DISK_PARTS;
     }
-    // More than the spare space costs the cluster its history, so that is only for a disk on which a follower could
-    // otherwise never catch up. Writes are refused below one reserve.
+    // More than the spare space costs the cluster its history, so that is only for a disk on which a follower
+    // could otherwise never catch up. Writes are refused below one reserve.
     let usable = if spare >= reserve { spare } else { space.saturating_sub(reserve) };
     // The rest is for the writes until the next cleanup.
     usable.saturating_sub(reserve / 2)
@@ -51,7 +51,8 @@ fn pinned_by(group: &Group, index: &LogIndex) -> Option<u32> {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// For simulators: sets the size of each replica's log cache, and whether older entries are served from the disk.
+    /// For simulators: sets the size of each replica's log cache, and whether older entries are served from
+    /// the disk.
     #[doc(hidden)]
     pub fn configure_logs(&mut self, cache_bytes: usize, is_retained: bool) {
         self.options.raft.log_bytes_kept = cache_bytes;
@@ -61,7 +62,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Applies the limits. Recovery needs the log from `needed` on. Returns the position from which to keep it.
+    /// Applies the limits. Recovery needs the log from `needed` on. Returns the position from which to keep
+    /// it.
     pub(in crate::store) fn retain_log(&mut self, needed: Position) -> Position {
         let mut first = needed.segment;
         if self.log.is_retained
@@ -85,7 +87,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         needed.min(Position::start_of(first))
     }
 
-    /// Limits the logs that reach back before the segment `needed` by their regions' sizes. Returns the sum of the limits.
+    /// Limits the logs that reach back before the segment `needed` by their regions' sizes. Returns the sum
+    /// of the limits.
     fn limit_region_logs(&mut self, needed: u32) -> u64 {
         let index = &self.log.index;
         let mut sum = 0;
@@ -103,7 +106,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         sum
     }
 
-    /// The oldest segment such that those from it up to `needed` fit into `bytes_max`, the disk and the index.
+    /// The oldest segment such that those from it up to `needed` fit into `bytes_max`, the disk and the
+    /// index.
     fn oldest_affordable_segment(&self, needed: u32, bytes_max: u64) -> u32 {
         let mut segments = self.db.wal().segments();
         segments.retain(|segment| segment.number < needed);
@@ -124,8 +128,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         needed
     }
 
-    /// Releases all retained segments if the disk is full. The regular cleanup cannot: it waits for the batch in flight,
-    /// which may be waiting for space.
+    /// Releases all retained segments if the disk is full. The regular cleanup cannot: it waits for the batch
+    /// in flight, which may be waiting for space.
     pub(in crate::store) fn release_log_if_full(&mut self, out: &mut Outbox<V, I>) {
         if self.disk_health() >= Sickness::Full
             && let Some(needed) = self.log.retained_before.take()

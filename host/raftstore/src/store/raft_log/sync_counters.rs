@@ -1,20 +1,20 @@
 //! Detects a store whose disk has lost synced writes, such as a restored older copy or a truncated log.
 //!
-//! A store counts the syncs of its log, and sends the counter in every Raft batch (as a `Mark`). Other stores persist
-//! the highest counter they have seen from it with each of their own syncs, and echo it back.
+//! A store counts the syncs of its log, and sends the counter in every Raft batch (as a `Mark`). Other stores
+//! persist the highest counter they have seen from it with each of their own syncs, and echo it back.
 //!
 //! | crash | result |
 //! |---|---|
 //! | before the store's own counter is synced | the previous or the new value; no other store has seen the new one |
 //! | before another store's counter is synced | an earlier value: a loss may go undetected, but a healthy disk is never rejected |
 //!
-//! 1. If a store restarts with a lower counter than others have seen, they ignore it, and it stops permanently once it
-//!    is told. [`crate::store::network::copies`] decides whose word counts.
-//! 2. After a restart the counter grows only once another store has confirmed it, so an isolated stale store cannot
-//!    catch up unnoticed.
+//! 1. If a store restarts with a lower counter than others have seen, they ignore it, and it stops
+//!    permanently once it is told. [`crate::store::network::copies`] decides whose word counts.
+//! 2. After a restart the counter grows only once another store has confirmed it, so an isolated stale store
+//!    cannot catch up unnoticed.
 //! 3. A loss stays undetected until the store meets one that had seen a lost sync.
-//! 4. The record also holds the flushed sequence number, so that a truncated manifest is detected even if the log is
-//!    intact.
+//! 4. The record also holds the flushed sequence number, so that a truncated manifest is detected even if the
+//!    log is intact.
 
 use std::collections::BTreeMap;
 
@@ -24,15 +24,16 @@ use nokv_proto::v1::{Mark, RaftBatch, StoredMarks};
 
 use crate::planted::{self, Bug};
 
-/// The reserved peer id of the Raft log records that hold each store's count of log syncs (used to detect a stale
-/// disk). No replica has this id.
+/// The reserved peer id of the Raft log records that hold each store's count of log syncs (used to detect a
+/// stale disk). No replica has this id.
 pub(in crate::store) const PEER: u64 = 0;
 
 pub(in crate::store) struct SyncCounters {
-    /// This store's count of log syncs. `syncs` is 0 until the first sync after startup, because the count that
-    /// recovery read may not be durable.
+    /// This store's count of log syncs. `syncs` is 0 until the first sync after startup, because the count
+    /// that recovery read may not be durable.
     own: Mark,
-    /// The number of log syncs that this store last recorded in its Raft log. That record may not be durable yet.
+    /// The number of log syncs that this store last recorded in its Raft log. That record may not be durable
+    /// yet.
     written: u64,
     others: BTreeMap<u64, Mark>,
     is_confirmed: bool,
@@ -62,8 +63,8 @@ impl SyncCounters {
         self.others.get(&store).copied()
     }
 
-    /// Returns how many log syncs this store's disk has lost, compared with the count that the batch's sender last saw
-    /// from this store.
+    /// Returns how many log syncs this store's disk has lost, compared with the count that the batch's sender
+    /// last saw from this store.
     pub fn lost(&self, batch: &RaftBatch) -> u64 {
         batch.to_mark.map_or(0, |known| lost(&self.own, &known))
     }
@@ -78,8 +79,8 @@ impl SyncCounters {
         self.is_confirmed
     }
 
-    /// Records the count of log syncs that another store reports. Call it only if neither store finds the other's disk
-    /// stale.
+    /// Records the count of log syncs that another store reports. Call it only if neither store finds the
+    /// other's disk stale.
     pub fn on_peer_mark(&mut self, store: u64, mark: Option<Mark>) {
         // Older releases send no count of log syncs.
         let Some(mark) = mark else { return };
@@ -88,8 +89,8 @@ impl SyncCounters {
         self.is_confirmed = true;
     }
 
-    /// Returns the record to write with the next log sync: this store's count of log syncs, the counts seen from other
-    /// stores, and the flushed sequence number.
+    /// Returns the record to write with the next log sync: this store's count of log syncs, the counts seen
+    /// from other stores, and the flushed sequence number.
     pub fn next(&mut self, flushed: Seq) -> StoredMarks {
         self.written += u64::from(self.is_confirmed);
         StoredMarks {
@@ -100,8 +101,8 @@ impl SyncCounters {
         }
     }
 
-    /// Call it after a log sync. The sync count that this store last wrote to its log is now durable, and may be sent
-    /// to other stores.
+    /// Call it after a log sync. The sync count that this store last wrote to its log is now durable, and may
+    /// be sent to other stores.
     pub const fn synced(&mut self) {
         self.own.syncs = self.written;
     }
@@ -133,16 +134,17 @@ pub(in crate::store) fn refusal(store: u64, lost: u64) -> Error {
     ))
 }
 
-/// Writes the stores' counts of log syncs to the log and syncs it immediately, outside the event loop's batching.
+/// Writes the stores' counts of log syncs to the log and syncs it immediately, outside the event loop's
+/// batching.
 pub(in crate::store) fn write<V: Vfs, I: MemIndex>(db: &Db<V, I>, sync_counters: &StoredMarks) -> Result<()> {
     let section =
         TypedSection { kind: RecordKind::RaftState, group: PEER, bytes: &sync_counters.encode_to_vec() };
     db.wal().append_sections(&[section], true).map(drop)
 }
 
-/// Disables stale-disk detection for the next start, by erasing the counters of other stores and any recorded loss.
-/// Call it before opening the store. If all stores do this, a cluster can start from disk copies of different ages, but
-/// acknowledged writes may be missing.
+/// Disables stale-disk detection for the next start, by erasing the counters of other stores and any recorded
+/// loss. Call it before opening the store. If all stores do this, a cluster can start from disk copies of
+/// different ages, but acknowledged writes may be missing.
 ///
 /// # Errors
 /// Returns the engine's error if the log cannot be read or written.
@@ -174,8 +176,8 @@ impl Replayed {
         self.lost_before = std::mem::replace(&mut self.newest, record).lost;
     }
 
-    /// A loss also counts in the last record but one. When the store recorded it, the log writer may still have had a
-    /// batch to append, whose counters know nothing of it.
+    /// A loss also counts in the last record but one. When the store recorded it, the log writer may still
+    /// have had a batch to append, whose counters know nothing of it.
     pub fn finish(self) -> StoredMarks {
         StoredMarks { lost: self.newest.lost.max(self.lost_before), ..self.newest }
     }

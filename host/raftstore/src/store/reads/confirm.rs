@@ -1,9 +1,9 @@
-//! Carries the ReadIndex rounds of all regions in one question for each pair of stores. `group::confirm` has the safety
-//! argument; times here only decide whom to ask, and when.
+//! Carries the ReadIndex rounds of all regions in one question for each pair of stores. `group::confirm` has
+//! the safety argument; times here only decide whom to ask, and when.
 //!
 //! 1. While a question to a store is open, further ones are collected, for at most [`HOLD_MS`].
-//! 2. A region asks only the fastest stores that make a quorum. It asks all voters if one of those is late, is
-//!    unreachable or does not confirm, and at every tick.
+//! 2. A region asks only the fastest stores that make a quorum. It asks all voters if one of those is late,
+//!    is unreachable or does not confirm, and at every tick.
 //! 3. A store answers from memory. That needs no Raft `Ready` and no sync, and wakes no replica.
 
 use std::collections::BTreeMap;
@@ -15,10 +15,11 @@ use crate::group::confirm::Question;
 use crate::group::{Group, Now};
 use crate::store::Store;
 
-/// Questions stop waiting for the previous answer after this many milliseconds, so that a long link adds no round trip.
+/// Questions stop waiting for the previous answer after this many milliseconds, so that a long link adds no
+/// round trip.
 const HOLD_MS: u64 = 2;
-/// An answer is late after twice the last round trip plus this many milliseconds. Round trips that differ by less
-/// count as equal, so that all regions keep asking the same store.
+/// An answer is late after twice the last round trip plus this many milliseconds. Round trips that differ by
+/// less count as equal, so that all regions keep asking the same store.
 const SLACK_MS: u64 = 4;
 
 /// The questions to one other store.
@@ -99,7 +100,8 @@ impl Questions {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Returns the monotonic time at which [`Store::work_on`] has a question to send, even without a new event.
+    /// Returns the monotonic time at which [`Store::work_on`] has a question to send, even without a new
+    /// event.
     #[doc(hidden)]
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let deadlines =
@@ -107,7 +109,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.contacts.questions.links.values().flat_map(deadlines).flatten().min()
     }
 
-    /// Releases the collected questions for the next Raft batches. Call it once per iteration, after all groups.
+    /// Releases the collected questions for the next Raft batches. Call it once per iteration, after all
+    /// groups.
     pub(in crate::store) fn send_questions(&mut self, now: Now) {
         let questions = &mut self.contacts.questions;
         for link in questions.links.values_mut().filter(|link| !link.is_late) {

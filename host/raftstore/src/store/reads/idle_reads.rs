@@ -1,9 +1,12 @@
-//! Reads of hibernating regions. A quorum confirms them as usual (`confirm.rs`), but they start no Raft heartbeats.
+//! Reads of hibernating regions. A quorum confirms them as usual (`confirm.rs`), but they start no Raft
+//! heartbeats.
 //!
-//! 1. The leader wakes if a read leaves work behind, or is not confirmed soon. So a leader without a quorum steps down.
-//! 2. While it has such reads, a store sends one batch per Raft heartbeat interval to each store with their followers.
-//! 3. A follower that has recently confirmed a read starts an early election when those batches stop for an election
-//!    timeout. So a region that is being read fails over as quickly as one that is awake.
+//! 1. The leader wakes if a read leaves work behind, or is not confirmed soon. So a leader without a quorum
+//!    steps down.
+//! 2. While it has such reads, a store sends one batch per Raft heartbeat interval to each store with their
+//!    followers.
+//! 3. A follower that has recently confirmed a read starts an early election when those batches stop for an
+//!    election timeout. So a region that is being read fails over as quickly as one that is awake.
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::v1::Request;

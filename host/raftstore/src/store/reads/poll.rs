@@ -1,5 +1,5 @@
-//! Tells counts and change feeds which replicas have changed since they last asked. It reads only memory, sends
-//! nothing to other stores, and wakes no region. Decision 47 has the safety argument.
+//! Tells counts and change feeds which replicas have changed since they last asked. It reads only memory,
+//! sends nothing to other stores, and wakes no region. Decision 47 has the safety argument.
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::v1::refusal::Why;

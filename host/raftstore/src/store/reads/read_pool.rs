@@ -1,4 +1,5 @@
-//! The driver's side of the read pool. Without one, commands and reads of the log wait for the disk on the store's thread.
+//! The driver's side of the read pool. Without one, commands and reads of the log wait for the disk on the
+//! store's thread.
 
 use std::sync::Arc;
 
@@ -8,10 +9,11 @@ use crate::group::{ColdRead, ColdReadId, ReadPool};
 use crate::store::Store;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Promises that the driver runs the jobs of [`Store::take_cold_reads`]. Call it once, before the first request.
+    /// Promises that the driver runs the jobs of [`Store::take_cold_reads`]. Call it once, before the first
+    /// request.
     ///
-    /// A command that reads more than `rows_max` rows is treated as if it had missed the cache. A simulator imitates a
-    /// small cache with that; other drivers pass `u64::MAX`.
+    /// A command that reads more than `rows_max` rows is treated as if it had missed the cache. A simulator
+    /// imitates a small cache with that; other drivers pass `u64::MAX`.
     #[doc(hidden)]
     pub fn enable_read_pool(&mut self, rows_max: u64) {
         let pool = ReadPool::new(Arc::new(self.db.clone()), self.options.evaluator.clone(), rows_max);
@@ -24,7 +26,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         &self.health.reads
     }
 
-    /// Takes the new jobs. Call it after [`Store::work_on`], and report each job with [`Store::cold_read_ended`].
+    /// Takes the new jobs. Call it after [`Store::work_on`], and report each job with
+    /// [`Store::cold_read_ended`].
     #[doc(hidden)]
     pub fn take_cold_reads(&self) -> Vec<ColdRead> {
         self.resources.take_cold_reads()

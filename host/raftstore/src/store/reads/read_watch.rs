@@ -1,4 +1,5 @@
-//! The watchdog for reads that run beside the event loop. A read that hangs on the loop itself silences the store.
+//! The watchdog for reads that run beside the event loop. A read that hangs on the loop itself silences the
+//! store.
 //!
 //! It counts the store's ticks, so a pause of the process is no hang.
 

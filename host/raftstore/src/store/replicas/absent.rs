@@ -13,8 +13,8 @@ use crate::log_retention::LogRetention;
 use crate::store::lifecycle::open::ReplayedLog;
 
 pub(in crate::store) struct AbsentReplicas {
-    /// Raft logs recovered from the WAL for peers that have no persisted region state. Such a peer voted before it
-    /// received any data, or the split that created it has not been reapplied yet.
+    /// Raft logs recovered from the WAL for peers that have no persisted region state. Such a peer voted
+    /// before it received any data, or the split that created it has not been reapplied yet.
     uninitialized: BTreeMap<u64, ReplayedLog>,
     /// For each region, the highest peer id that was removed from this store.
     removed: BTreeMap<u64, u64>,
@@ -28,8 +28,8 @@ impl AbsentReplicas {
         Self { uninitialized: BTreeMap::new(), removed, tombstoned: Vec::new() }
     }
 
-    /// Adopts the replayed logs that belong to no replica, and discards those of removed replicas. Such a log remains
-    /// if the store crashed before it logged the removal.
+    /// Adopts the replayed logs that belong to no replica, and discards those of removed replicas. Such a log
+    /// remains if the store crashed before it logged the removal.
     pub fn recover(&mut self, mut logged: BTreeMap<u64, ReplayedLog>, retention: &mut LogRetention) {
         for peer in self.removed.values() {
             if logged.remove(peer).is_some() {

@@ -1,5 +1,5 @@
-//! Region hibernation. An idle region does not tick and sends no messages; its leader's store heartbeat replaces its
-//! Raft heartbeats.
+//! Region hibernation. An idle region does not tick and sends no messages; its leader's store heartbeat
+//! replaces its Raft heartbeats.
 //!
 //! | a hibernating | wakes when |
 //! |---|---|
@@ -7,9 +7,9 @@
 //! | leader | a lagging store comes back, or a majority stops responding |
 //! | follower | the heartbeats of the leader's store stop, or no longer list the region; that store refuses connections |
 //!
-//! A follower that wakes by itself also wakes the other members. If the leader's store is silent, they elect without
-//! another timeout. Hibernation can only delay an election. It does not affect safety, because a majority confirms every
-//! reply.
+//! A follower that wakes by itself also wakes the other members. If the leader's store is silent, they elect
+//! without another timeout. Hibernation can only delay an election. It does not affect safety, because a
+//! majority confirms every reply.
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::features::Feature;
@@ -31,7 +31,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.run_queue.idle().len()
     }
 
-    /// Wakes a replica and marks it as having work. Returns false if it does not exist or is installing a snapshot.
+    /// Wakes a replica and marks it as having work. Returns false if it does not exist or is installing a
+    /// snapshot.
     pub(in crate::store) fn wake(&mut self, region: u64) -> bool {
         let is_here = self.groups.contains_key(&region) && !self.snapshots.is_paused(&region);
         if is_here {
@@ -40,8 +41,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         is_here
     }
 
-    /// Like [`Store::wake`], but a hibernating follower also wakes the other members, which do not know about the new
-    /// work.
+    /// Like [`Store::wake`], but a hibernating follower also wakes the other members, which do not know about
+    /// the new work.
     pub(in crate::store) fn wake_all(&mut self, region: u64) -> bool {
         if self.run_queue.idle().get(&region).is_some_and(|idle_group| idle_group.leader != self.options.id)
             && let Some(group) = self.groups.get_mut(&region)
@@ -56,7 +57,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             && self.groups.get(&region).is_some_and(|group| group.may_idle(|store| self.is_silent(store)))
     }
 
-    /// Hibernates the regions that this store leads and that have no work, and wakes those that need attention.
+    /// Hibernates the regions that this store leads and that have no work, and wakes those that need
+    /// attention.
     pub(in crate::store) fn watch_idle(&mut self) {
         let own = self.options.id;
         let unused = self.run_queue.unused_for(IDLE_TICKS, self.ticks);
@@ -99,7 +101,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// A store that is silent for this long has missed two heartbeats, the first of them by an election timeout.
+    /// A store that is silent for this long has missed two heartbeats, the first of them by an election
+    /// timeout.
     fn lost_ticks(&self) -> u64 {
         HEARTBEAT_TICKS + (self.options.raft.election_ticks as u64).max(HEARTBEAT_TICKS + 2)
     }
@@ -108,8 +111,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         idle.leader != self.options.id && self.silent_ticks(idle.leader) >= self.lost_ticks()
     }
 
-    /// Handles the hibernation notice of a leader on store `leader`. A follower whose log does not match stays awake,
-    /// and soon wakes the leader.
+    /// Handles the hibernation notice of a leader on store `leader`. A follower whose log does not match
+    /// stays awake, and soon wakes the leader.
     pub(in crate::store) fn follow_idle(&mut self, region: u64, leader: u64, idle: Idle) {
         if self
             .groups

@@ -1,4 +1,5 @@
-//! The store's part in region merges, which involve two of its replicas. `group/merge.rs` describes the protocol.
+//! The store's part in region merges, which involve two of its replicas. `group/merge.rs` describes the
+//! protocol.
 //!
 //! The right-hand (source) replica is removed in one of three ways:
 //!
@@ -25,14 +26,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.groups.get(&wanted.region).filter(|group| is_here && epoch(group.region()) == wanted)
     }
 
-    /// Returns whether the merge source `right` is frozen, this store's replica of the merge target is at the expected
-    /// epoch, and both facts would survive a crash.
+    /// Returns whether the merge source `right` is frozen, this store's replica of the merge target is at the
+    /// expected epoch, and both facts would survive a crash.
     pub(in crate::store) fn is_ready_to_merge(&self, right: &Group) -> bool {
         let Some(left) = right.borders().frozen_for.and_then(|left| self.at_epoch(left)) else {
             return false;
         };
-        // ORDER: the merge must wait until the Raft log durably records that the last admin command of each of the two
-        // replicas is committed.
+        // ORDER: the merge must wait until the Raft log durably records that the last admin command of each
+        // of the two replicas is committed.
         !self.log.has_pending_vote(left.peer()) && !self.log.has_pending_vote(right.peer())
     }
 
@@ -43,8 +44,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Returns the source replica that a merge removes. Returns `None` if that replica is still replaying its log after
-    /// a crash, and has not reached the entry that froze it for the merge.
+    /// Returns the source replica that a merge removes. Returns `None` if that replica is still replaying its
+    /// log after a crash, and has not reached the entry that froze it for the merge.
     pub(in crate::store) fn merged(&self, right: Epoch) -> Option<RemovedPeer> {
         let group = if planted::is(Bug::MergesDoNotWait) {
             self.groups.get(&right.region)
@@ -64,8 +65,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         })
     }
 
-    /// Returns whether a snapshot of the region `range` may replace the local replica `group`, because the replica's
-    /// region was merged into `range`.
+    /// Returns whether a snapshot of the region `range` may replace the local replica `group`, because the
+    /// replica's region was merged into `range`.
     pub(in crate::store) fn is_superseded(&self, group: &Group, range: &Region) -> bool {
         let old = group.region();
         replaces(range, old)
@@ -74,8 +75,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             && !self.snapshots.is_paused(&old.id)
     }
 
-    /// Stops the replicas that the incoming snapshot of `region` replaces. Their ranges stay reserved until it is
-    /// installed.
+    /// Stops the replicas that the incoming snapshot of `region` replaces. Their ranges stay reserved until
+    /// it is installed.
     pub(in crate::store) fn stop_replaced(&mut self, region: u64) -> Vec<PeerState> {
         let Some(range) = self.snapshots.reserved().get(&region).cloned() else { return Vec::new() };
         let mut states = Vec::new();
@@ -87,7 +88,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         states
     }
 
-    /// Drops the replicas that an installed snapshot of `range` has replaced. Their rows are already durably deleted.
+    /// Drops the replicas that an installed snapshot of `range` has replaced. Their rows are already durably
+    /// deleted.
     pub(in crate::store) fn tombstone_replaced(&mut self, range: &Region) {
         let is_replaced = |id: &u64| self.groups.get(id).is_some_and(|group| replaces(range, group.region()));
         for region in self.snapshots.paused().copied().filter(is_replaced).collect::<Vec<_>>() {

@@ -7,8 +7,8 @@
 //! | c. a final log record is written, and the earlier ones are released | no replica |
 //!
 //! 1. A removed peer id never votes again, and is never created on this store again.
-//! 2. After a crash the split is reapplied, and the new replica continues with the log it had. So the parent's log must
-//!    record the split as committed before anything relies on the new replica's log.
+//! 2. After a crash the split is reapplied, and the new replica continues with the log it had. So the
+//!    parent's log must record the split as committed before anything relies on the new replica's log.
 
 use nokv_db::{MemIndex, Result, Seq, Vfs, WriteBatch};
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftVote, RemovedPeer};
@@ -25,8 +25,8 @@ use crate::{rows, snapshot};
 const LOG_TARGET: &str = "nokv_raftstore::store::removal";
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Adds the metadata of this store's replica of a newly split region to the split's write batch. Returns `None` if
-    /// the region has no peer on this store, or if that replica already exists or was removed.
+    /// Adds the metadata of this store's replica of a newly split region to the split's write batch. Returns
+    /// `None` if the region has no peer on this store, or if that replica already exists or was removed.
     pub(in crate::store) fn child(
         &self,
         state: PeerState,
@@ -47,8 +47,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(Some(state))
     }
 
-    /// Starts a replica created by a region split. `leads` is true if this store leads the parent region; the new
-    /// replica then starts a Raft election.
+    /// Starts a replica created by a region split. `leads` is true if this store leads the parent region; the
+    /// new replica then starts a Raft election.
     pub(in crate::store) fn start_child(&mut self, state: PeerState, seq: Seq, leads: bool) -> Result<()> {
         let region = state.region.clone().unwrap_or_default().id;
         let peer = state.peer.unwrap_or_default().id;
@@ -68,8 +68,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Destroys a replica and its data. If the disk is full, the replica stays until the scheduler repeats the
-    /// operator.
+    /// Destroys a replica and its data. If the disk is full, the replica stays until the scheduler repeats
+    /// the operator.
     pub(in crate::store) fn remove_group(
         &mut self,
         region: u64,
@@ -79,8 +79,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get(&region).filter(|group| group.peer() == peer) else {
             return Ok(());
         };
-        // Keep a replica that has unapplied entries: after a crash, other replicas on this store may depend on a split
-        // or merge that it has not reapplied yet.
+        // Keep a replica that has unapplied entries: after a crash, other replicas on this store may depend
+        // on a split or merge that it has not reapplied yet.
         if group.leader_term().is_some() || group.has_unapplied() || self.is_awaited(group) {
             return Ok(());
         }
@@ -101,8 +101,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         out.replies.extend(self.groups.get_mut(&region).map(Group::release_requests).unwrap_or_default());
     }
 
-    /// Drops a removed replica from memory after the engine write with sequence number `seq` has deleted its data and
-    /// metadata. Its requests must have been released.
+    /// Drops a removed replica from memory after the engine write with sequence number `seq` has deleted its
+    /// data and metadata. Its requests must have been released.
     pub(in crate::store) fn tombstone(&mut self, region: u64, seq: Seq) {
         let Some(peer) = self.forget_group(region).map(|group| group.peer()) else { return };
         self.absent.tombstone(region, peer, seq);
@@ -125,8 +125,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Drops uninitialised replicas whose snapshot never arrived, because they block overlapping replicas. Their votes
-    /// are kept.
+    /// Drops uninitialised replicas whose snapshot never arrived, because they block overlapping replicas.
+    /// Their votes are kept.
     pub(in crate::store) fn give_up_empty(&mut self) {
         let waits = |group: &&Group| group.region().version == 0 && group.ticks_without_leader() > LOST_TICKS;
         let is_free = |region: &u64| {

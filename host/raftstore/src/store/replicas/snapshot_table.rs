@@ -26,7 +26,8 @@ pub(in crate::store) struct SnapshotTable<V: Vfs, I: MemIndex> {
     installing: BTreeMap<u64, Installing>,
     /// The ranges of incoming snapshots.
     reserved: BTreeMap<u64, Region>,
-    /// Exported region snapshots for which Raft has not yet emitted the snapshot message, by region and receiving peer.
+    /// Exported region snapshots for which Raft has not yet emitted the snapshot message, by region and
+    /// receiving peer.
     exports: BTreeMap<(u64, u64), Export<V, I>>,
     next_file: u64,
     /// Snapshot files that were unused at the last cleanup, and are removed if still unused at the next.
@@ -61,7 +62,8 @@ impl<V: Vfs, I: MemIndex> SnapshotTable<V, I> {
         self.installing.remove(&region);
     }
 
-    /// Records that a replica's snapshot is installed. Returns the rest of its Ready, for the log batch `batch`.
+    /// Records that a replica's snapshot is installed. Returns the rest of its Ready, for the log batch
+    /// `batch`.
     pub fn installed(&mut self, region: u64, batch: u64) -> Option<Work> {
         match std::mem::replace(self.installing.get_mut(&region)?, Installing::Logged(batch)) {
             Installing::Running(work) => Some(work),
@@ -127,7 +129,8 @@ impl<V: Vfs, I: MemIndex> SnapshotTable<V, I> {
         self.exports.remove(&(region, to))
     }
 
-    /// Releases the engine snapshots that the exports of deposed leaders hold, because those send no snapshots.
+    /// Releases the engine snapshots that the exports of deposed leaders hold, because those send no
+    /// snapshots.
     pub fn drop_stale_exports(&mut self, groups: &Groups) {
         self.exports
             .retain(|(region, _), _| groups.get(region).is_some_and(|g| g.raft().role() == Role::Leader));

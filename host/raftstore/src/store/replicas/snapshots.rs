@@ -1,4 +1,5 @@
-//! The coordinator's part in Raft snapshots: exports them for lagging followers, and installs those that arrive.
+//! The coordinator's part in Raft snapshots: exports them for lagging followers, and installs those that
+//! arrive.
 
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::{AppliedState, GroupMessage, PeerState};
@@ -12,7 +13,8 @@ use crate::store::stages::ready::add_records;
 use crate::store::{Outbox, Store};
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Starts installing the snapshots that Raft has accepted, and deletes the files of those that it has rejected.
+    /// Starts installing the snapshots that Raft has accepted, and deletes the files of those that it has
+    /// rejected.
     pub(in crate::store) fn start_installs(&mut self, installs: Vec<(u64, Work)>, out: &mut Outbox<V, I>) {
         for (region, work) in installs {
             let (Some(group), Some(snapshot)) = (self.groups.get(&region), &work.snapshot) else { continue };
@@ -46,8 +48,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if region == control::REGION {
             self.clock.raise_limit(control::time_limit(&self.db)?);
         }
-        // Release the replica's WAL records. The installed snapshot supersedes its old Raft log entries, and its hard
-        // state has been flushed to the engine.
+        // Release the replica's WAL records. The installed snapshot supersedes its old Raft log entries, and
+        // its hard state has been flushed to the engine.
         self.log.retention.forget(group.peer());
         self.log.index.forget(group.peer());
         let mut records = Vec::new();
@@ -88,13 +90,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let region = message.region;
         let to = message.to.unwrap_or_default().id;
         if let Some(export) = self.snapshots.take_export(region, to) {
-            // The message carries the key range that the region had when the snapshot was exported, because the range
-            // may have changed since.
+            // The message carries the key range that the region had when the snapshot was exported, because
+            // the range may have changed since.
             let exported = export.head().state.as_ref().and_then(|state| state.region.as_ref());
             message.range = exported.map(range_of).or(message.range);
             out.snapshots.push((message, export));
         } else if let Some(group) = self.groups.get_mut(&region) {
-            // The exported data no longer exists. Let the Raft group treat the snapshot as sent and lost in transit.
+            // The exported data no longer exists. Let the Raft group treat the snapshot as sent and lost in
+            // transit.
             group.snapshot_left(to);
         }
     }

@@ -15,7 +15,8 @@ use crate::limits::BOUNDARY_BYTES_MAX;
 use crate::region::{covers, upper};
 use crate::store::reporting::reports::Size;
 
-/// The keys beside an affinity get a region of their own once they take the split size divided by this number.
+/// The keys beside an affinity get a region of their own once they take the split size divided by this
+/// number.
 const REMAINDER_DIVISOR: u64 = 8;
 /// For a shorter split key, this fraction of the region may change sides.
 const SLACK_DIVISOR: u64 = 8;
@@ -60,8 +61,8 @@ pub(in crate::store) fn by_size<V: Vfs, I: MemIndex>(
     })
 }
 
-/// The shortest prefix of `key` that divides a region of `bytes` about as well. A bound outlives the keys beside it, so
-/// it should tell little of their names.
+/// The shortest prefix of `key` that divides a region of `bytes` about as well. A bound outlives the keys
+/// beside it, so it should tell little of their names.
 fn shortened<V: Vfs, I: MemIndex>(db: &Db<V, I>, region: &Region, mut key: Vec<u8>, bytes: u64) -> Vec<u8> {
     let left_of = |end: &[u8]| db.engine().approximate_size(CfId::DEFAULT, &region.start, Some(end));
     let left = left_of(&key);
@@ -88,8 +89,8 @@ pub(in crate::store) fn by_load(group: &mut Group, evaluator: Option<&dyn Evalua
     if is_inside && !group.load().disproves_affinity() { Bytes::new() } else { key }
 }
 
-/// Returns the encoded affinities to replicate, if the leader has found one that deserves a place. Larger ones come
-/// first, because a split is more likely to hit them.
+/// Returns the encoded affinities to replicate, if the leader has found one that deserves a place. Larger
+/// ones come first, because a split is more likely to hit them.
 pub(in crate::store) fn new_affinities<V: Vfs, I: MemIndex>(db: &Db<V, I>, group: &Group) -> Option<Bytes> {
     let is_stored = |prefix: &[u8]| affinity::decode(&group.state().affinities).any(|known| known == prefix);
     if group.affinities().all(is_stored) {
@@ -112,8 +113,8 @@ fn bytes_of<V: Vfs, I: MemIndex>(db: &Db<V, I>, region: &Region, prefix: &[u8]) 
     db.engine().approximate_size(CfId::DEFAULT, prefix.max(&region.start[..]), end)
 }
 
-/// Returns a split key near the middle of the region, and whether it separates the region's first key from its co-located
-/// rows (such as the elements of a list). It does so only if those rows exceed `split_bytes`.
+/// Returns a split key near the middle of the region, and whether it separates the region's first key from
+/// its co-located rows (such as the elements of a list). It does so only if those rows exceed `split_bytes`.
 fn near_middle<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     region: &Region,
@@ -122,8 +123,8 @@ fn near_middle<V: Vfs, I: MemIndex>(
     let Some(middle) = db.engine().middle_key(CfId::DEFAULT, &region.start, upper(region))? else {
         return Ok(None);
     };
-    // The midpoint need not be an existing key. Check the next row too, to see whether a split here would separate the
-    // co-located rows of one Redis key.
+    // The midpoint need not be an existing key. Check the next row too, to see whether a split here would
+    // separate the co-located rows of one Redis key.
     let lower = Some(middle.clone());
     let upper = upper(region).map(<[u8]>::to_vec);
     let mut rows = db.iter(IterOptions { lower, upper, ..Default::default() })?;

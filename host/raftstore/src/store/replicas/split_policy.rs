@@ -1,8 +1,8 @@
 //! The thresholds at which this store's leaders ask for splits and merges.
 //!
 //! 1. An explicit threshold, of the store or of the cluster, applies as it is.
-//! 2. The scheduler may raise an automatic split size: see `scheduler/split_size.rs`. Until a store has heard its
-//!    decision, it asks for nothing that the decision could undo.
+//! 2. The scheduler may raise an automatic split size: see `scheduler/split_size.rs`. Until a store has heard
+//!    its decision, it asks for nothing that the decision could undo.
 //! 3. An automatic load threshold applies only while the store is saturated.
 
 use nokv_db::{MemIndex, Vfs};
@@ -36,8 +36,9 @@ pub(in crate::store) struct SplitPolicy {
     pub merges_busy_regions: bool,
 }
 
-/// The largest result of a merge. Its distance from the split size keeps merges and splits from undoing each other. A
-/// quarter of a raised size suffices: from twice the `configured` size up, that is no less than half of the latter.
+/// The largest result of a merge. Its distance from the split size keeps merges and splits from undoing each
+/// other. A quarter of a raised size suffices: from twice the `configured` size up, that is no less than half
+/// of the latter.
 const fn merge_bytes(split_bytes: u64, configured: u64) -> u64 {
     if split_bytes / 2 >= configured { split_bytes / 4 * 3 } else { split_bytes / 2 }
 }

@@ -6,8 +6,8 @@ use nokv_db::{MemIndex, Vfs};
 use crate::store::Store;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Counts the replicas by state. A `new` replica is waiting for its data; a removed one becomes a `tombstone` once
-    /// its removal is flushed.
+    /// Counts the replicas by state. A `new` replica is waiting for its data; a removed one becomes a
+    /// `tombstone` once its removal is flushed.
     pub fn region_counts(&self) -> RegionStatsSnapshot {
         let regions =
             self.run_queue.running().filter_map(|id| self.groups.get(id)).map(|group| group.region());

@@ -1,4 +1,5 @@
-//! Store heartbeats, sent about once a second, and the scheduling operators that the control region sends in return.
+//! Store heartbeats, sent about once a second, and the scheduling operators that the control region sends in
+//! return.
 
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::order::What;
@@ -19,7 +20,8 @@ pub(in crate::store) const HEARTBEAT_TICKS: u64 = 16;
 pub(in crate::store) const FULL_HEARTBEAT_TICKS: u64 = 4 * HEARTBEAT_TICKS;
 /// A store counts as unresponsive after this many ticks without a heartbeat.
 pub(in crate::store) const SILENT_TICKS: u64 = 3 * HEARTBEAT_TICKS;
-/// A replica without a leader for this many ticks is reported, because it may have been removed from its region.
+/// A replica without a leader for this many ticks is reported, because it may have been removed from its
+/// region.
 pub(in crate::store) const LOST_TICKS: u64 = 100;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -49,7 +51,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     fn report(&mut self, region: u64, policy: &SplitPolicy, heartbeat: &mut Beat) -> Result<()> {
         let Size { bytes, split_key: by_size, is_kept_whole: kept_whole } = self.size(region, policy)?;
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
-        // The split thresholds are not known before the control region's leader has sent the cluster settings.
+        // The split thresholds are not known before the control region's leader has sent the cluster
+        // settings.
         let has_settings = self.reports.control_store().is_some();
         let may_merge = policy.merges_busy_regions || !group.load().is_busy();
         let merge_bytes = if has_settings && may_merge { policy.merge_bytes } else { 0 };
@@ -63,16 +66,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         report.cut.truncate(if has_settings { BOUNDARY_BYTES_MAX } else { 0 });
         heartbeat.verdicts.extend(group.verdicts());
         let range = group.region().clone();
-        // The leader may withhold Raft entries from a store with a full disk. A lagging peer there cannot catch up,
-        // however small its lag.
+        // The leader may withhold Raft entries from a store with a full disk. A lagging peer there cannot
+        // catch up, however small its lag.
         let starves = |peer: &&Peer| {
             self.health.withholds_data(peer.store, group) && !group.raft().is_caught_up(peer.id)
         };
         for peer in range.peers.iter().filter(starves) {
             report.ready.retain(|id| *id != peer.id);
         }
-        // A hibernating Raft leader does not notice unresponsive peers. So count a peer as caught up only if its store
-        // still sends store heartbeats.
+        // A hibernating Raft leader does not notice unresponsive peers. So count a peer as caught up only if
+        // its store still sends store heartbeats.
         report
             .ready
             .retain(|id| range.peers.iter().any(|peer| peer.id == *id && !self.is_silent(peer.store)));
@@ -112,8 +115,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         for (region, group) in
             self.run_queue.in_use().chain(idle).filter_map(|id| Some((id, self.groups.get(id)?)))
         {
-            // Report the region even while an admin command is pending. GC safe point updates are admin commands and
-            // can coincide with every heartbeat, so the region might otherwise never be reported.
+            // Report the region even while an admin command is pending. GC safe point updates are admin
+            // commands and can coincide with every heartbeat, so the region might otherwise never be
+            // reported.
             if group.raft().serves() && (group.serves() || !planted::is(Bug::StepsHideRegions)) {
                 led.push(*region);
             }
@@ -134,8 +138,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    /// Tailors the heartbeat for `store`. Only the control region's leader needs all region reports; other stores get
-    /// at most the control region's.
+    /// Tailors the heartbeat for `store`. Only the control region's leader needs all region reports; other
+    /// stores get at most the control region's.
     pub(in crate::store) fn heartbeat_for(&self, store: u64, heartbeat: &Beat) -> Beat {
         let control = usize::from(heartbeat.led.first().is_some_and(|first| first.id == control::REGION));
         let sends_all = control == 0

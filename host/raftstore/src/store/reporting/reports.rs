@@ -88,7 +88,8 @@ impl Reports {
         self.sizes.clear();
     }
 
-    /// Drops the next few cached region sizes in round-robin order, so that the heartbeat measures them again.
+    /// Drops the next few cached region sizes in round-robin order, so that the heartbeat measures them
+    /// again.
     pub fn age_sizes(&mut self) {
         let behind = self.sizes.range(self.sized + 1..).chain(self.sizes.range(..=self.sized));
         for region in behind.map(|(region, _)| *region).take(SIZES).collect::<Vec<_>>() {

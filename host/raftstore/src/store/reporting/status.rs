@@ -1,4 +1,5 @@
-//! Answers the `Status` command from the store's own state. It needs no leader, and wakes no hibernating region.
+//! Answers the `Status` command from the store's own state. It needs no leader, and wakes no hibernating
+//! region.
 
 use std::collections::BTreeMap;
 

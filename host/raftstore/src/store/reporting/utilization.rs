@@ -1,7 +1,7 @@
 //! How busy the store's event loop is. The driver measures it, because the store reads no clock.
 //!
-//! A store becomes *busy* after lasting saturation, and stays so until it has long been calm. The state is kept here, so
-//! that it outlives a change of scheduler.
+//! A store becomes *busy* after lasting saturation, and stays so until it has long been calm. The state is
+//! kept here, so that it outlives a change of scheduler.
 
 use nokv_db::{MemIndex, Vfs};
 

@@ -1,7 +1,8 @@
 //! The apply stage: writes committed entries to the engine, and collects the groups' replies.
 //!
-//! A worker writes the data entries of many groups in one engine batch. The coordinator applies what affects the store or
-//! another group: admin entries, membership changes and the control region. It also applies long backlogs.
+//! A worker writes the data entries of many groups in one engine batch. The coordinator applies what affects
+//! the store or another group: admin entries, membership changes and the control region. It also applies long
+//! backlogs.
 
 use nokv_db::{Db, Error, MemIndex, Result, Seq, Vfs, WriteBatch};
 use nokv_proto::v1::{GroupMessage, RaftVote};
@@ -81,7 +82,8 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
             count += 1;
         }
         if !included.is_empty() {
-            // If the engine is stalled or the disk is full, the entries stay in the log, and the next tick retries.
+            // If the engine is stalled or the disk is full, the entries stay in the log, and the next tick
+            // retries.
             let written = try_write(db, &batch)?;
             output.is_accepted = Some(written.is_some());
             if let Some(seq) = written {
@@ -116,8 +118,8 @@ fn try_write<V: Vfs, I: MemIndex>(db: &Db<V, I>, batch: &WriteBatch) -> Result<O
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Completes an iteration after [`Store::work_on`]: applies the entries that are committed and durable, and emits
-    /// replies. It does not depend on the log batch in flight.
+    /// Completes an iteration after [`Store::work_on`]: applies the entries that are committed and durable,
+    /// and emits replies. It does not depend on the log batch in flight.
     ///
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
@@ -159,7 +161,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if let Some(is_accepted) = output.is_accepted {
                 self.health.applied(is_accepted, now.mono_ms);
             }
-            // A group that made no progress waits for something else, such as a tick. Running it again would spin.
+            // A group that made no progress waits for something else, such as a tick. Running it again would
+            // spin.
             let has_progressed = |region: &u64| active.get(region) == Some(&true);
             self.run_queue.schedule_all(output.busy.into_iter().filter(has_progressed));
             for region in output.lagging {
@@ -218,9 +221,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 self.reports.send_soon();
             }
             if changes_region {
-                // ORDER: after applying a change to the region's membership or range, persist the commit index before
-                // the next membership change and before any WAL record of a newly split region. Otherwise a replica
-                // could forget in a crash that the change is committed, and elect a leader with an outdated membership.
+                // ORDER: after applying a change to the region's membership or range, persist the commit
+                // index before the next membership change and before any WAL record of a newly split region.
+                // Otherwise a replica could forget in a crash that the change is committed, and elect a
+                // leader with an outdated membership.
                 self.log.push(Record::vote(peer, RaftVote { commit: last.index, ..group.vote() }));
             }
             self.run_queue.activate([(region, true)]);

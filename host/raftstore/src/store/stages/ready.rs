@@ -1,4 +1,5 @@
-//! The Raft stage: each group with work handles its inputs and proposes, and its Ready becomes messages and log records.
+//! The Raft stage: each group with work handles its inputs and proposes, and its Ready becomes messages and
+//! log records.
 
 use nokv_db::core::formats::versions::CLUSTER_STEP;
 use nokv_db::{Db, MemIndex, Result, Vfs};
@@ -145,8 +146,8 @@ pub(in crate::store) fn add_records<V: Vfs, I: MemIndex>(
     };
     let previous_term = group.raft().term_before(&work.entries);
     records.extend(Record::entries(db, peer, group.state().generation, previous_term, work.entries));
-    // ORDER: persist the commit index together with a membership change entry. A replica that has such an entry in its
-    // log then always knows that the previous membership change is committed.
+    // ORDER: persist the commit index together with a membership change entry. A replica that has such an
+    // entry in its log then always knows that the previous membership change is committed.
     records.extend(commit.map(|commit| Record::vote(peer, RaftVote { commit, ..vote })));
 }
 
@@ -176,8 +177,8 @@ pub(in crate::store) fn merge<T>(to: &mut Vec<T>, mut from: Vec<T>) {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Runs every group with pending work on `workers`: queues its log records, and emits the messages that need not wait
-    /// for the sync. Then [`Store::take_log_batch`] may have a batch. Send the messages with
+    /// Runs every group with pending work on `workers`: queues its log records, and emits the messages that
+    /// need not wait for the sync. Then [`Store::take_log_batch`] may have a batch. Send the messages with
     /// [`Store::take_raft_batches`], and call this again by [`Store::next_deadline_ms`].
     ///
     /// # Errors

@@ -1,4 +1,5 @@
-//! Routes client commands: the store answers those about itself, and queues the others in their replica's inbox.
+//! Routes client commands: the store answers those about itself, and queues the others in their replica's
+//! inbox.
 
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::refusal::Why;

@@ -1,4 +1,5 @@
-//! Tracks which replicas tick, which hibernate, and which have work in this iteration. `replicas/idle.rs` has the policy.
+//! Tracks which replicas tick, which hibernate, and which have work in this iteration. `replicas/idle.rs` has
+//! the policy.
 //!
 //! 1. A replica is either running or hibernating.
 //! 2. Scheduling a replica runs it once. Only waking it ends or postpones its hibernation.
@@ -34,10 +35,11 @@ pub(in crate::store) struct RunQueue {
     needed: Vec<u64>,
     /// Regions that may have a Raft Ready to process.
     scheduled: BTreeSet<u64>,
-    /// Regions handled in the current iteration of the event loop, which may have entries to apply or replies to send.
-    /// The value is true if the region has made progress in this iteration.
+    /// Regions handled in the current iteration of the event loop, which may have entries to apply or replies
+    /// to send. The value is true if the region has made progress in this iteration.
     active: BTreeMap<u64, bool>,
-    /// Newly split regions that campaign at the next tick. The delay lets the other stores create their replicas.
+    /// Newly split regions that campaign at the next tick. The delay lets the other stores create their
+    /// replicas.
     campaigns: Vec<u64>,
 }
 
@@ -126,7 +128,8 @@ impl RunQueue {
         self.read.retain(|region, tick| keeps(*region, *tick));
     }
 
-    /// The hibernating regions with recent reads: the region, its leader's store, and the tick of the last read.
+    /// The hibernating regions with recent reads: the region, its leader's store, and the tick of the last
+    /// read.
     pub fn read_while_idle(&self) -> impl Iterator<Item = (&u64, u64, u64)> {
         self.read.iter().filter_map(|(region, tick)| Some((region, self.idle.get(region)?.leader, *tick)))
     }
@@ -174,7 +177,8 @@ impl RunQueue {
         led.filter(|(_, idle_group)| idle_group.stores & bit(store) != 0).map(|(region, _)| *region).collect()
     }
 
-    /// Handles the list of hibernating regions in another store's heartbeat, as a sign of life from their leaders.
+    /// Handles the list of hibernating regions in another store's heartbeat, as a sign of life from their
+    /// leaders.
     pub fn on_idle_report(&mut self, store: u64, regions: &[u64], tick: u64) {
         for region in regions {
             if let Some(idle_group) =

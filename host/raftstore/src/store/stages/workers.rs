@@ -1,8 +1,9 @@
 //! Spreads one stage of the store's loop over workers.
 //!
-//! The store lends each [`Job`] a share of the groups that have work, waits for all jobs, and merges their output in a
-//! fixed order. A job changes only its own groups and their rows in the engine. Whatever involves several groups (splits,
-//! merges, snapshots, heartbeats) is left to the store, as the coordinator, which runs while no job does.
+//! The store lends each [`Job`] a share of the groups that have work, waits for all jobs, and merges their
+//! output in a fixed order. A job changes only its own groups and their rows in the engine. Whatever involves
+//! several groups (splits, merges, snapshots, heartbeats) is left to the store, as the coordinator, which
+//! runs while no job does.
 
 use nokv_db::Result;
 
@@ -19,7 +20,8 @@ pub trait Job: Send {
 /// The threads that a driver offers to a store.
 #[doc(hidden)]
 pub trait Workers {
-    /// Returns how many jobs are worth making of `load` units of work. A unit is one group or one of its inputs.
+    /// Returns how many jobs are worth making of `load` units of work. A unit is one group or one of its
+    /// inputs.
     fn jobs_for(&mut self, load: usize) -> usize;
 
     /// Runs all jobs to their ends, on any threads and with their steps in any order.

@@ -1,14 +1,16 @@
-//! A store's estimate of cluster time, and its view of other stores' wall clocks. A new leader of the control region
-//! starts the TSO from these.
+//! A store's estimate of cluster time, and its view of other stores' wall clocks. A new leader of the control
+//! region starts the TSO from these.
 //!
-//! Every Raft batch carries the sender's wall clock and its *estimate* of cluster time: the last reading it received,
-//! plus the monotonic time since. Each leader of the control region starts its own clock, identified by its term.
+//! Every Raft batch carries the sender's wall clock and its *estimate* of cluster time: the last reading it
+//! received, plus the monotonic time since. Each leader of the control region starts its own clock,
+//! identified by its term.
 //!
-//! 1. An estimate is a lower bound on that clock, because messages take time and the maximum drift is subtracted. A
-//!    leader change can therefore lose a few milliseconds but never gains any, so no TTL expires early.
+//! 1. An estimate is a lower bound on that clock, because messages take time and the maximum drift is
+//!    subtracted. A leader change can therefore lose a few milliseconds but never gains any, so no TTL
+//!    expires early.
 //! 2. A reading from a later term replaces any estimate, even a higher one.
-//! 3. Wall clocks count only where a majority agrees. They advance cluster time only by the duration of a full cluster
-//!    outage.
+//! 3. Wall clocks count only where a majority agrees. They advance cluster time only by the duration of a
+//!    full cluster outage.
 //!
 //! | the new leader has | cluster time continues from |
 //! |---|---|
@@ -31,21 +33,21 @@ use crate::store::Store;
 
 /// The assumed maximum drift between two stores' monotonic clocks: less than 1 ms per this many milliseconds.
 const DRIFT: u64 = 1000;
-/// A clock reading from the TSO leader that is below this store's estimate of cluster time is ignored as a delayed
-/// message, unless the estimate is more than this many milliseconds old.
+/// A clock reading from the TSO leader that is below this store's estimate of cluster time is ignored as a
+/// delayed message, unless the estimate is more than this many milliseconds old.
 const ESTIMATE_MS: u64 = 1000;
-/// Other followers' estimates of cluster time are used only after the TSO leader has been silent for this many
-/// milliseconds, which is shorter than an election timeout.
+/// Other followers' estimates of cluster time are used only after the TSO leader has been silent for this
+/// many milliseconds, which is shorter than an election timeout.
 const SILENCE_MS: u64 = 250;
 /// A store's wall clock reading stays valid for this many milliseconds. Store heartbeats are more frequent.
 const WALL_MS: u64 = 3000;
 /// Two wall clocks agree if they differ by less than this many milliseconds.
 const SKEW_MS: u64 = 1000;
-/// After a full outage, how many milliseconds a new TSO leader waits for missing stores if no majority of wall clocks
-/// agrees.
+/// After a full outage, how many milliseconds a new TSO leader waits for missing stores if no majority of
+/// wall clocks agrees.
 const WITNESS_MS: u64 = 3000;
-/// How many milliseconds a command's timestamp may exceed the store's estimate of cluster time. A bogus future
-/// timestamp would make writes wait until that time.
+/// How many milliseconds a command's timestamp may exceed the store's estimate of cluster time. A bogus
+/// future timestamp would make writes wait until that time.
 const LEAD_MS: u64 = 500;
 
 /// A new leader's wait for the wall clocks of other stores.
@@ -58,13 +60,14 @@ struct WitnessWait {
 /// A store's estimate of cluster time.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Clock {
-    /// The TSO clock reading that the estimate of cluster time is based on, and the monotonic time when it arrived.
-    /// `is_source` is set if this store started the clock.
+    /// The TSO clock reading that the estimate of cluster time is based on, and the monotonic time when it
+    /// arrived. `is_source` is set if this store started the clock.
     base: Option<(ClockReading, u64)>,
-    /// The monotonic time, in milliseconds, at which the last clock reading arrived directly from the TSO leader.
+    /// The monotonic time, in milliseconds, at which the last clock reading arrived directly from the TSO
+    /// leader.
     source_heard_ms: u64,
-    /// The monotonic time and the term since which this store has led the control region without having started the
-    /// TSO's clock.
+    /// The monotonic time and the term since which this store has led the control region without having
+    /// started the TSO's clock.
     witness_wait: Option<WitnessWait>,
     /// An upper bound on the timestamps that the TSO has issued. It never decreases.
     limit: u64,
@@ -91,8 +94,8 @@ impl Clock {
         Some(ClockReading { time_ms: base.time_ms + passed_ms - drift_ms, ..base })
     }
 
-    /// Returns the highest timestamp that a command may carry now: slightly ahead of the estimated cluster time. There
-    /// is no bound without an estimate, or in older cluster versions.
+    /// Returns the highest timestamp that a command may carry now: slightly ahead of the estimated cluster
+    /// time. There is no bound without an estimate, or in older cluster versions.
     pub fn timestamp_bound(&self, mono_ms: u64, cluster_version: u32) -> u64 {
         if !Feature::ClockOffset.is_in(cluster_version) {
             return u64::MAX;
@@ -102,8 +105,8 @@ impl Clock {
     }
 
     pub fn on_reading(&mut self, mono_ms: u64, heard: ClockReading) {
-        // Subtract 1 ms from the received time. Sender and receiver both round to milliseconds, and could otherwise
-        // push each other's estimates of cluster time ahead.
+        // Subtract 1 ms from the received time. Sender and receiver both round to milliseconds, and could
+        // otherwise push each other's estimates of cluster time ahead.
         let time_ms = heard.time_ms.saturating_sub(1);
         let counts = match self.reading(mono_ms).zip(self.base) {
             None => true,
@@ -120,8 +123,8 @@ impl Clock {
         }
     }
 
-    /// Starts the TSO's clock for `term` and returns its initial time; `None` while still waiting for other stores'
-    /// wall clocks.
+    /// Starts the TSO's clock for `term` and returns its initial time; `None` while still waiting for other
+    /// stores' wall clocks.
     fn start(&mut self, mono_ms: u64, term: u64, last: &TimeWindow, wall_clocks: &WallClocks) -> Option<u64> {
         let estimate = if last.term == 0 { None } else { self.reading(mono_ms) };
         let time_ms = match estimate {
@@ -137,7 +140,8 @@ impl Clock {
                 if wall_clocks.is_disputed() && mono_ms < since_ms + WITNESS_MS {
                     return None;
                 }
-                // If the wall clocks disagree, assume the shortest outage, so that keys expire late rather than early.
+                // If the wall clocks disagree, assume the shortest outage, so that keys expire late rather
+                // than early.
                 last.time_ms + wall_clocks.nearest_to(last.wall_ms).saturating_sub(last.wall_ms)
             }
         };
@@ -150,13 +154,15 @@ impl Clock {
 #[derive(Clone)]
 struct WallClocks {
     by_store: BTreeMap<u64, u64>,
-    /// The number of stores that count towards the majority but whose wall clock has not been received recently.
+    /// The number of stores that count towards the majority but whose wall clock has not been received
+    /// recently.
     missing: usize,
 }
 
 impl WallClocks {
-    /// Returns the lowest and highest possible true time, assuming that only a minority of the stores' wall clocks is
-    /// wrong. If the number of stores is odd and all have reported their clocks, both bounds are the median.
+    /// Returns the lowest and highest possible true time, assuming that only a minority of the stores' wall
+    /// clocks is wrong. If the number of stores is odd and all have reported their clocks, both bounds are
+    /// the median.
     fn range(&self) -> (u64, u64) {
         let mut sorted: Vec<u64> = self.by_store.values().copied().collect();
         sorted.sort_unstable();
@@ -167,8 +173,8 @@ impl WallClocks {
         }
     }
 
-    /// Returns the time nearest to `expected_ms` such that neither a majority of the stores' wall clocks is later nor a
-    /// majority is earlier.
+    /// Returns the time nearest to `expected_ms` such that neither a majority of the stores' wall clocks is
+    /// later nor a majority is earlier.
     fn nearest_to(&self, expected_ms: u64) -> u64 {
         let (lowest, highest) = self.range();
         expected_ms.clamp(lowest, highest)
@@ -182,8 +188,8 @@ impl WallClocks {
         Ok(ids.filter(|id| counts(id) && !self.by_store.contains_key(id)).count())
     }
 
-    /// Returns whether the stores' wall clocks disagree, and a store that has not reported its clock could settle the
-    /// disagreement.
+    /// Returns whether the stores' wall clocks disagree, and a store that has not reported its clock could
+    /// settle the disagreement.
     fn is_disputed(&self) -> bool {
         let (lowest, highest) = self.range();
         self.missing > 0 && highest - lowest >= SKEW_MS
@@ -191,8 +197,8 @@ impl WallClocks {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Returns this store's estimate of cluster time in milliseconds; `None` if it has received no reading since it
-    /// started.
+    /// Returns this store's estimate of cluster time in milliseconds; `None` if it has received no reading
+    /// since it started.
     pub fn cluster_time_ms(&self, now: Now) -> Option<u64> {
         self.clock.reading(now.mono_ms).map(|reading| reading.time_ms)
     }
@@ -207,13 +213,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.region().peers.iter().filter(|peer| group.raft().members().voters.contains(&peer.id));
             voters.filter(|peer| !by_store.contains_key(&peer.store)).count()
         });
-        // Among the stores that have not reported a wall clock, count only the control region's voters. Other stores
-        // may be down for a long time, and must not block updates of the offset between cluster time and wall time.
+        // Among the stores that have not reported a wall clock, count only the control region's voters. Other
+        // stores may be down for a long time, and must not block updates of the offset between cluster time
+        // and wall time.
         WallClocks { by_store, missing }
     }
 
-    /// Starts the TSO's clock if this store has just become leader of the control region. Called before each step of
-    /// that region. On the leader, returns `now` with its wall time corrected to agree with the majority of the stores.
+    /// Starts the TSO's clock if this store has just become leader of the control region. Called before each
+    /// step of that region. On the leader, returns `now` with its wall time corrected to agree with the
+    /// majority of the stores.
     pub(in crate::store) fn keep_time(&mut self, now: Now) -> Result<Now> {
         let Some(term) = self.groups.get_mut(&control::REGION).and_then(|group| group.serving_term()) else {
             return Ok(now);
@@ -222,8 +230,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get_mut(&control::REGION) else { return Ok(now) };
         if group.expected_wall_ms(now).is_none() {
             let last = control::tso::last_window(&self.db)?;
-            // A forward jump in cluster time is irreversible, so a majority of all stores' wall clocks must confirm it.
-            // When a new cluster first starts its TSO, only the control region's voters can be counted.
+            // A forward jump in cluster time is irreversible, so a majority of all stores' wall clocks must
+            // confirm it. When a new cluster first starts its TSO, only the control region's voters can be
+            // counted.
             let missing = if last.term == 0 { wall_clocks.missing } else { wall_clocks.absent(&self.db)? };
             let all = WallClocks { missing, ..wall_clocks.clone() };
             if let Some(time_ms) = self.clock.start(now.mono_ms, term, &last, &all) {

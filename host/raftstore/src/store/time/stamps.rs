@@ -1,12 +1,13 @@
-//! Requests for which the store takes the timestamps itself, because it leads the control region too. Decision 21 has the
-//! safety argument.
+//! Requests for which the store takes the timestamps itself, because it leads the control region too.
+//! Decision 21 has the safety argument.
 //!
 //! ```text
 //! read    take timestamps -> run the command, and confirm both leaders in one round -> reply
 //! write   confirm the control region's leader, and take timestamps -> run the command -> replicate -> reply
 //! ```
 //! 1. No timestamp and no result leaves the store before the control region's leader is confirmed.
-//! 2. A write never runs at an unconfirmed timestamp: its Raft entry could commit whatever the confirmation says.
+//! 2. A write never runs at an unconfirmed timestamp: its Raft entry could commit whatever the confirmation
+//!    says.
 //! 3. A read takes the steps of a write if the TSO has no timestamp ready.
 
 use std::collections::BTreeMap;
@@ -22,7 +23,8 @@ use crate::planted::{self, Bug};
 use crate::refusal::refused;
 use crate::store::{Outbox, Store};
 
-/// The store's own tickets start here. Each request has an even one for its command, and the next for the TSO.
+/// The store's own tickets start here. Each request has an even one for its command, and the next for the
+/// TSO.
 const FIRST_TICKET: Ticket = 3 << 62;
 
 #[derive(Default)]

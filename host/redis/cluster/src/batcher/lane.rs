@@ -1,10 +1,11 @@
-//! The queues of the reads, or of the writes, of one gateway, and the choice of the batches that leave together.
+//! The queues of the reads, or of the writes, of one gateway, and the choice of the batches that leave
+//! together.
 //!
-//! A *wave* is the requests that leave at one moment, for all regions. They share one timestamp request and one message
-//! for each store, so the cost of a wave follows the number of stores.
+//! A *wave* is the requests that leave at one moment, for all regions. They share one timestamp request and
+//! one message for each store, so the cost of a wave follows the number of stores.
 //!
-//! 1. Few waves are in flight, and batches that arrive meanwhile form the next one. Without this limit, many regions
-//!    would give nearly every batch a request and a message of its own.
+//! 1. Few waves are in flight, and batches that arrive meanwhile form the next one. Without this limit, many
+//!    regions would give nearly every batch a request and a message of its own.
 //! 2. A wave that is older than [`PACE_MS`] does not count, so a slow region holds others back only briefly.
 //! 3. A region has a limited number of requests in flight, and a few more while they are small.
 
@@ -21,10 +22,12 @@ const NUMBERS_MAX: u32 = 32 << 10;
 const FRAME_BYTES: usize = 64;
 /// Concurrent writes per region: one can fetch its timestamp while the other is being replicated.
 pub(super) const WRITES_IN_FLIGHT_MAX: usize = 2;
-/// The limit instead, while a region's requests have fewer than [`FULL_WAVE`] commands. During a slow sync they collect in the
-/// leader's next Raft entry, whereas a write that is still queued here misses that entry's sync too.
+/// The limit instead, while a region's requests have fewer than [`FULL_WAVE`] commands. During a slow sync
+/// they collect in the leader's next Raft entry, whereas a write that is still queued here misses that
+/// entry's sync too.
 const SMALL_IN_FLIGHT_MAX: usize = 8;
-/// Concurrent reads per region. Those that wait for the disk must not hold back the others; rule 1 limits the fast ones.
+/// Concurrent reads per region. Those that wait for the disk must not hold back the others; rule 1 limits the
+/// fast ones.
 pub(super) const READS_IN_FLIGHT_MAX: usize = 16;
 /// How long a wave counts towards the limit.
 pub(super) const PACE_MS: u64 = 5;

@@ -1,5 +1,6 @@
-//! Sends clients' batches of units to region leaders. Batches queued for the same region are combined into one
-//! coprocessor request, and the requests of all regions leave in [waves](lane). One task drives all of them.
+//! Sends clients' batches of units to region leaders. Batches queued for the same region are combined into
+//! one coprocessor request, and the requests of all regions leave in [waves](lane). One task drives all of
+//! them.
 //!
 //! 1. Reads have their own lane: they never wait for a lock, and their replies are not stored.
 //! 2. A client has at most one batch in flight, so `maxclients` bounds the queues.
@@ -7,7 +8,8 @@
 //! 4. Every batch has its own deadline, also while it is queued.
 //! 5. A batch is queued when it is sent, and leaves whether or not any future is polled.
 //! 6. The connection thread wakes the task once for all batches of one of its turns.
-//! 7. If a client leaves before its write commits, the whole request fails as a conflict. The server sends the others again.
+//! 7. If a client leaves before its write commits, the whole request fails as a conflict. The server sends
+//!    the others again.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -45,7 +47,8 @@ pub(crate) const PROGRAM_BYTES_MAX: usize = 512 << 10;
 /// The waves in flight. A second wave of writes works while the first one waits for the disks.
 const READ_WAVES_MAX: usize = 1;
 const WRITE_WAVES_MAX: usize = 2;
-/// Forwarding is disabled for this long after a store declines a whole request, as stores of earlier releases do.
+/// Forwarding is disabled for this long after a store declines a whole request, as stores of earlier releases
+/// do.
 const PAUSE_MS: u64 = 1000;
 /// How often queued batches are checked against their deadlines.
 const REAP_MS: u64 = 100;
@@ -106,8 +109,8 @@ pub(crate) struct Batcher<N: Net> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wake {
     Now,
-    /// After the thread's other ready tasks have sent their batches, so that all share a wave. If the first one's future
-    /// is neither awaited nor dropped, they leave at the next check of the deadlines.
+    /// After the thread's other ready tasks have sent their batches, so that all share a wave. If the first
+    /// one's future is neither awaited nor dropped, they leave at the next check of the deadlines.
     AfterTurn,
 }
 
@@ -166,7 +169,8 @@ impl<N: Net> Batcher<N> {
         until_ms == 0 || until_ms <= self.cluster.net().now_ms()
     }
 
-    /// Queues a batch and returns a future for its result. `key` is the cluster key by which the request is routed.
+    /// Queues a batch and returns a future for its result. `key` is the cluster key by which the request is
+    /// routed.
     pub(crate) fn send<U: Borrow<Unit>>(
         self: &Arc<Self>,
         target: Target<'_>,
@@ -220,8 +224,8 @@ impl<N: Net> Batcher<N> {
         Box::pin(async move { cluster.net().sleep(ms).await })
     }
 
-    /// Sends the waves and runs their requests. Its two timers outlive many waves, because a new timer can cost a system
-    /// call.
+    /// Sends the waves and runs their requests. Its two timers outlive many waves, because a new timer can
+    /// cost a system call.
     async fn drive(self: Arc<Self>) {
         let mut requests = pin!(FuturesUnordered::new());
         let mut reap = self.timer(REAP_MS);
@@ -263,7 +267,8 @@ impl<N: Net> Batcher<N> {
         .await;
     }
 
-    /// Fails the batches whose deadline has passed while they were queued. Returns false if the task is to end.
+    /// Fails the batches whose deadline has passed while they were queued. Returns false if the task is to
+    /// end.
     fn reap(&self) -> bool {
         let now_ms = self.cluster.net().now_ms();
         let mut state = self.state.lock();
@@ -290,8 +295,8 @@ impl<N: Net> Batcher<N> {
         self.state.lock().lanes[usize::from(writes)].end(region, wave, commands, again);
     }
 
-    /// A request gives up at the earliest deadline of its batches. If it had no effect, returns the others, to be queued
-    /// again.
+    /// A request gives up at the earliest deadline of its batches. If it had no effect, returns the others,
+    /// to be queued again.
     fn fail(&self, waiters: Vec<Waiter>, error: &ClusterError) -> Vec<Waiter> {
         let late_ms = self.cluster.net().now_ms() + REAP_MS;
         let has_timed_out = error.next_step() == NextStep::TryAgain
@@ -310,7 +315,8 @@ impl<N: Net> Batcher<N> {
         }
         let mut locked = BTreeMap::<Bytes, Vec<Waiter>>::new();
         for (waiter, mut report) in waiters.into_iter().zip(reports) {
-            // A locked read falls back to a transaction, which reads past the lock. A write has to wait in any case.
+            // A locked read falls back to a transaction, which reads past the lock. A write has to wait in
+            // any case.
             let waits = writes && !report.lock.is_empty();
             report.declined &= !waits;
             if waits && report.replies.is_empty() {

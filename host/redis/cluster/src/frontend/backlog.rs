@@ -1,9 +1,10 @@
 //! How far the deletion of expired keys is behind, whichever gateway does it.
 //!
-//! 1. While a cleanup runs, each write that adds an expiring key *owes* one deletion. If the debt is not paid and the
-//!    oldest due key keeps waiting, those writers are slowed.
-//! 2. A gateway that is behind reports that. The others leave the work to it, tell it their debts, and slow their
-//!    writers with it. Of two that report, the one with the lower id goes on. Without reports, each works for itself.
+//! 1. While a cleanup runs, each write that adds an expiring key *owes* one deletion. If the debt is not paid
+//!    and the oldest due key keeps waiting, those writers are slowed.
+//! 2. A gateway that is behind reports that. The others leave the work to it, tell it their debts, and slow
+//!    their writers with it. Of two that report, the one with the lower id goes on. Without reports, each
+//!    works for itself.
 
 use std::cell::Cell;
 
@@ -38,7 +39,8 @@ pub(super) struct Backlog {
     owed_since_ms: Cell<Option<u64>>,
     /// When this gateway last reported that it is behind; `None` if it has since reported that it is not.
     reported_ms: Cell<Option<u64>>,
-    /// The cluster time since which cleanup transactions have hung or failed, as while the index is unavailable.
+    /// The cluster time since which cleanup transactions have hung or failed, as while the index is
+    /// unavailable.
     pub(super) blocked_since: Cell<Option<u64>>,
     /// The number of transactions that have added expiries.
     pub(super) transactions: Cell<u64>,
@@ -139,7 +141,8 @@ impl Backlog {
 mod tests {
     use super::*;
 
-    /// Two gateways begin to clean, 9 s behind. The second one's clients add `writes` keys for each 256 deletions.
+    /// Two gateways begin to clean, 9 s behind. The second one's clients add `writes` keys for each 256
+    /// deletions.
     fn after_three_seconds(writes: usize) -> [Backlog; 2] {
         let [first, second] = [Backlog::default(), Backlog::default()];
         let reports = [&first, &second].map(|backlog| {

@@ -1,6 +1,6 @@
-//! Key counts for `INFO keyspace` on a cluster. They come from the regions' counters; below cluster version 7, a worker
-//! scans a snapshot instead. `INFO` waits briefly for them, and otherwise shows the last result or the count so far,
-//! marked as an estimate.
+//! Key counts for `INFO keyspace` on a cluster. They come from the regions' counters; below cluster version
+//! 7, a worker scans a snapshot instead. `INFO` waits briefly for them, and otherwise shows the last result
+//! or the count so far, marked as an estimate.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -107,8 +107,8 @@ fn count(transaction: &Arc<dyn Transaction>, partial: &Mutex<Counts>) -> Result<
 }
 
 impl Task {
-    /// Counts the keys if that is due, and waits at most `wait_ms` for the result. Returns whether a count has both
-    /// begun and ended meanwhile.
+    /// Counts the keys if that is due, and waits at most `wait_ms` for the result. Returns whether a count
+    /// has both begun and ended meanwhile.
     pub(super) async fn update_census(&self, wait_ms: u64) -> bool {
         let begun = self.census.borrow().begun;
         let refresh = Some(self.census.borrow())

@@ -71,8 +71,8 @@ impl Contention {
         self.any(keys, |until| until.leased_ms > now_ms)
     }
 
-    /// Returns whether a transaction should lease its keys. Leases prevent the conflicts that would show that they are
-    /// still needed, so they go on while the keys are busy.
+    /// Returns whether a transaction should lease its keys. Leases prevent the conflicts that would show that
+    /// they are still needed, so they go on while the keys are busy.
     pub(super) fn needs_lease(&mut self, keys: &[SpaceKey], now_ms: u64) -> bool {
         let is_contended = self.is_contended(keys, now_ms);
         if is_contended {
@@ -99,7 +99,8 @@ impl Contention {
 }
 
 impl Frontend {
-    /// Records a conflict. Returns the keys to lease: the declared ones, then others that the transaction has read.
+    /// Records a conflict. Returns the keys to lease: the declared ones, then others that the transaction has
+    /// read.
     pub(super) fn note_conflict(&self, declared: &[SpaceKey], fork: &Keyspace) -> Vec<SpaceKey> {
         self.contention.borrow_mut().note_conflict(declared, self.router.now_ms());
         let read = fork.read_keys().take(KEYS_MAX).map(|(space, key)| (space, key.to_vec()));

@@ -1,4 +1,5 @@
-//! `WAIT` and `WAITAOF`. The replicas that they count are the followers of the regions that this gateway has written.
+//! `WAIT` and `WAITAOF`. The replicas that they count are the followers of the regions that this gateway has
+//! written.
 
 use nokv_redis::resp::reply::Reply;
 use nokv_redis::server::client::ClientRef;
@@ -6,7 +7,8 @@ use nokv_redis::server::client::ClientRef;
 use super::Frontend;
 
 impl Frontend {
-    /// Answers a blocked client once `wanted` followers have the writes. Until then, its timeout reports the last count.
+    /// Answers a blocked client once `wanted` followers have the writes. Until then, its timeout reports the
+    /// last count.
     pub(super) fn wait_for_copies(
         &self,
         client: ClientRef,

@@ -1,12 +1,13 @@
-//! Deletes expired keys. If one transaction is not enough, the gateway reads the due keys from the expiry index, and
-//! their regions' leaders delete them, without a transaction.
+//! Deletes expired keys. If one transaction is not enough, the gateway reads the due keys from the expiry
+//! index, and their regions' leaders delete them, without a transaction.
 //!
-//! 1. Any write command deletes an expired key before it looks at it. The leaders get one that changes no live key, so
-//!    a stale index entry or a second gateway does no harm.
-//! 2. The position of the expiry scan stays. The cleanup transactions that follow delete what the leaders could not,
-//!    such as large collections.
-//! 3. The work is paced, so that clients keep most of their speed. Deletions that are [owed](super::backlog) are made
-//!    without a pause, and with as many requests in flight as the debt needs. So the time of a sync does not limit their rate.
+//! 1. Any write command deletes an expired key before it looks at it. The leaders get one that changes no
+//!    live key, so a stale index entry or a second gateway does no harm.
+//! 2. The position of the expiry scan stays. The cleanup transactions that follow delete what the leaders
+//!    could not, such as large collections.
+//! 3. The work is paced, so that clients keep most of their speed. Deletions that are [owed](super::backlog)
+//!    are made without a pause, and with as many requests in flight as the debt needs. So the time of a sync
+//!    does not limit their rate.
 //! 4. Neither a transaction nor a step waits long for one region: see [`crate::late_regions`].
 
 use std::collections::BTreeMap;
@@ -38,7 +39,8 @@ const SCANS_MAX: usize = 16;
 /// Each step is followed by a pause of this many times its duration, up to `PAUSE_MS_MAX`.
 const PAUSE_FACTOR: u64 = 3;
 const PAUSE_MS_MAX: u64 = 1000;
-/// There are no pauses while deletion lags behind by more than this, so that the backlog cannot grow for ever.
+/// There are no pauses while deletion lags behind by more than this, so that the backlog cannot grow for
+/// ever.
 const LAG_MS_MAX: u64 = 300_000;
 /// The pause after a failure.
 const RETRY_MS: u64 = 1000;
@@ -219,7 +221,8 @@ impl Task {
         Some(Ok(()))
     }
 
-    /// Sends keys to their leaders, all regions at once. Returns the number of keys that are handled or deferred.
+    /// Sends keys to their leaders, all regions at once. Returns the number of keys that are handled or
+    /// deferred.
     async fn expire_step(&self, due: &[DueKey], patience_ms: u64) -> usize {
         let steps = self.by_region(due).into_iter().map(async |(region, keys)| {
             let is_late = self.router.late_regions().contains(region);

@@ -1,5 +1,5 @@
-//! The leader route: a batch of one client's units goes to the leader of their region in one request, and the gateway
-//! answers from the leader's report.
+//! The leader route: a batch of one client's units goes to the leader of their region in one request, and the
+//! gateway answers from the leader's report.
 
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
@@ -65,7 +65,8 @@ impl Task {
         match result {
             Ok(report) => {
                 let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);
-                // A read can be repeated once there is memory for its reply. A write had its limit from the start.
+                // A read can be repeated once there is memory for its reply. A write had its limit from the
+                // start.
                 let bytes = report.replies.iter().map(Vec::len).sum();
                 if bytes > server.state.allowance()
                     && !units[0].writes()
@@ -100,7 +101,8 @@ impl Task {
     }
 }
 
-/// Returns whether a unit may use the time for more than telling whether keys have expired, as `TTL` and `XPENDING` do.
+/// Returns whether a unit may use the time for more than telling whether keys have expired, as `TTL` and
+/// `XPENDING` do.
 fn needs_time(unit: &Pending) -> bool {
     // Hash commands also depend on the time if fields expire, which the leader detects.
     unit.writes() || !unit.entry.command.flags.has(Flags::TIMELESS)

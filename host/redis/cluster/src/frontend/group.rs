@@ -1,13 +1,14 @@
 //! Group commit: units of several waiting clients run in one transaction, in the order of arrival.
 //!
-//! A unit waits for its keys and, if it may be in a [mixed](super::waiters) group, for one of [`SLOTS`] slots. The task
-//! whose turn it is leads the group. After a conflict, the members of a mixed group run alone. Any other group retries,
-//! and a lease on its keys passes between gateways in order of age.
+//! A unit waits for its keys and, if it may be in a [mixed](super::waiters) group, for one of [`SLOTS`]
+//! slots. The task whose turn it is leads the group. After a conflict, the members of a mixed group run
+//! alone. Any other group retries, and a lease on its keys passes between gateways in order of age.
 //!
-//! 1. Every member was admitted before the snapshot was taken, and under the same version of the shared state.
+//! 1. Every member was admitted before the snapshot was taken, and under the same version of the shared
+//!    state.
 //! 2. No reply or effect shows before the commit. After an unknown outcome, all members have one.
-//! 3. A member that could fail or delay the others is left out, and they run again without it. It then runs alone,
-//!    as all do if a region is slow.
+//! 3. A member that could fail or delay the others is left out, and they run again without it. It then runs
+//!    alone, as all do if a region is slow.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -34,7 +35,8 @@ pub(super) const SLOTS: usize = 2;
 const SLOT_MS: u64 = 20;
 /// A member is left out if the changes exceed this size with it.
 const CHANGED_BYTES_MAX: usize = 8 << 20;
-/// The rows that a group may read even if memory is short. Beyond its limit, the members run alone and wait for memory.
+/// The rows that a group may read even if memory is short. Beyond its limit, the members run alone and wait
+/// for memory.
 const ROW_BYTES_MIN: usize = 1 << 20;
 
 /// Hands a member back to its task, unless the server has stopped.
@@ -94,8 +96,8 @@ fn execute(
 }
 
 impl Task {
-    /// Waits for the member's turn, and commits it together with other waiters, or else alone. Returns its units if they
-    /// have to be routed again, and `None` if a worker has failed.
+    /// Waits for the member's turn, and commits it together with other waiters, or else alone. Returns its
+    /// units if they have to be routed again, and `None` if a worker has failed.
     pub(super) async fn share(&self, member: Member, ticket: &Rc<Ticket>) -> Option<Vec<Pending>> {
         let (sender, mut receiver) = oneshot::channel();
         let needs_slot = self.waiters.borrow().may_mix(&member, self.router.now_ms());

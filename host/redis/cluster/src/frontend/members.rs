@@ -66,8 +66,8 @@ fn is_due(last: &Cell<Option<u64>>, now_ms: u64, every_ms: u64) -> bool {
 }
 
 impl Task {
-    /// Joins the message bus and spawns its receiver. Waits for the member list until `timeout` completes, then
-    /// loads the shared state, which is required before serving clients.
+    /// Joins the message bus and spawns its receiver. Waits for the member list until `timeout` completes,
+    /// then loads the shared state, which is required before serving clients.
     pub(super) async fn join(&self, timeout: impl Future<Output = ()>) -> Answer<()> {
         self.register(&mut self.server().state);
         tokio::select! {

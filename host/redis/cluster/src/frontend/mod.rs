@@ -17,8 +17,8 @@
 //! census       numbers of keys
 //! expiry       deletes expired keys
 //! ```
-//! Each part has a cell of its own. None may be borrowed across an `await`, or across a call of the server that
-//! publishes effects or runs commands, because those call the frontend again.
+//! Each part has a cell of its own. None may be borrowed across an `await`, or across a call of the server
+//! that publishes effects or runs commands, because those call the frontend again.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::io::Read;

@@ -1,5 +1,5 @@
-//! Runs one kind of background read at a time, for any number of callers. A caller gets the result of a run that began
-//! after its call.
+//! Runs one kind of background read at a time, for any number of callers. A caller gets the result of a run
+//! that began after its call.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -59,8 +59,8 @@ impl Refresh {
         receiver.await.unwrap_or(Err(Fail::Store(nokv_core::Error::Closed)))
     }
 
-    /// As [`Refresh::run`], for a caller that can do with older state. It waits at most `wait_ms`, and not at all while
-    /// runs are slow or fail. Returns whether a new run has succeeded.
+    /// As [`Refresh::run`], for a caller that can do with older state. It waits at most `wait_ms`, and not at
+    /// all while runs are slow or fail. Returns whether a new run has succeeded.
     pub(super) async fn run_briefly<F: Future<Output = Answer<()>> + 'static>(
         self: &Rc<Self>,
         task: &Task,

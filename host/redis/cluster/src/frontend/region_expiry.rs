@@ -1,5 +1,5 @@
-//! Has one region's leader delete expired keys: in a step of the [common cleanup](super::expiry), or in the task of a
-//! [late region](crate::late_regions).
+//! Has one region's leader delete expired keys: in a step of the [common cleanup](super::expiry), or in the
+//! task of a [late region](crate::late_regions).
 
 use std::borrow::Cow;
 
@@ -19,7 +19,8 @@ const LOG_TARGET: &str = "nokv_redis::server::dispatch::mass_expiry";
 const REQUEST_KEYS: usize = 256;
 /// Longer keys are left to transactions, so that a request stays small.
 const KEY_BYTES_MAX: usize = 1024;
-/// A step has at most this many rounds of requests. A leader ends a request at each key that it cannot delete.
+/// A step has at most this many rounds of requests. A leader ends a request at each key that it cannot
+/// delete.
 const ROUNDS_MAX: usize = 8;
 /// The keys of a late region's step: what a gateway has in flight for one region.
 const LATE_STEP_KEYS: usize = 2048;
@@ -75,7 +76,8 @@ impl Task {
                 }
                 Step::Rejoin => return,
             };
-            // A deletion that times out may still commit, and then has no event. So a lost region gets only reads.
+            // A deletion that times out may still commit, and then has no event. So a lost region gets only
+            // reads.
             if !answers {
                 answers = self.answers_read(region, &keys[0]).await;
                 continue;
@@ -120,7 +122,8 @@ impl Task {
         self.router.now_ms() >= sent_ms + patience_ms(0) && !error.is_no_space()
     }
 
-    /// Takes keys of one space, and waits up to `wait_ms` for each answer. Returns how many the leader has handled.
+    /// Takes keys of one space, and waits up to `wait_ms` for each answer. Returns how many the leader has
+    /// handled.
     pub(super) async fn expire_in_region(
         &self,
         region: u64,

@@ -7,9 +7,10 @@
 //! | a pipeline of single commands that jumps between regions | one transaction for up to [`SHARED_MAX`] | as above |
 //! | `INFO`, `TIME` and others that show the cluster's state | inline, after a short wait for fresh state | timestamp |
 //!
-//! A leader whose store issues the timestamps takes them itself. Elsewhere, for reads of a rarely written region, the timestamp
-//! and leader rounds run concurrently. A script is also a transaction while
-//! `rename-command` is in use, or if it publishes while the names of the gateway's subscriptions exceed 2 KiB.
+//! A leader whose store issues the timestamps takes them itself. Elsewhere, for reads of a rarely written
+//! region, the timestamp and leader rounds run concurrently. A script is also a transaction while
+//! `rename-command` is in use, or if it publishes while the names of the gateway's subscriptions exceed 2
+//! KiB.
 //!
 //! [transaction]: super::transaction
 
@@ -65,7 +66,8 @@ enum Route {
     Transaction { reason: Reason, count: usize },
 }
 
-/// Scripts that leaders keep declining, by a hash of the script and the region: the number of declines in a row.
+/// Scripts that leaders keep declining, by a hash of the script and the region: the number of declines in a
+/// row.
 #[derive(Default)]
 pub(crate) struct Detours(BTreeMap<(u64, u64), u32>);
 
@@ -152,8 +154,8 @@ impl Task {
             if tries_inline && is_current.is_none() {
                 is_current = Some(Box::pin(self.update_shared_state(FRESH_WAIT_MS)).await);
             }
-            // A script is named by its text, but a function may have been loaded, replaced or deleted elsewhere. So if
-            // the cluster is slow, a function takes a route that checks the version.
+            // A script is named by its text, but a function may have been loaded, replaced or deleted
+            // elsewhere. So if the cluster is slow, a function takes a route that checks the version.
             let tries_inline = tries_inline
                 && (is_current == Some(true) || Source::of(units[0].entry.command.name) != Source::Function);
             match self.prepare(client, &mut units, deadline_ms).await {
@@ -204,8 +206,8 @@ impl Task {
         Some(())
     }
 
-    /// Waits until the client's replies are `drained`, and for the memory that its last attempt has lacked. The wait does
-    /// not count towards its deadline. Returns false if the request has ended meanwhile.
+    /// Waits until the client's replies are `drained`, and for the memory that its last attempt has lacked.
+    /// The wait does not count towards its deadline. Returns false if the request has ended meanwhile.
     async fn wait_for_memory(&self, client: &ClientRef, drained: Option<Rc<Notify>>) -> bool {
         if let Some(drained) = drained {
             drained.notified().await;
@@ -214,7 +216,8 @@ impl Task {
         self.host.until_attempt_reserved(client).await
     }
 
-    /// Brings units up to date with the shared state and the script cache. Returns false as [`Server::renew`] does.
+    /// Brings units up to date with the shared state and the script cache. Returns false as [`Server::renew`]
+    /// does.
     async fn prepare(&self, client: &ClientRef, units: &mut Vec<Pending>, deadline_ms: u64) -> Answer<bool> {
         self.catch_up(deadline_ms).await?;
         if !renew(&mut self.server(), client, units) {
@@ -228,8 +231,8 @@ impl Task {
         Ok(!self.note_scripts(units).await || renew(&mut self.server(), client, units))
     }
 
-    /// Lets blocked clients take what was pushed for them, before others see it. Writes for a leader also let this
-    /// gateway's transactions on the same keys finish, instead of making them conflict.
+    /// Lets blocked clients take what was pushed for them, before others see it. Writes for a leader also let
+    /// this gateway's transactions on the same keys finish, instead of making them conflict.
     async fn let_owners_finish(&self, units: &[Pending], is_for_leader: bool) {
         let scheduler = &self.scheduler;
         for (owners, applies) in
@@ -282,7 +285,8 @@ impl Task {
             self.report_subscriptions(&mut server.state);
             (answer, Some(self.last_request()).filter(|last| *last != before))
         };
-        // What it has changed holds at all gateways before the reply. `is_asking` holds back messages meanwhile.
+        // What it has changed holds at all gateways before the reply. `is_asking` holds back messages
+        // meanwhile.
         if let Some(request) = sent
             && (concerns_peers(unit.entry, &args) || unit.entry.command.name == "tracking")
         {
@@ -306,7 +310,8 @@ impl Frontend {
             && !asks_peers()
     }
 
-    /// Returns whether a unit is a script without declared keys that was not tried on the connection thread yet.
+    /// Returns whether a unit is a script without declared keys that was not tried on the connection thread
+    /// yet.
     fn is_keyless_script(&self, unit: &Pending) -> bool {
         unit.entry.command.flags.has(Flags::SCRIPT)
             && unit.unit.args[2] == b"0"

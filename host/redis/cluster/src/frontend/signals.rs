@@ -1,4 +1,5 @@
-//! Messages between gateways about `maxmemory`, expiry and client-side caches. They travel on the message bus, and may be lost.
+//! Messages between gateways about `maxmemory`, expiry and client-side caches. They travel on the message
+//! bus, and may be lost.
 //!
 //! ```text
 //! signal := 01 commit:u64                                          a database was flushed

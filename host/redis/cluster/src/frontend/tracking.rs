@@ -3,13 +3,14 @@
 //!
 //! 1. Tracked reads, and writes of tracked keys, run as transactions, whose timestamps the
 //!    gateway knows. Their invalidations leave at once, and the feed's copy of them is skipped.
-//! 2. The feed may deliver a change while an older read of that key is in flight. The gateway remembers recent changes,
-//!    and invalidates such a key right after the reply.
+//! 2. The feed may deliver a change while an older read of that key is in flight. The gateway remembers
+//!    recent changes, and invalidates such a key right after the reply.
 //! 3. If the feed fails or lags by [`LAG_MS_MAX`], all caches are flushed. Until it works again, that is
 //!    repeated after each attempt, and every read of a tracking client is invalidated right after its reply.
 //! 4. A key that was read with an expiry is invalidated at that time, even if it is deleted later.
-//! 5. `WATCH` does not wait for the feed: it delivers the versions that it reads, [at all gateways](super::peers). So does
-//!    the write of a `NOLOOP` client, because its own version would hide an earlier one from a later `WATCH`.
+//! 5. `WATCH` does not wait for the feed: it delivers the versions that it reads, [at all
+//!    gateways](super::peers). So does the write of a `NOLOOP` client, because its own version would hide an
+//!    earlier one from a later `WATCH`.
 
 use std::cell::RefMut;
 use std::collections::{BTreeSet, HashMap};
@@ -37,8 +38,8 @@ const PAUSE_MS_MIN: u64 = 20;
 const PAUSE_MS_MAX: u64 = 250;
 /// The longest time that one poll may take.
 const LAG_MS_MAX: u64 = 3000;
-/// The longest time from a commit to its invalidations, or to the flush of all caches: a poll that has just missed it,
-/// a pause, and another poll.
+/// The longest time from a commit to its invalidations, or to the flush of all caches: a poll that has just
+/// missed it, a pause, and another poll.
 pub(super) const OWED_MS_MAX: u64 = 2 * LAG_MS_MAX + PAUSE_MS_MAX + 1000;
 /// The pause after a failure.
 const RETRY_MS: u64 = 500;
@@ -77,7 +78,8 @@ impl ChangeLog {
         hash
     }
 
-    /// Returns whether a key may have changed after `snapshot`, without an invalidation that is still to come.
+    /// Returns whether a key may have changed after `snapshot`, without an invalidation that is still to
+    /// come.
     fn is_outdated(&self, key: &[u8], snapshot: u64) -> bool {
         let hash = self.hasher.hash_one(key);
         self.is_blind
@@ -91,7 +93,8 @@ impl Frontend {
         RefMut::filter_map(self.change_log.borrow_mut(), Option::as_mut).ok()
     }
 
-    /// Starts to follow the change feed, unless that is under way. Every later snapshot is newer than its position.
+    /// Starts to follow the change feed, unless that is under way. Every later snapshot is newer than its
+    /// position.
     pub(super) fn start_feed(&self) {
         if self.log().is_none() {
             let after = self.router.newest_timestamp();
@@ -160,8 +163,8 @@ impl Frontend {
         }
     }
 
-    /// After the replies of units that have read at `snapshot`: invalidates what is outdated already, and schedules the
-    /// invalidation of keys that expire.
+    /// After the replies of units that have read at `snapshot`: invalidates what is outdated already, and
+    /// schedules the invalidation of keys that expire.
     pub(super) fn check_cached(
         &self,
         state: &mut State,

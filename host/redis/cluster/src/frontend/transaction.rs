@@ -1,5 +1,5 @@
-//! The transaction route on a cluster: units run in the gateway, at a snapshot, and commit by the client's one-phase or
-//! two-phase commit.
+//! The transaction route on a cluster: units run in the gateway, at a snapshot, and commit by the client's
+//! one-phase or two-phase commit.
 //!
 //! ```text
 //! own the keys -> timestamp and declared keys, shared with other clients -> run -> commit on a worker -> publish
@@ -8,8 +8,10 @@
 //!    of them are fetched in one round and the commands run again. So a pipeline shares its dependent reads
 //!    too.
 //! 2. Scripts, transactions and large commands run on a worker, which finds their reads by speculation.
-//! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all rows.
-//! 4. Rows and replies are charged as they appear. The wait for memory can outlast a snapshot, so it ends the attempt.
+//! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all
+//!    rows.
+//! 4. Rows and replies are charged as they appear. The wait for memory can outlast a snapshot, so it ends the
+//!    attempt.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -40,11 +42,11 @@ use crate::services::{Lease, Transaction};
 
 /// Small commands move to a worker after this many rounds of fetching.
 const FETCHES_MAX: usize = 4;
-/// A script with server commands runs again after each round of fetching, and may ask for other rows every time. After
-/// this many rounds its reads block.
+/// A script with server commands runs again after each round of fetching, and may ask for other rows every
+/// time. After this many rounds its reads block.
 const SCRIPT_FETCHES_MAX: usize = 64;
-/// How long commands that share a transaction wait for its reads. Then each runs alone, so that an unavailable
-/// region fails only its own commands.
+/// How long commands that share a transaction wait for its reads. Then each runs alone, so that an
+/// unavailable region fails only its own commands.
 pub(super) const SHARED_WAIT_MS: u64 = 1000;
 /// With this many units queued for one of its keys, a pipeline stops sharing transactions.
 const HOT_QUEUE: usize = 4;
@@ -77,7 +79,8 @@ impl Task {
             client.borrow_mut().routing.isolate(UNSHARED);
             return Some(Next::Any);
         }
-        // A blocking command must not take what an earlier unit in the queue pushes for clients that are already blocked.
+        // A blocking command must not take what an earlier unit in the queue pushes for clients that are
+        // already blocked.
         let is_newcomer = all[..count].iter().any(|unit| {
             unit.flags.has(Flags::BLOCKING) && !unit.is_retry && wakes_clients(&self.server(), unit)
         });
@@ -214,8 +217,8 @@ impl Task {
         Some(units)
     }
 
-    /// Sends the invalidations that must precede the replies: see [`super::tracking`]. Returns the databases and keys
-    /// whose watches must fail, because a client of another gateway may still cache an old value.
+    /// Sends the invalidations that must precede the replies: see [`super::tracking`]. Returns the databases
+    /// and keys whose watches must fail, because a client of another gateway may still cache an old value.
     async fn deliver_owed(
         &self,
         client: &ClientRef,
@@ -304,7 +307,8 @@ impl Task {
         Some(ended)
     }
 
-    /// Returns the step with which a worker begins the commit of a client's attempt. It fails if the attempt has lacked memory.
+    /// Returns the step with which a worker begins the commit of a client's attempt. It fails if the attempt
+    /// has lacked memory.
     fn commit_for(
         &self,
         client: &ClientRef,
@@ -408,8 +412,8 @@ impl Task {
                     fetch.await;
                     continue;
                 }
-                // A server command is in one transaction with work that cannot be fetched ahead, such as a write
-                // ahead of the commit. Only here does the connection thread wait.
+                // A server command is in one transaction with work that cannot be fetched ahead, such as a
+                // write ahead of the commit. Only here does the connection thread wait.
                 if needs_server && !std::mem::replace(&mut blocks, true) {
                     transaction.allow_blocking();
                     continue;
@@ -444,7 +448,8 @@ impl Task {
     }
 }
 
-/// A function can keep what it reads in variables of its library, which outlive the call. So it must never see a guess.
+/// A function can keep what it reads in variables of its library, which outlive the call. So it must never
+/// see a guess.
 pub(super) fn calls_function(job: &Job) -> bool {
     job.units.iter().flat_map(Pending::code).any(|code| code.sha1.is_none())
 }
@@ -488,8 +493,8 @@ fn is_watch(unit: &Pending) -> bool {
 /// The error of an attempt of `WATCH` that has only deleted expired keys.
 const WATCH_AGAIN: Fail = Fail::of("TRYAGAIN a watched key has expired");
 
-/// A key that has expired before `WATCH` must not count as changed when it is deleted later. So it is deleted first, in
-/// a transaction of its own.
+/// A key that has expired before `WATCH` must not count as changed when it is deleted later. So it is deleted
+/// first, in a transaction of its own.
 fn delete_expired_watches(keys: &mut Keyspace, unit: &Pending) -> Answer<()> {
     if !is_watch(unit) {
         return Ok(());

@@ -1,9 +1,9 @@
-//! The units that wait for a transaction, and the choice of those that share one. It only schedules: the commit of a
-//! [group](super::group) is validated like any other.
+//! The units that wait for a transaction, and the choice of those that share one. It only schedules: the
+//! commit of a [group](super::group) is validated like any other.
 //!
 //! 1. Units with a common key share a commit, because they would wait for each other anyway.
-//! 2. Unrelated units and pipelines form a *mixed* group. All its members are cheap, their keys are not contended, and
-//!    their regions are not stalled.
+//! 2. Unrelated units and pipelines form a *mixed* group. All its members are cheap, their keys are not
+//!    contended, and their regions are not stalled.
 //! 3. No unit joins a group while a unit outside the group owns one of its other keys.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,7 +139,8 @@ fn is_cheap(server: &Server, unit: &Pending) -> bool {
 }
 
 impl Frontend {
-    /// The regions of `keys`, with 0 for an unknown one. `None` if the units could delay or abort a mixed group.
+    /// The regions of `keys`, with 0 for an unknown one. `None` if the units could delay or abort a mixed
+    /// group.
     pub(super) fn mixable_regions(
         &self,
         server: &Server,
@@ -154,7 +155,8 @@ impl Frontend {
         is_mixable.then(|| keys.iter().map(region).collect())
     }
 
-    /// Moves waiters into `group`, which has at least its leader. Only if it `may_mix` does it take unrelated ones.
+    /// Moves waiters into `group`, which has at least its leader. Only if it `may_mix` does it take unrelated
+    /// ones.
     pub(super) fn gather(&self, group: &mut Vec<Waiter>, mut may_mix: bool) -> Gathered {
         let waiters = &mut *self.waiters.borrow_mut();
         let now_ms = self.router.now_ms();

@@ -1,8 +1,8 @@
 //! The reads of one transaction. Rows are cached, so that none is fetched twice.
 //!
-//! A blocking reader waits for the cluster. A non-blocking one fails with [`Error::WouldBlock`] and remembers what was
-//! missing, so that [`Reader::fetch_missing`] can fetch all of it in one round. A blocking one can do the same by
-//! [speculation].
+//! A blocking reader waits for the cluster. A non-blocking one fails with [`Error::WouldBlock`] and remembers
+//! what was missing, so that [`Reader::fetch_missing`] can fetch all of it in one round. A blocking one can
+//! do the same by [speculation].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -29,8 +29,8 @@ const PAGE_GROWTH: usize = 4;
 const PAGE_ROWS_MAX: usize = 4096;
 /// A read of this many rows, or after as many scanned ones, is not guessed.
 const LARGE_READ_ROWS: usize = 128;
-/// The first round of a fetch for guesses has this many rows and pages, because their sizes are unknown. Later rounds
-/// are larger by the factor that the cache has room for, up to the maximum.
+/// The first round of a fetch for guesses has this many rows and pages, because their sizes are unknown.
+/// Later rounds are larger by the factor that the cache has room for, up to the maximum.
 const ROUND_ROWS: usize = 256;
 const ROUND_PAGES: usize = 128;
 const ROUND_FACTOR_MAX: usize = 16;
@@ -117,7 +117,8 @@ impl<N: BlockingNet> Reader<N> {
         self.client.wait(operation)
     }
 
-    /// As [`Reader::wait`], for an operation with many responses. It runs as a task, so this thread is woken once.
+    /// As [`Reader::wait`], for an operation with many responses. It runs as a task, so this thread is woken
+    /// once.
     pub(crate) fn wait_in_background<T: Send + 'static>(
         &self,
         operation: impl Future<Output = ClusterResult<T>> + Send + 'static,
@@ -232,8 +233,8 @@ impl<N: BlockingNet> Reader<N> {
         Ok(self.wait(self.cluster.scan(at, span, limit))?)
     }
 
-    /// Up to `limit` rows of `span`, for a blocking reader. It reads at least `ahead` rows at a time, as far as the end of
-    /// the collection `whole`, so that successive pops of a queue share a round.
+    /// Up to `limit` rows of `span`, for a blocking reader. It reads at least `ahead` rows at a time, as far
+    /// as the end of the collection `whole`, so that successive pops of a queue share a round.
     pub(crate) fn scan_collection(
         &self,
         at: u64,

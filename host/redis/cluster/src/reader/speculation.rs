@@ -1,11 +1,13 @@
-//! Speculative execution, which makes the rounds of a unit follow the depth of its reads instead of their number.
+//! Speculative execution, which makes the rounds of a unit follow the depth of its reads instead of their
+//! number.
 //!
-//! During a *trial*, the reader answers a cache miss with a guess: the row is absent, the range is empty. The unit goes
-//! on, and so reveals its other reads. All misses are then fetched in one round, and the unit runs again.
+//! During a *trial*, the reader answers a cache miss with a guess: the row is absent, the range is empty. The
+//! unit goes on, and so reveals its other reads. All misses are then fetched in one round, and the unit runs
+//! again.
 //!
 //! 1. A trial without a guess is the real execution. Any other is discarded, and can neither write nor wait.
-//! 2. Speculation ends, and reads block, when it does not pay: a chain of dependent reads is long, the unit reads other
-//!    rows in each trial, or the cache is full.
+//! 2. Speculation ends, and reads block, when it does not pay: a chain of dependent reads is long, the unit
+//!    reads other rows in each trial, or the cache is full.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -17,8 +19,8 @@ use super::{CACHE_BYTES_MAX, Reader};
 /// After this many trials, each must miss at least as many reads as there were trials.
 const FREE_TRIALS: usize = 6;
 const TRIALS_MAX: usize = 128;
-/// A trial ends after guesses of this cost, each counted as its key and a constant. That also ends any loop that waits
-/// for a guessed row.
+/// A trial ends after guesses of this cost, each counted as its key and a constant. That also ends any loop
+/// that waits for a guessed row.
 const GUESSED_BYTES_MAX: usize = 16 << 20;
 const GUESS_BYTES: usize = 64;
 /// How long a round waits. A wrong guess may lead into an unavailable region that the unit does not need.
@@ -90,7 +92,8 @@ impl<N: BlockingNet> Reader<N> {
             let panic = catch_unwind(AssertUnwindSafe(&mut *run)).err();
             let expected = std::mem::take(&mut self.cache.lock().trial).first_miss;
             let has_panicked = panic.is_some();
-            // Guesses can contradict each other, which may fail an assertion. Nothing else may unwind unnoticed.
+            // Guesses can contradict each other, which may fail an assertion. Nothing else may unwind
+            // unnoticed.
             if let Some(panic) = panic
                 && (expected.is_none() || !(panic.is::<String>() || panic.is::<&str>()))
             {

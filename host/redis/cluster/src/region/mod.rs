@@ -1,9 +1,10 @@
 //! The storage backend of the Redis coprocessor: the rows of one region, during one request.
 //!
-//! 1. Each [`Backend::begin`] starts a unit. After one failed access, every later access of that unit fails too,
-//!    including its commit, so a script that catches the error still leaves nothing.
-//! 2. The table `System` is not accessible. Commands that need it schedule deferred work, which only a gateway can do.
-//!    That includes writing a collection ahead of its head, whose first piece has a record in `System`.
+//! 1. Each [`Backend::begin`] starts a unit. After one failed access, every later access of that unit fails
+//!    too, including its commit, so a script that catches the error still leaves nothing.
+//! 2. The table `System` is not accessible. Commands that need it schedule deferred work, which only a
+//!    gateway can do. That includes writing a collection ahead of its head, whose first piece has a record in
+//!    `System`.
 //! 3. No clock is read: the time comes with the request.
 
 use std::sync::Arc;
@@ -43,8 +44,8 @@ struct ProgramState {
     hints: Vec<RedisHint>,
 }
 
-/// A Redis storage backend over one region's rows. There are no concurrent writes during a coprocessor request, so a
-/// unit never conflicts on what it has read here.
+/// A Redis storage backend over one region's rows. There are no concurrent writes during a coprocessor
+/// request, so a unit never conflicts on what it has read here.
 #[derive(Clone)]
 pub(crate) struct Region {
     state: Arc<Mutex<ProgramState>>,
@@ -55,7 +56,8 @@ pub(crate) struct Region {
 }
 
 impl Region {
-    /// Creates the backend of one request. `colocates` says whether new rows are stored next to their Redis key.
+    /// Creates the backend of one request. `colocates` says whether new rows are stored next to their Redis
+    /// key.
     pub(crate) fn new(rows: CoprocessorRows, colocates: bool) -> Self {
         let timestamp = rows.timestamp();
         let clock_offset_ms = rows.clock_offset_ms();
@@ -86,8 +88,8 @@ impl Region {
         self.state.lock().rows.as_ref().is_some_and(CoprocessorRows::has_budget)
     }
 
-    /// Returns whether the current unit failed only because the leader is still building an index for it. Such a unit
-    /// must be sent again at once, like one that did not run: every request advances the index.
+    /// Returns whether the current unit failed only because the leader is still building an index for it.
+    /// Such a unit must be sent again at once, like one that did not run: every request advances the index.
     pub(crate) fn is_postponed(&self) -> bool {
         self.state.lock().rows.as_ref().is_some_and(CoprocessorRows::is_postponed)
     }
@@ -97,8 +99,8 @@ impl Region {
         self.state.lock().rows.as_mut()?.take_obstacle()
     }
 
-    /// Ends the request. Returns its rows and the expiry index entries that the gateway must write, or `None` if it has
-    /// ended before.
+    /// Ends the request. Returns its rows and the expiry index entries that the gateway must write, or `None`
+    /// if it has ended before.
     pub(crate) fn finish(&self) -> Option<(CoprocessorRows, Vec<RedisHint>)> {
         let mut state = self.state.lock();
         Some((state.rows.take()?, std::mem::take(&mut state.hints)))
@@ -145,8 +147,8 @@ const fn reach(table: Table) -> Access<Table> {
     if matches!(table, Table::System) { Err(NeedsTransaction) } else { Ok(table) }
 }
 
-/// Returns the range of cluster keys of the collection that `row` belongs to, and the length of their prefix before
-/// the table's own keys.
+/// Returns the range of cluster keys of the collection that `row` belongs to, and the length of their prefix
+/// before the table's own keys.
 fn collection_range(layout: &Layout, table: Table, row: &[u8]) -> Access<(Bytes, Bytes, usize)> {
     let prefix = row.first_chunk::<COLLECTION_PREFIX_BYTES>().ok_or(NeedsTransaction)?;
     let [space, number @ ..] = *prefix;
@@ -155,8 +157,8 @@ fn collection_range(layout: &Layout, table: Table, row: &[u8]) -> Access<(Bytes,
     Ok((span.start, span.end, skip))
 }
 
-/// A scan of elements or scores. Ranges of the other tables are not accessible: they are interleaved with co-located
-/// rows or expiry index entries.
+/// A scan of elements or scores. Ranges of the other tables are not accessible: they are interleaved with
+/// co-located rows or expiry index entries.
 struct Scan {
     table: Table,
     rest: Option<(Bytes, Bytes)>,
@@ -254,8 +256,8 @@ impl Backend for Region {
         true
     }
 
-    /// True, so that a collection is deleted within its unit. If that exceeds the budget, the unit fails, and the
-    /// gateway deletes the collection in steps.
+    /// True, so that a collection is deleted within its unit. If that exceeds the budget, the unit fails, and
+    /// the gateway deletes the collection in steps.
     fn has_range_deletes(&self) -> bool {
         true
     }

@@ -74,8 +74,8 @@ impl Bench {
         self.wait(async |cluster| cluster.timestamps(1).await).expect("a timestamp")
     }
 
-    /// Runs one request at the leader. `job` gets the request's start timestamp. The store declines a request that
-    /// writes although `writes` is false.
+    /// Runs one request at the leader. `job` gets the request's start timestamp. The store declines a request
+    /// that writes although `writes` is false.
     fn request<T: Send + 'static>(
         &mut self,
         writes: bool,
@@ -110,8 +110,8 @@ impl Bench {
         })
     }
 
-    /// Runs commands as a gateway does, and requires that none falls back. Returns the replies, without line ends, and
-    /// the number of requests.
+    /// Runs commands as a gateway does, and requires that none falls back. Returns the replies, without line
+    /// ends, and the number of requests.
     fn run(&mut self, commands: &[String]) -> (Vec<String>, usize) {
         let (mut replies, mut requests) = (Vec::new(), 0);
         while replies.len() < commands.len() {

@@ -30,8 +30,8 @@ pub fn check<N: BlockingNet>(client: &Client<N>, report: Report<'_>) -> Result<S
     check::check(&snapshot, report)
 }
 
-/// Sums the counters of the regions. They remember the numbers of keys at `at` only for a moment, and their other totals
-/// include later commits.
+/// Sums the counters of the regions. They remember the numbers of keys at `at` only for a moment, and their
+/// other totals include later commits.
 async fn counters_at<N: Net>(cluster: &Cluster<N>, at: u64) -> nokv_client::Result<Option<Counters>> {
     let regions = cluster.count_keys(at, Selection::ALL_KEYS.spaces).await?;
     let Some(regions) = regions.filter(|regions| regions.iter().all(|region| region.is_snapshot)) else {

@@ -1,10 +1,10 @@
-//! The layout of Redis data in a cluster, shared by the gateway, backups and the command line. [`attached`] defines the
-//! byte format.
+//! The layout of Redis data in a cluster, shared by the gateway, backups and the command line. [`attached`]
+//! defines the byte format.
 //!
-//! Elements, scores and expiries are either *co-located* (stored directly after a Redis key) or *separate* (stored in
-//! the key space of their table). If a collection's number has the [`COLOCATED`] bit, its rows are stored after its
-//! *home*: the key for which it was created. Every value that refers to such a collection also records the home, and
-//! the collection's header has [`HOMED_KIND`] in its kind byte.
+//! Elements, scores and expiries are either *co-located* (stored directly after a Redis key) or *separate*
+//! (stored in the key space of their table). If a collection's number has the [`COLOCATED`] bit, its rows are
+//! stored after its *home*: the key for which it was created. Every value that refers to such a collection
+//! also records the home, and the collection's header has [`HOMED_KIND`] in its kind byte.
 
 use nokv_client::space::{cluster_key, default_key, front};
 use nokv_client::{Bytes, Span, Value};
@@ -20,12 +20,12 @@ mod check;
 #[doc(hidden)]
 pub use check::{check, faults};
 
-/// The bit in a collection's number that marks its rows as co-located. The numbers are timestamps, which reach this bit
-/// in 500 years.
+/// The bit in a collection's number that marks its rows as co-located. The numbers are timestamps, which
+/// reach this bit in 500 years.
 pub const COLOCATED: u64 = 1 << 62;
 
-/// Returns whether a row of a cluster holds a packed collection or the head of a chunked string. Earlier releases
-/// cannot read them.
+/// Returns whether a row of a cluster holds a packed collection or the head of a chunked string. Earlier
+/// releases cannot read them.
 #[doc(hidden)]
 pub fn is_optimized(key: &[u8], meta: u32, value: &[u8]) -> bool {
     matches!(
@@ -40,7 +40,8 @@ pub fn collection_of<'v>(key: &[u8], meta: u8, value: &'v [u8]) -> Option<Stored
     attached::without_home(key, meta, value).and_then(|(kind, head)| StoredValue::collection(kind, head))
 }
 
-/// If `value` is the header of a co-located collection, returns its kind byte without the [`HOMED_KIND`] bits.
+/// If `value` is the header of a co-located collection, returns its kind byte without the [`HOMED_KIND`]
+/// bits.
 pub fn homed_kind(value: &Value) -> Option<u8> {
     Some(value.meta as u8 ^ HOMED_KIND).filter(|kind| has_head(*kind))
 }
@@ -65,7 +66,8 @@ pub fn number_of_row(row: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(*row.get(1..)?.first_chunk()?)).filter(|number| number & COLOCATED != 0)
 }
 
-/// A row that may refer to a collection (a header, an expiry row or a `building` record), with its key in its table.
+/// A row that may refer to a collection (a header, an expiry row or a `building` record), with its key in its
+/// table.
 #[derive(Clone, Copy)]
 pub enum CollectionRef<'a> {
     /// The header of a collection.
@@ -96,8 +98,8 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
-    /// If a stored value refers to a co-located collection, returns the collection number, the home key and the value
-    /// without the home.
+    /// If a stored value refers to a co-located collection, returns the collection number, the home key and
+    /// the value without the home.
     pub fn homed(self, value: &'a Value) -> Option<(u64, &'a [u8], Bytes)> {
         let (home, plain) = attached::split_home(&value.value)?;
         let kind = if matches!(self, Self::Head(_)) { homed_kind(value)? } else { value.meta as u8 };
@@ -139,7 +141,8 @@ pub fn elements_of<'a>(space: u8, name: &'a [u8], value: &'a Value) -> Result<Op
     }))
 }
 
-/// The two possible cluster keys of an expiry row: next to its Redis key, or in the time-ordered expiry table.
+/// The two possible cluster keys of an expiry row: next to its Redis key, or in the time-ordered expiry
+/// table.
 pub struct Expiry {
     /// The key next to the Redis key.
     pub colocated: Bytes,

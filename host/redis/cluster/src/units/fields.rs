@@ -1,4 +1,5 @@
-//! Encodes a borrowed unit as a `RedisCommand`. The generated message would need a copy of every argument first.
+//! Encodes a borrowed unit as a `RedisCommand`. The generated message would need a copy of every argument
+//! first.
 
 use nokv_proto::v1::RedisWatch;
 use nokv_proto::{Bytes, Message};

@@ -1,5 +1,5 @@
-//! Converts units and their reports to and from the messages of `redis.proto`. Readers return `None` for a malformed
-//! message.
+//! Converts units and their reports to and from the messages of `redis.proto`. Readers return `None` for a
+//! malformed message.
 
 use std::borrow::Borrow;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::messages::space;
 
 mod fields;
 
-/// The bit of `RedisBatch.events` that carries `nokv-chunk-all-databases`. Leaders of earlier releases ignore it.
+/// The bit of `RedisBatch.events` that carries `nokv-chunk-all-databases`. Leaders of earlier releases ignore
+/// it.
 const CHUNKS_ALL_DATABASES: u32 = 1 << 31;
 
 fn each<A, B: From<A>>(all: Vec<A>) -> Vec<B> {
@@ -50,8 +51,9 @@ pub(crate) fn read_code(code: Vec<RedisCode>) -> Option<Vec<Code>> {
     code.into_iter().map(read).collect()
 }
 
-/// Encodes a batch as an element of `RedisProgram.batches`, except for its code, which all batches of a request share.
-/// It is assigned `numbers` timestamps. The arguments are copied once, from the units to their place in the result.
+/// Encodes a batch as an element of `RedisProgram.batches`, except for its code, which all batches of a
+/// request share. It is assigned `numbers` timestamps. The arguments are copied once, from the units to their
+/// place in the result.
 pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) -> Vec<u8> {
     let UnitBatch { caller, units, writes, reports_writes, reply_bytes_max } = batch;
     let Caller { db, spaces, protocol, settings, events, user, audience, .. } = caller;
@@ -100,8 +102,8 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
     out
 }
 
-/// Decodes a batch without its code. Also returns the number of timestamps that it is assigned. Reuses the buffers
-/// of `units`, which an earlier batch has left.
+/// Decodes a batch without its code. Also returns the number of timestamps that it is assigned. Reuses the
+/// buffers of `units`, which an earlier batch has left.
 pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(UnitBatch, u64)> {
     let db = space(batch.db)?;
     let mut spaces = unswapped();

@@ -58,7 +58,8 @@ pub fn index(index: i64, len: u64) -> i64 {
     if index < 0 { index.saturating_add(i64::try_from(len).unwrap_or(i64::MAX)) } else { index }
 }
 
-/// Clamps `start..=stop` to `len` elements, with negative indexes counted from the end. `None` if it is empty.
+/// Clamps `start..=stop` to `len` elements, with negative indexes counted from the end. `None` if it is
+/// empty.
 pub fn range(start: i64, stop: i64, len: u64) -> Option<(u64, u64)> {
     let start = index(start, len).max(0);
     let stop = index(stop, len).min(i64::try_from(len).unwrap_or(i64::MAX) - 1);

@@ -174,7 +174,8 @@ fn first_other_than(bytes: &[u8], skipped: u8) -> Option<usize> {
     (runs * RUN_BYTES..bytes.len()).find(|at| bytes[*at] != skipped)
 }
 
-/// Divides the bits `start..=end` into ranges of up to 1 MiB. They start small, because a search may end early.
+/// Divides the bits `start..=end` into ranges of up to 1 MiB. They start small, because a search may end
+/// early.
 fn pieces(start: u64, end: u64) -> impl Iterator<Item = (u64, u64)> {
     let piece = move |from: u64| {
         (from <= end).then(|| (from, end.min(from + (from - start).clamp(8 << 10, 8 << 20))))
@@ -255,7 +256,8 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
     if op == "not" && from.len() != 1 {
         return Err(Fail::of("ERR BITOP NOT must be called with a single source key."));
     }
-    // These operations combine the first source with the OR of the others, so the first source is processed last.
+    // These operations combine the first source with the OR of the others, so the first source is processed
+    // last.
     let is_first_apart = matches!(op, "diff" | "diff1" | "andor");
     if is_first_apart && from.len() < 2 {
         let op = op.to_ascii_uppercase();

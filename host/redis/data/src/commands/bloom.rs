@@ -197,8 +197,8 @@ fn add_all(call: &mut Call<'_>, items: &[&[u8]], wanted: Option<Wanted>) -> Answ
             Err(fail) => return Err(fail),
         }
     }
-    // If the filter was full at the first item, nothing was added. Skipping the save keeps the command from being
-    // replicated.
+    // If the filter was full at the first item, nothing was added. Skipping the save keeps the command from
+    // being replicated.
     if !replies.first().is_some_and(Reply::is_error) {
         bloom.save(call.keys)?;
     }
@@ -320,8 +320,8 @@ fn debug(call: &mut Call<'_>) -> Answer<Reply> {
     ))
 }
 
-/// Parses the iterator of `BF.SCANDUMP` or `BF.LOADCHUNK`: 0 is the filter's header, and layer bytes are numbered from
-/// 1.
+/// Parses the iterator of `BF.SCANDUMP` or `BF.LOADCHUNK`: 0 is the filter's header, and layer bytes are
+/// numbered from 1.
 fn iterator(arg: &[u8]) -> Answer<u64> {
     let number = integer(arg).ok().and_then(|number| u64::try_from(number).ok());
     number.ok_or(Fail::of("ERR Second argument must be numeric"))

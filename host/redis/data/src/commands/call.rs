@@ -120,7 +120,8 @@ impl Call<'_> {
         self.keys.event(class, name, self.db, key);
     }
 
-    /// Reports the command's number of changes. Needed only if its arguments and reply do not show that number.
+    /// Reports the command's number of changes. Needed only if its arguments and reply do not show that
+    /// number.
     pub(super) const fn count_changes(&mut self, changes: u64) {
         self.keys.effects().stream.changes += changes;
     }
@@ -138,8 +139,8 @@ impl Call<'_> {
         candidates(self.ready, keys)
     }
 
-    /// Blocks the client until one of `keys` is written, then reruns the command. Replies with `otherwise` after
-    /// `seconds` (0 = no timeout), or immediately inside a transaction.
+    /// Blocks the client until one of `keys` is written, then reruns the command. Replies with `otherwise`
+    /// after `seconds` (0 = no timeout), or immediately inside a transaction.
     pub fn wait_for(&mut self, keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
         self.wait_as(self.args, keys, seconds, otherwise)
     }

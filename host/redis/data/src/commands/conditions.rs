@@ -1,4 +1,5 @@
-//! Conditions on a string's value, for `SET`, and the commands that delete by one: `DELEX`, and Valkey's `DELIFEQ`.
+//! Conditions on a string's value, for `SET`, and the commands that delete by one: `DELEX`, and Valkey's
+//! `DELIFEQ`.
 
 use nokv_core::formats::key::{CfId, KeyRef, key_hash};
 use nokv_core::formats::redis::Kind;
@@ -49,8 +50,8 @@ pub(super) const COMMANDS: &[Command] = &[
 
 const DIGEST_DIGITS: usize = 16;
 
-/// The XXH3-64 digest of `value` in hexadecimal. Reuses the engine's key hash, which is unseeded XXH3 for column family
-/// 0.
+/// The XXH3-64 digest of `value` in hexadecimal. Reuses the engine's key hash, which is unseeded XXH3 for
+/// column family 0.
 fn digest(value: &[u8]) -> String {
     format!("{:0DIGEST_DIGITS$x}", key_hash(KeyRef::new(CfId(0), value)))
 }

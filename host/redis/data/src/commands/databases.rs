@@ -15,7 +15,8 @@ pub const COMMANDS: &[Command] = &[Command {
     ..Command::NEW
 }];
 
-/// The key count on a single-writer backend, including uncommitted changes; `None` while the background count runs.
+/// The key count on a single-writer backend, including uncommitted changes; `None` while the background count
+/// runs.
 ///
 /// # Errors
 /// The background count failed, or the total is negative.

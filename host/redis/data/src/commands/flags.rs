@@ -54,8 +54,8 @@ flags! {
 
 /// Properties that `COMMAND INFO` does not show.
 impl Flags {
-    /// The command touches only its own keys, accesses elements only by name or as one range, and gives the same
-    /// result when retried. Pipelined commands with this flag may share a commit.
+    /// The command touches only its own keys, accesses elements only by name or as one range, and gives the
+    /// same result when retried. Pipelined commands with this flag may share a commit.
     pub const CHEAP: Self = Self(1 << 16);
     /// Inspects a key without updating its LRU/LFU statistics.
     pub const NO_TOUCH: Self = Self(1 << 17);
@@ -65,8 +65,8 @@ impl Flags {
     pub const SCANS_KEYS: Self = Self(1 << 19);
     /// Needs no transaction: it neither reads nor writes keys.
     pub const KEYLESS: Self = Self(1 << 20);
-    /// Depends on per-key state in the memory of the client's server, such as idle time, so it cannot be forwarded to a
-    /// region leader.
+    /// Depends on per-key state in the memory of the client's server, such as idle time, so it cannot be
+    /// forwarded to a region leader.
     pub const LOCAL: Self = Self(1 << 21);
     /// The arguments after its key are members.
     #[doc(hidden)]

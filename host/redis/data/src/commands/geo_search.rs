@@ -89,7 +89,8 @@ pub const COMMANDS: &[Command] = &[
 /// The command variant, which determines the accepted options.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// `GEORADIUS`: accepts `STORE key` and `STOREDIST key` if `stores` is set, which the `_RO` variants leave unset.
+    /// `GEORADIUS`: accepts `STORE key` and `STOREDIST key` if `stores` is set, which the `_RO` variants
+    /// leave unset.
     Radius { stores: bool },
     /// `GEOSEARCH`: the search area is given by options too.
     Search,

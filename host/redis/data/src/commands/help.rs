@@ -2,7 +2,8 @@
 
 use super::{Answer, Call, Command, Fail, Flags, Reply, all};
 
-/// Template for a `HELP` subcommand. Each parent command adds a handler that passes its own name to `help_of`.
+/// Template for a `HELP` subcommand. Each parent command adds a handler that passes its own name to
+/// `help_of`.
 pub(super) const HELP: Command = Command {
     name: "help",
     arity: 2,

@@ -234,7 +234,8 @@ struct PutMode {
     replaces: bool,
 }
 
-/// Replaces a path's matches or, without any, adds the member that it names. Returns whether anything was set.
+/// Replaces a path's matches or, without any, adds the member that it names. Returns whether anything was
+/// set.
 fn put(
     root: &mut Value,
     path: &Path,
@@ -249,7 +250,8 @@ fn put(
         }
         charge_copies(new, places.len(), work)?;
         for place in &places {
-            // `JSON.MSET` checks the depth only after all its updates, so bound the nesting that builds up until then.
+            // `JSON.MSET` checks the depth only after all its updates, so bound the nesting that builds up
+            // until then.
             if place.len() > DEPTH_MAX {
                 return Err(TOO_DEEP);
             }
@@ -327,7 +329,8 @@ fn mset(call: &mut Call<'_>) -> Answer<Reply> {
         super::args::check_name(key)?;
         by_key.entry(key).or_default().push((nth, charged_path(call, path)?, value(call, text)?));
     }
-    // Each document is parsed once, and all are finished before the first is stored: an error changes nothing.
+    // Each document is parsed once, and all are finished before the first is stored: an error changes
+    // nothing.
     let mut texts = BTreeMap::new();
     let mut has_changed = vec![false; threes.len()];
     for (key, changes) in by_key {
@@ -406,7 +409,8 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::count(removed))
 }
 
-/// Prints a path's matches as an array, or the first one for a legacy path. False if a legacy path has no match.
+/// Prints a path's matches as an array, or the first one for a legacy path. False if a legacy path has no
+/// match.
 fn print_selected(root: &Value, path: &Path, printer: &mut Printer<'_>, work: &mut Work<'_>) -> Answer<bool> {
     let found = path.select_within(root, work)?;
     match found.values().next() {

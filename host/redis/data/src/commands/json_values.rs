@@ -131,8 +131,8 @@ fn unexpected(path: &Path, found: Option<&Value>, expected: &str) -> Fail {
     }
 }
 
-/// Applies `change` to each match of a path. It returns a reply and whether it modified the value, or `None` if
-/// the value is not of the `expected` type. A legacy path yields a single reply.
+/// Applies `change` to each match of a path. It returns a reply and whether it modified the value, or `None`
+/// if the value is not of the `expected` type. A legacy path yields a single reply.
 ///
 /// # Errors
 /// A storage operation failed, the key is missing, or a legacy path has no match of this type.
@@ -170,8 +170,8 @@ pub(super) fn each(
     Ok(reply)
 }
 
-/// What a read command replies if its key or path does not exist. RedisJSON's commands differ in this. `None` means
-/// that the command fails.
+/// What a read command replies if its key or path does not exist. RedisJSON's commands differ in this. `None`
+/// means that the command fails.
 pub(super) struct Absent {
     /// The replies if the key does not exist: first for a legacy path (`.a`), then for a JSONPath (`$.a`).
     pub(super) key: [Option<Reply>; 2],

@@ -5,8 +5,8 @@
 pub enum Keys {
     /// The command takes no keys.
     None,
-    /// Every `step`th argument from `first` to `last` (negative: from the end). If `last` is 0, the argument before
-    /// `first` is the number of keys.
+    /// Every `step`th argument from `first` to `last` (negative: from the end). If `last` is 0, the argument
+    /// before `first` is the number of keys.
     Range {
         /// Position of the first key; the command's name is 0.
         first: i32,
@@ -15,7 +15,8 @@ pub enum Keys {
         /// The distance between consecutive keys.
         step: i32,
     },
-    /// A `numkeys` argument at `count`, followed by that many keys; plus the key at `before`, unless that is 0.
+    /// A `numkeys` argument at `count`, followed by that many keys; plus the key at `before`, unless that
+    /// is 0.
     Counted {
         /// Position of one more key that precedes `numkeys`, or 0 for none.
         before: usize,
@@ -31,7 +32,8 @@ pub enum Keys {
     FirstAndStore,
     /// `MIGRATE`: the third argument or, if that is empty, the arguments after `KEYS`.
     Migrated,
-    /// The first argument, and those after `STORE` and `STOREDIST`. The field is the position of the first option.
+    /// The first argument, and those after `STORE` and `STOREDIST`. The field is the position of the first
+    /// option.
     FirstAndStores(usize),
     /// The first half of the arguments after `STREAMS`.
     Streams,

@@ -98,8 +98,8 @@ struct Run {
 struct Table {
     len: u32,
     width: usize,
-    /// One bit per pair of prefixes: set if dropping the last byte of `a` leaves a longer LCS than dropping that
-    /// of `b`.
+    /// One bit per pair of prefixes: set if dropping the last byte of `a` leaves a longer LCS than dropping
+    /// that of `b`.
     drops_a: Vec<u64>,
 }
 

@@ -35,9 +35,9 @@ fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
     let channel = call.args[1];
     let message = call.args[2];
     let count = call.host.subscribers(to, channel, message.len())?;
-    // The count may miss subscribers on other servers, and those who get an error because their pattern is too
-    // expensive. So a message without known receivers is dropped only in a transaction or script, which can
-    // publish without bound.
+    // The count may miss subscribers on other servers, and those who get an error because their pattern is
+    // too expensive. So a message without known receivers is dropped only in a transaction or script, which
+    // can publish without bound.
     if count > 0 || !call.in_exec || call.keys.is_shared() {
         call.keys.effects().message(to, channel, message);
     }

@@ -1,4 +1,5 @@
-//! `OBJECT`: reports the encoding that Redis would use with the same settings. Actual storage does not depend on it.
+//! `OBJECT`: reports the encoding that Redis would use with the same settings. Actual storage does not depend
+//! on it.
 
 use super::args::parse_integer;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply, unknown_subcommand};
@@ -113,7 +114,8 @@ pub fn encoding_of(found: &Found, limits: &Encodings) -> Answer<&'static str> {
     })
 }
 
-/// Returns whether a list fits a listpack. `limit` is a count or, if negative, a size from 4 KiB (-1) to 64 KiB (-5).
+/// Returns whether a list fits a listpack. `limit` is a count or, if negative, a size from 4 KiB (-1) to 64
+/// KiB (-5).
 fn is_small_list(head: &Head, limit: i64) -> bool {
     let bytes = head.count.saturating_mul(u64::from(head.longest) + LIST_ELEMENT_BYTES);
     match u64::try_from(limit) {

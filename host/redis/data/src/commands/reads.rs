@@ -1,4 +1,5 @@
-//! What a request will read, as far as its command's entry in the catalog tells. All reading ahead starts here.
+//! What a request will read, as far as its command's entry in the catalog tells. All reading ahead starts
+//! here.
 
 use super::{Flags, Keys};
 

@@ -1,13 +1,16 @@
-//! Resolves a `SCAN` cursor to its position: from the server's cache, from a record in the cluster, or by a search.
+//! Resolves a `SCAN` cursor to its position: from the server's cache, from a record in the cluster, or by a
+//! search.
 //!
-//! A search hashes the names in order until one has the cursor, at most [`SEARCHED_MAX`] for each call. If none
-//! has, the name was deleted, and the scan starts over: Redis lets a scan repeat elements, but not skip any.
+//! A search hashes the names in order until one has the cursor, at most [`SEARCHED_MAX`] for each call. If
+//! none has, the name was deleted, and the scan starts over: Redis lets a scan repeat elements, but not skip
+//! any.
 //!
-//! On a cluster each position is also stored as a note (a small non-transactional record), so that a client can
-//! change gateways without a search.
+//! On a cluster each position is also stored as a note (a small non-transactional record), so that a client
+//! can change gateways without a search.
 //!
-//! During a rolling upgrade, an older gateway restarts a scan whose cursor is [`Form::Short`]. So on a cluster a scan
-//! that has resumed at a long cursor keeps that form. Otherwise a client that alternates between gateways would never finish.
+//! During a rolling upgrade, an older gateway restarts a scan whose cursor is [`Form::Short`]. So on a
+//! cluster a scan that has resumed at a long cursor keeps that form. Otherwise a client that alternates
+//! between gateways would never finish.
 //!
 //! ```text
 //! name := cursor u64 big-endian, (2, space u8 | 1, db u8, key)      note := position
@@ -35,7 +38,8 @@ fn name(scope: &Scope, cursor: u64) -> Vec<u8> {
 }
 
 impl Call<'_> {
-    /// Saves the position reached by a call with cursor `from`, which began at the name `start`. Returns the new cursor.
+    /// Saves the position reached by a call with cursor `from`, which began at the name `start`. Returns the
+    /// new cursor.
     pub(crate) fn hold_cursor(
         &self,
         scope: Scope,
@@ -47,7 +51,8 @@ impl Call<'_> {
         if !self.keys.is_shared() {
             return Ok(cursors.hold(scope, from, position));
         }
-        // Storing the position waits for the cluster, so a tentative attempt stops here and reruns on a worker.
+        // Storing the position waits for the cluster, so a tentative attempt stops here and reruns on a
+        // worker.
         self.keys.budget_ref().check_tentative(usize::MAX)?;
         // A scan that started over gets a short cursor: its client may have rounded the long one.
         let form = match Form::of(from) {
@@ -71,8 +76,8 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// The name at which a cursor resumes. `None` while the search for it is unfinished: the reply is then the
-    /// same cursor and no elements. `walk` opens the scope at a name.
+    /// The name at which a cursor resumes. `None` while the search for it is unfinished: the reply is then
+    /// the same cursor and no elements. `walk` opens the scope at a name.
     pub(crate) fn resume_cursor(
         &mut self,
         scope: &Scope,

@@ -30,7 +30,8 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     if is_whole && kind == Kind::SortedSet {
         return Ok(reply(0, whole_by_score(call, &of, &options)?));
     }
-    // Scope by key, not by collection number: positions are names, which stay valid if the collection is replaced.
+    // Scope by key, not by collection number: positions are names, which stay valid if the collection is
+    // replaced.
     let scope = Scope::Elements { db: call.db, key: call.args[1].to_vec() };
     let resumed = if is_whole { 0 } else { cursor };
     let Some(from) = call.resume_cursor(&scope, resumed, |keys, from| walk(keys, &of, from))? else {

@@ -128,9 +128,11 @@ pub trait Host {
     /// How many subscribers would get a message of `message_bytes` on this channel.
     ///
     /// # Errors
-    /// The message must not be sent: its copies take too much memory, or a pattern is too expensive for its channel.
+    /// The message must not be sent: its copies take too much memory, or a pattern is too expensive for its
+    /// channel.
     fn subscribers(&self, to: Listeners, channel: &[u8], message_bytes: usize) -> Answer<usize>;
 
-    /// Returns whether the ACL user running `args` may read all keys, which `SORT` with `BY` or `GET` requires.
+    /// Returns whether the ACL user running `args` may read all keys, which `SORT` with `BY` or `GET`
+    /// requires.
     fn may_read_any_key(&self, args: &[&[u8]]) -> bool;
 }

@@ -263,8 +263,8 @@ fn number(text: &[u8]) -> Answer<f64> {
     text.parse().ok().filter(|number: &f64| !number.is_nan()).ok_or_else(wrong)
 }
 
-/// Resolves a pattern for an element: `weight_*` reads a string, `object_*->field` a hash field, and `#` is the
-/// element itself.
+/// Resolves a pattern for an element: `weight_*` reads a string, `object_*->field` a hash field, and `#` is
+/// the element itself.
 fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option<Vec<u8>>> {
     if pattern == b"#" {
         return Ok(Some(element.to_vec()));

@@ -159,7 +159,8 @@ fn create(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Looks up the stream and the group that an `XGROUP` subcommand names. Returns an error if either is missing.
+/// Looks up the stream and the group that an `XGROUP` subcommand names. Returns an error if either is
+/// missing.
 macro_rules! existing {
     ($call:expr) => {{
         let key = $call.args[2];

@@ -152,8 +152,8 @@ fn stream(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Map(pairs))
 }
 
-/// A group's part of `XINFO STREAM FULL`. Lists up to `count` pending entries (0: all) for the group and for each
-/// consumer.
+/// A group's part of `XINFO STREAM FULL`. Lists up to `count` pending entries (0: all) for the group and for
+/// each consumer.
 fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u64) -> Answer<Reply> {
     let is_full = |shown: &[Reply]| count != 0 && shown.len() as u64 >= count;
     let mut pending = Vec::new();

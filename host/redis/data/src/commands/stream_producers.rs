@@ -59,7 +59,8 @@ impl Idempotency {
         Ok(Some(Self { producer: name_of(producer), request: request.map(name_of) }))
     }
 
-    /// The hashed producer ID and idempotent ID of an entry. With `IDMPAUTO`, the latter is derived from `fields`.
+    /// The hashed producer ID and idempotent ID of an entry. With `IDMPAUTO`, the latter is derived from
+    /// `fields`.
     pub(super) fn names(self, fields: &[&[u8]]) -> (Name, Name) {
         (self.producer, self.request.unwrap_or_else(|| name_of_fields(fields)))
     }

@@ -253,8 +253,8 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(reply(call, found));
     }
     let Some(mut seconds) = request.wait else { return Ok(Reply::NilArray) };
-    // Only a write wakes a client, and an entry becomes claimable without one. So shorten the timeout to the moment
-    // when the next call could claim an entry.
+    // Only a write wakes a client, and an entry becomes claimable without one. So shorten the timeout to the
+    // moment when the next call could claim an entry.
     if let Some(sooner) =
         claimable_in.map(|ms| ms as f64 / 1000.0).filter(|sooner| seconds == 0.0 || *sooner < seconds)
     {
@@ -331,8 +331,8 @@ fn history(
     Ok(found)
 }
 
-/// Up to `count` pending entries (0: all) that have been idle for `idle` milliseconds, the longest idle first. Lowers
-/// `claimable_in` to the milliseconds until the next entry reaches that idle time.
+/// Up to `count` pending entries (0: all) that have been idle for `idle` milliseconds, the longest idle
+/// first. Lowers `claimable_in` to the milliseconds until the next entry reaches that idle time.
 fn idle_entries(
     call: &mut Call<'_>,
     of: &Collection<'_>,

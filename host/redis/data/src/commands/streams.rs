@@ -278,8 +278,8 @@ fn apply_trim(call: &mut Call<'_>, of: &mut Collection<'_>, trim: Trim, policy: 
     Ok(before - of.head.count)
 }
 
-/// The commands that replicate a trim: an `XTRIM` up to the new first entry, then the acknowledgements of `removal` and
-/// its deletions after that entry.
+/// The commands that replicate a trim: an `XTRIM` up to the new first entry, then the acknowledgements of
+/// `removal` and its deletions after that entry.
 fn trimmed(of: &Collection<'_>, removal: Option<&Removal>) -> Vec<Words> {
     let (first, front) = match of.head.count {
         0 => (Id::MAX, words(&[b"XTRIM", of.key, b"MAXLEN", b"0"])),

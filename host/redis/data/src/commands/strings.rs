@@ -519,7 +519,8 @@ fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
     found.value_len().map(Reply::count).ok_or(Fail::WRONG_TYPE)
 }
 
-/// The bytes from `start` to `end`, counted from the end where negative; both clamp to the string, as in Redis.
+/// The bytes from `start` to `end`, counted from the end where negative; both clamp to the string, as in
+/// Redis.
 fn part(len: usize, start: i64, end: i64) -> Option<(usize, usize)> {
     let len = i64::try_from(len).ok()?;
     if len == 0 || (start < 0 && end < 0 && start > end) {

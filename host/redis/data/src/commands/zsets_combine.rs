@@ -174,8 +174,8 @@ impl<'c> Query<'c> {
             }
         }
         if counts {
-            // Implement `AGGREGATE COUNT` as a sum: read each input as a plain set, whose members score 1. This works
-            // because sets and sorted sets store members alike.
+            // Implement `AGGREGATE COUNT` as a sum: read each input as a plain set, whose members score 1.
+            // This works because sets and sorted sets store members alike.
             for set in self.sources.iter_mut().filter_map(|source| source.set.as_mut()) {
                 set.kind = Kind::Set;
             }

@@ -183,8 +183,8 @@ struct Query<'c> {
 }
 
 impl<'c> Query<'c> {
-    /// Parses `min max [options]`. `form` fixes the kind of range and the direction; otherwise the options choose
-    /// them.
+    /// Parses `min max [options]`. `form` fixes the kind of range and the direction; otherwise the options
+    /// choose them.
     fn read(args: &[&'c [u8]], form: Option<(By, bool)>, stores: bool) -> Answer<Self> {
         let [start, stop, rest @ ..] = args else { return Err(Fail::SYNTAX) };
         let (mut by, mut reverse) = form.unwrap_or((By::Rank, false));
@@ -223,7 +223,8 @@ impl<'c> Query<'c> {
     }
 }
 
-/// Builds the reply from members, with their scores if `with_scores` is set. RESP3 nests each pair in an array.
+/// Builds the reply from members, with their scores if `with_scores` is set. RESP3 nests each pair in an
+/// array.
 pub(super) fn members(call: &Call<'_>, with_scores: bool, found: Vec<Scored>) -> Reply {
     let pairs = with_scores && takes_pairs(call);
     let mut items = Vec::with_capacity(found.len());

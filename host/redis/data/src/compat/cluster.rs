@@ -56,7 +56,8 @@ pub trait Cluster: Send + Sync {
     /// Waits for events from other gateways. The first result after [`Cluster::introduce`] lists the members.
     fn hear(&self) -> Later<Heard>;
 
-    /// Stores a non-transactional record (a note) that all gateways can read until `expires_at`, in Unix milliseconds.
+    /// Stores a non-transactional record (a note) that all gateways can read until `expires_at`, in Unix
+    /// milliseconds.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.

@@ -1,4 +1,5 @@
-//! The checksum of RDB files and `DUMP` payloads: CRC-64/REDIS (Jones polynomial, reflected, initial value 0).
+//! The checksum of RDB files and `DUMP` payloads: CRC-64/REDIS (Jones polynomial, reflected, initial value
+//! 0).
 
 use crc::{CRC_64_REDIS, Crc, Table};
 

@@ -1,4 +1,5 @@
-//! Redis and Valkey share the RDB format up to version 11. After it they give the same numbers different meanings.
+//! Redis and Valkey share the RDB format up to version 11. After it they give the same numbers different
+//! meanings.
 //!
 //! ```text
 //! version  written by     adds
@@ -44,8 +45,8 @@ impl Dialect {
     }
 }
 
-/// The kind of server that must be able to load the output: `nokv-rdb-target`. It matters only for data that RDB 11
-/// cannot hold.
+/// The kind of server that must be able to load the output: `nokv-rdb-target`. It matters only for data that
+/// RDB 11 cannot hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Target {
     /// Redis 7.4 or later.

@@ -8,7 +8,8 @@
 //! 25         base u64, then as 23
 //! Valkey 22  length, (field, value, time i64)                     -1 = no expiry
 //! ```
-//! Type 24 is written for Redis. Valkey allows later times than Redis; they are clamped to Redis's maximum on load.
+//! Type 24 is written for Redis. Valkey allows later times than Redis; they are clamped to Redis's maximum on
+//! load.
 
 use nokv_core::formats::redis::Head;
 
@@ -112,9 +113,11 @@ pub const fn written_type(head: &Head, target: Target) -> Option<u8> {
     }
 }
 
-/// Writes the value of a hash as its [`written_type`], including fields that have expired but are still stored.
+/// Writes the value of a hash as its [`written_type`], including fields that have expired but are still
+/// stored.
 ///
-/// `scan` opens a cursor over the hash's rows in a table, from the given part on. `to_unix` converts a stored time.
+/// `scan` opens a cursor over the hash's rows in a table, from the given part on. `to_unix` converts a stored
+/// time.
 ///
 /// # Errors
 /// The error of `scan` or `out`; the rows do not match the head.

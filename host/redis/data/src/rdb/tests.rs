@@ -67,7 +67,8 @@ fn zeros(count: usize) -> Vec<u8> {
     [&[0xc3], &long(packed.len())[..], &long(len), &packed].concat()
 }
 
-/// 4 million elements in 91 KB: as a list too many for its size, and refused before more than the string is in memory.
+/// 4 million elements in 91 KB: as a list too many for its size, and refused before more than the string is
+/// in memory.
 #[test]
 fn element_count_is_bounded_by_payload_size() {
     let small = [&[18, 1, 2], &zeros(500_000)[..]].concat();

@@ -22,7 +22,8 @@ fn characters(bits: u64, count: u32) -> String {
     (0..count).rev().map(|at| char::from(ALPHABET[(bits >> (6 * at)) as usize & 63])).collect()
 }
 
-/// The name of a type, as `TYPE` gives it. `module` is the id of a module value. `None` if no release has this type.
+/// The name of a type, as `TYPE` gives it. `module` is the id of a module value. `None` if no release has
+/// this type.
 pub fn type_name(of: u8, module: u64) -> Option<String> {
     match of {
         6 | 7 => Some(characters(module >> 10, 9)),

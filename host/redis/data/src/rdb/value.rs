@@ -2,8 +2,8 @@
 //!
 //! 1. At most one decompressed string of packed elements is in memory at a time.
 //! 2. Output is bounded by the payload size: strings by LZF's maximum ratio and by [`UNPACKED_BYTES_MAX`] in
-//!    total, and elements by `ELEMENTS_FREE` and `ELEMENTS_PER_BYTE`, since each costs a write. A packed element
-//!    takes at least two bytes, so only long runs of equal elements approach the bound.
+//!    total, and elements by `ELEMENTS_FREE` and `ELEMENTS_PER_BYTE`, since each costs a write. A packed
+//!    element takes at least two bytes, so only long runs of equal elements approach the bound.
 //!
 //! [`UNPACKED_BYTES_MAX`]: super::reader::UNPACKED_BYTES_MAX
 
@@ -51,8 +51,8 @@ pub const TOO_MANY: Fail = Fail::of(
 );
 const TOO_LARGE: Fail = Fail::of("ERR Bad data format: compressed strings expand to more than 512 MiB");
 
-/// The reason that follows [`DAMAGED`] in `fail`: an exceeded limit, or why a module's value was refused. `None` for plain
-/// corruption.
+/// The reason that follows [`DAMAGED`] in `fail`: an exceeded limit, or why a module's value was refused.
+/// `None` for plain corruption.
 pub fn exceeded_limit(fail: &Fail) -> Option<String> {
     fail.line().strip_prefix(&*DAMAGED.line())?.strip_prefix(": ").map(str::to_owned)
 }
@@ -89,8 +89,8 @@ pub(super) fn open(body: Body<'_>) -> Answer<(u8, Reader<'_>)> {
     Ok((body.dialect.value_type(byte).ok_or(DAMAGED)?, reader))
 }
 
-/// Validates a payload and returns its type. It must decode completely, with no empty collection and no duplicate
-/// member or field, and `name` must accept every name.
+/// Validates a payload and returns its type. It must decode completely, with no empty collection and no
+/// duplicate member or field, and `name` must accept every name.
 ///
 /// # Errors
 /// The payload is corrupt or exceeds a limit, or `name` failed.

@@ -66,8 +66,8 @@ pub const fn type_of(kind: Kind) -> Option<u8> {
     })
 }
 
-/// Turns `body` (a `TYPE_*` constant, then the value) into a payload: appends the oldest RDB version that has the type,
-/// and the CRC.
+/// Turns `body` (a `TYPE_*` constant, then the value) into a payload: appends the oldest RDB version that has
+/// the type, and the CRC.
 pub fn payload(mut body: Vec<u8>) -> Vec<u8> {
     let mut version = VERSION;
     if let Some(of) = body.first_mut() {

@@ -1,8 +1,8 @@
 //! The digits that Redis prints for a double.
 //!
-//! Redis uses Grisu2 (Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010). Its
-//! digits always read back as the same number, but are not always the shortest or the closest, so Rust's own
-//! formatting differs for some numbers.
+//! Redis uses Grisu2 (Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010).
+//! Its digits always read back as the same number, but are not always the shortest or the closest, so Rust's
+//! own formatting differs for some numbers.
 
 /// The powers of ten in [`POWERS`] are `FIRST_POWER + POWER_STEP * index`.
 const FIRST_POWER: i32 = -348;
@@ -41,8 +41,8 @@ pub(super) fn digits(number: f64) -> (u64, i32) {
         0 => (bits, -1074),
         biased => (bits & (HIDDEN - 1) | HIDDEN, biased - 1075),
     };
-    // Scale the number and the midpoints to its neighbouring doubles to one exponent, such that the upper midpoint has
-    // its highest bit set.
+    // Scale the number and the midpoints to its neighbouring doubles to one exponent, such that the upper
+    // midpoint has its highest bit set.
     let shift = mantissa.leading_zeros();
     let value = mantissa << shift;
     let half = 1 << (shift - 1);

@@ -76,8 +76,8 @@ impl Shape {
     }
 }
 
-/// A reply. RESP2 downgrades the types that it lacks: maps to flat arrays, and doubles, big numbers and verbatim
-/// strings to bulk strings.
+/// A reply. RESP2 downgrades the types that it lacks: maps to flat arrays, and doubles, big numbers and
+/// verbatim strings to bulk strings.
 #[derive(Debug, Clone)]
 pub enum Reply {
     /// `+OK`
@@ -311,8 +311,8 @@ const WHOLE_MAX: f64 = (1u64 << 62) as f64;
 
 /// Formats a double as Redis does: a short form that round-trips, in plain or exponent notation.
 ///
-/// Whole numbers up to 2^62 are plain. For others, with `digits` the number of digits, `last` the power of ten of the
-/// last and `size` the absolute power of the first, it is plain if
+/// Whole numbers up to 2^62 are plain. For others, with `digits` the number of digits, `last` the power of
+/// ten of the last and `size` the absolute power of the first, it is plain if
 ///
 /// ```text
 /// last >= 0   size < digits + 7

@@ -137,13 +137,14 @@ pub trait Backend: Send + Sync {
         self.seq()
     }
 
-    /// As [`Backend::begin`], but in the middle of a transaction, which keeps using the collections that it has already
-    /// looked up.
+    /// As [`Backend::begin`], but in the middle of a transaction, which keeps using the collections that it
+    /// has already looked up.
     fn catch_up(&self) {
         self.begin();
     }
 
-    /// Hints that these keys are about to be read or written, so that the backend can prefetch them in one batch.
+    /// Hints that these keys are about to be read or written, so that the backend can prefetch them in one
+    /// batch.
     fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}
 
     /// Returns whether the store's options ask for a sync of each write. Commits leave that to the server.
@@ -158,8 +159,8 @@ pub trait Backend: Send + Sync {
         None
     }
 
-    /// Derives the id (collection number) of a new collection at `key` from an unused `number`. A cluster uses this to
-    /// co-locate the collection's rows with the key.
+    /// Derives the id (collection number) of a new collection at `key` from an unused `number`. A cluster
+    /// uses this to co-locate the collection's rows with the key.
     fn place_collection(&self, number: u64, _key: &[u8]) -> u64 {
         number
     }
@@ -193,8 +194,8 @@ pub trait Backend: Send + Sync {
         self.cluster()?.as_connector()
     }
 
-    /// Stores a small named record (a note) outside any transaction, such as the position of a `SCAN` cursor. All
-    /// servers of a shared backend can read it until `expires_at`. An embedded backend stores nothing.
+    /// Stores a small named record (a note) outside any transaction, such as the position of a `SCAN` cursor.
+    /// All servers of a shared backend can read it until `expires_at`. An embedded backend stores nothing.
     #[doc(hidden)]
     fn store_note(self: Arc<Self>, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
         self.cluster().map_or(Ok(()), |cluster| cluster.keep_note(name, note, expires_at))
@@ -206,8 +207,8 @@ pub trait Backend: Send + Sync {
         self.cluster().map_or(Ok(None), |cluster| cluster.note(name))
     }
 
-    /// Returns whether hashes with field expiries may be stored. False on a cluster while an older release could
-    /// read them.
+    /// Returns whether hashes with field expiries may be stored. False on a cluster while an older release
+    /// could read them.
     ///
     /// # Errors
     /// The backend cannot determine this at the moment.
@@ -227,8 +228,8 @@ pub trait Backend: Send + Sync {
         true
     }
 
-    /// Allocates at least one unused collection number, if the backend has its own allocator. Otherwise numbers
-    /// come from a counter in [`Table::System`].
+    /// Allocates at least one unused collection number, if the backend has its own allocator. Otherwise
+    /// numbers come from a counter in [`Table::System`].
     ///
     /// # Errors
     /// The store's error.
@@ -243,7 +244,8 @@ pub trait Backend: Send + Sync {
         None
     }
 
-    /// The current time in milliseconds, if the backend has its own clock. Stored expiry times use that clock.
+    /// The current time in milliseconds, if the backend has its own clock. Stored expiry times use that
+    /// clock.
     fn unix_ms(&self) -> Option<u64> {
         None
     }
@@ -270,13 +272,15 @@ pub trait Backend: Send + Sync {
     /// Returns an error if a storage operation fails.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>>;
 
-    /// Returns the expiry time of `key` in Unix milliseconds (0 = never), if it exists. Does not read the value.
+    /// Returns the expiry time of `key` in Unix milliseconds (0 = never), if it exists. Does not read the
+    /// value.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>>;
 
-    /// Hints that [`Backend::expiry_of`] will be called for these keys, so that the backend can overlap the reads.
+    /// Hints that [`Backend::expiry_of`] will be called for these keys, so that the backend can overlap the
+    /// reads.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -291,8 +295,9 @@ pub trait Backend: Send + Sync {
         0
     }
 
-    /// Hints that the reads of `read` will be made for each of `0..count`, so that the backend can overlap their waits.
-    /// `read` must have no effect: it may run several times or not at all, and may see rows that are outdated or missing.
+    /// Hints that the reads of `read` will be made for each of `0..count`, so that the backend can overlap
+    /// their waits. `read` must have no effect: it may run several times or not at all, and may see rows that
+    /// are outdated or missing.
     #[doc(hidden)]
     fn read_ahead(&self, _count: usize, _read: &dyn Fn(&dyn Backend, usize) -> Result<()>) -> Result<()> {
         Ok(())
@@ -306,8 +311,8 @@ pub trait Backend: Send + Sync {
         Ok(self.get(table, key)?.as_ref().map(Stored::measure))
     }
 
-    /// As [`Backend::get`], with the value's length. A large string or document may come back empty. A backend that does
-    /// so must accept a put that [keeps the value](super::changes::Put::keeps_value).
+    /// As [`Backend::get`], with the value's length. A large string or document may come back empty. A
+    /// backend that does so must accept a put that [keeps the value](super::changes::Put::keeps_value).
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -316,8 +321,8 @@ pub trait Backend: Send + Sync {
         Ok(self.get(table, key)?.map(Stored::with_len))
     }
 
-    /// Opens a cursor over a consistent view of `lower..upper` (`None` is unbounded), including expired entries.
-    /// The first `advance` moves to the first entry, or to the last if `reverse` is set.
+    /// Opens a cursor over a consistent view of `lower..upper` (`None` is unbounded), including expired
+    /// entries. The first `advance` moves to the first entry, or to the last if `reverse` is set.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -346,14 +351,15 @@ pub trait Backend: Send + Sync {
         self.scan(table, &[], None, true)
     }
 
-    /// Returns whether a scan of a collection caches the rows that follow, so that successive pops share a round trip.
+    /// Returns whether a scan of a collection caches the rows that follow, so that successive pops share a
+    /// round trip.
     #[doc(hidden)]
     fn reads_ahead(&self) -> bool {
         false
     }
 
-    /// The number of entries that have not expired at some time up to `now`, and that time. `None` if the caller has to
-    /// scan them.
+    /// The number of entries that have not expired at some time up to `now`, and that time. `None` if the
+    /// caller has to scan them.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -368,7 +374,8 @@ pub trait Backend: Send + Sync {
         None
     }
 
-    /// Draws a random stored key without a scan. `None` if this draw has failed, or the backend cannot sample.
+    /// Draws a random stored key without a scan. `None` if this draw has failed, or the backend cannot
+    /// sample.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -377,14 +384,14 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
-    /// Returns true only if `key` has no entry, not even an expired one. A backend that would need a remote read
-    /// returns false.
+    /// Returns true only if `key` has no entry, not even an expired one. A backend that would need a remote
+    /// read returns false.
     fn lacks(&self, _table: Table, _key: &[u8]) -> bool {
         false
     }
 
-    /// Atomically writes `changes` if all conditions in `unchanged` hold. Returns the sequence number of the last
-    /// write. An acknowledged commit survives a process crash, and a power failure after the next
+    /// Atomically writes `changes` if all conditions in `unchanged` hold. Returns the sequence number of the
+    /// last write. An acknowledged commit survives a process crash, and a power failure after the next
     /// [`Backend::sync`].
     ///
     /// # Errors
@@ -434,9 +441,9 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
-    /// A non-blocking handle to the live store, for one thread that must not wait. Its reads and cursors fail with
-    /// [`Error::WouldBlock`] instead of waiting for the disk, and once they have done a small amount of work since its
-    /// last [`Backend::begin`]. So does [`Backend::commit`] while writes are stopped.
+    /// A non-blocking handle to the live store, for one thread that must not wait. Its reads and cursors fail
+    /// with [`Error::WouldBlock`] instead of waiting for the disk, and once they have done a small amount of
+    /// work since its last [`Backend::begin`]. So does [`Backend::commit`] while writes are stopped.
     /// `None` if the store cannot tell whether a read
     /// would wait.
     fn nonblocking(&self) -> Option<Arc<dyn Backend>> {
@@ -491,10 +498,10 @@ pub trait Backend: Send + Sync {
         None
     }
 
-    /// A snapshot at the current sequence number, for one transaction that may block. [`Backend::begin`] does not move
-    /// the snapshot; [`Backend::catch_up`] and a successful [`Backend::commit`] move it to the present. Commits and
-    /// [`Backend::is_unchanged`] use the live store. Cursors may outlive the snapshot. `None` if the store has no
-    /// snapshots.
+    /// A snapshot at the current sequence number, for one transaction that may block. [`Backend::begin`] does
+    /// not move the snapshot; [`Backend::catch_up`] and a successful [`Backend::commit`] move it to the
+    /// present. Commits and [`Backend::is_unchanged`] use the live store. Cursors may outlive the snapshot.
+    /// `None` if the store has no snapshots.
     ///
     /// # Errors
     /// [`Error::Closed`] if the store is closed.
@@ -505,7 +512,8 @@ pub trait Backend: Send + Sync {
     /// Writes a checkpoint of the whole store to a new or empty directory, while writes continue.
     ///
     /// # Errors
-    /// A storage error, or [`Error::InvalidArgument`] if the directory is not empty or checkpoints are unsupported.
+    /// A storage error, or [`Error::InvalidArgument`] if the directory is not empty or checkpoints are
+    /// unsupported.
     fn checkpoint(&self, _target: &str) -> Result<u64> {
         Err(Error::InvalidArgument(
             "this backend does not support checkpoints; back up a cluster with nokv cluster backup"
@@ -513,8 +521,8 @@ pub trait Backend: Send + Sync {
         ))
     }
 
-    /// Removes what has been deleted or overwritten so far from the store's files. Blocks until that is done, or
-    /// `is_cancelled` returns true.
+    /// Removes what has been deleted or overwritten so far from the store's files. Blocks until that is done,
+    /// or `is_cancelled` returns true.
     ///
     /// # Errors
     /// A storage error.

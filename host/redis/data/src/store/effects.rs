@@ -1,4 +1,5 @@
-//! Side effects to publish after a commit: notifications, modified keys, replicated commands and count deltas.
+//! Side effects to publish after a commit: notifications, modified keys, replicated commands and count
+//! deltas.
 
 use nokv_core::formats::redis::SPACES;
 
@@ -122,7 +123,8 @@ impl std::ops::IndexMut<usize> for CountChanges {
 /// A deterministic command to propagate to replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Said {
-    /// The id of the enclosing command, transaction or script. Commands with the same id are applied atomically.
+    /// The id of the enclosing command, transaction or script. Commands with the same id are applied
+    /// atomically.
     pub unit: u64,
     /// Database.
     pub db: u8,
@@ -190,8 +192,8 @@ pub struct Effects {
     pub is_flushed: bool,
     /// Indexes into `touched` of the keys that expired.
     pub overdue: Vec<usize>,
-    /// Keys read for client-side caching, each with the length of `touched` at the time, which orders the read among
-    /// the writes.
+    /// Keys read for client-side caching, each with the length of `touched` at the time, which orders the
+    /// read among the writes.
     pub read: Vec<(usize, Vec<u8>)>,
     /// Key count and data size deltas.
     pub counts: CountChanges,

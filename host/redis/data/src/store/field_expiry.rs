@@ -1,4 +1,5 @@
-//! The stored form of hash field expiry. Fields and values are stored as in any hash; the times are further rows.
+//! The stored form of hash field expiry. Fields and values are stored as in any hash; the times are further
+//! rows.
 //!
 //! ```text
 //! head            flag EXPIRING_FIELDS: a field has had an expiry. `ends`, while one has: (first u64, fields u64)
@@ -9,9 +10,10 @@
 //! redis.expiries  space u8, first u64 BE, key              "f"           index row
 //! ```
 //! 1. A field with an expiry has one row by time and one by field. `fields` counts such fields.
-//! 2. No field expires before `first`. The resume row names the least field that may expire at `first`, so that a scan
-//!    does not step over the tombstones of many fields with the same time.
-//! 3. The index row exists unless the key expires no later than `first`. So it never collides with the key's own row.
+//! 2. No field expires before `first`. The resume row names the least field that may expire at `first`, so
+//!    that a scan does not step over the tombstones of many fields with the same time.
+//! 3. The index row exists unless the key expires no later than `first`. So it never collides with the key's
+//!    own row.
 
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::value::StoredValue;
@@ -19,13 +21,14 @@ use nokv_core::formats::redis::{COLLECTION_PREFIX_BYTES, Head, Kind};
 
 /// The latest expiry of a field that Redis accepts, in Unix milliseconds.
 pub const TIME_MAX: u64 = (1 << 46) - 1;
-/// The value of a hash's row in `redis.expiries`. It distinguishes that row from the row of a key that expires.
+/// The value of a hash's row in `redis.expiries`. It distinguishes that row from the row of a key that
+/// expires.
 pub const INDEX_VALUE: &[u8] = b"f";
 
 /// The value of a by-time row. It distinguishes the row from a sorted set's, whose value is empty.
 pub(crate) const BY_TIME_VALUE: &[u8] = &[1];
-/// The key suffix of the row that names the field at which a scan for expired fields resumes (rule 2 above). All
-/// by-time rows sort before it.
+/// The key suffix of the row that names the field at which a scan for expired fields resumes (rule 2 above).
+/// All by-time rows sort before it.
 pub(crate) const RESUME: &[u8] = &[0xfe];
 const BY_FIELD: u8 = 0xff;
 
@@ -76,8 +79,8 @@ pub fn time_in(row: &[u8], value: &[u8]) -> Option<u64> {
     time_of(value).ok()
 }
 
-/// Applies `shift` to the time in a row of `redis.scores`. Returns the new key and value, or `None` if the row holds no
-/// time.
+/// Applies `shift` to the time in a row of `redis.scores`. Returns the new key and value, or `None` if the
+/// row holds no time.
 pub fn shift_row(row: &[u8], value: &[u8], shift: impl Fn(u64) -> u64) -> Option<(Vec<u8>, Vec<u8>)> {
     if let Some(time) = time_in(row, value) {
         return Some((row.to_vec(), shift(time).to_le_bytes().to_vec()));
@@ -90,7 +93,8 @@ pub fn shift_row(row: &[u8], value: &[u8], shift: impl Fn(u64) -> u64) -> Option
     Some(([prefix, &by_time(shift(time), field)].concat(), value.to_vec()))
 }
 
-/// Applies `shift` to the first field expiry in a hash's head. Returns the new value, or `None` if it holds no time.
+/// Applies `shift` to the first field expiry in a hash's head. Returns the new value, or `None` if it holds
+/// no time.
 pub fn shift_head(kind: u8, value: &[u8], shift: impl Fn(u64) -> u64) -> Option<Vec<u8>> {
     let first = first_of(kind, value)?;
     let mut head = Head::decode(value).ok()?;

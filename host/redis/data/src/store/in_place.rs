@@ -1,5 +1,5 @@
-//! Tracks short strings that were modified in place, for example by `APPEND`. In Redis, `OBJECT ENCODING` reports
-//! them as `raw` until they are overwritten or the server restarts.
+//! Tracks short strings that were modified in place, for example by `APPEND`. In Redis, `OBJECT ENCODING`
+//! reports them as `raw` until they are overwritten or the server restarts.
 //!
 //! The table has a fixed size, and the newer string wins a collision. Longer strings are always `raw`.
 

@@ -13,7 +13,8 @@
 //! - A *space* is the physical key space that holds one database. `SWAPDB` changes the mapping.
 //! - A *head* is the metadata record stored under a collection's key. The elements are separate rows, unless
 //!   the collection is small and *packed* behind its head.
-//! - A *collection number* is the id in the key prefix of those rows, and a *part* is the key suffix after it.
+//! - A *collection number* is the id in the key prefix of those rows, and a *part* is the key suffix after
+//!   it.
 //! - A *fork* is a separate keyspace that runs one attempt of a request, on any thread.
 
 pub mod backend;

@@ -1,10 +1,11 @@
-//! Allocation of collection numbers: the ids that prefix element keys, unique across all servers that share a backend.
+//! Allocation of collection numbers: the ids that prefix element keys, unique across all servers that share a
+//! backend.
 //!
 //! The `next` row of [`Table::System`] holds the first unreserved number. A server reserves a block at a time
 //! with a compare-and-swap on that row.
 //!
-//! A crash after a reservation leaves a harmless gap. If the reservation fails, the returned number is invalid
-//! and nothing may be written under it; see [`Numbers::check`].
+//! A crash after a reservation leaves a harmless gap. If the reservation fails, the returned number is
+//! invalid and nothing may be written under it; see [`Numbers::check`].
 
 use nokv_core::formats::redis::{SYSTEM_NEXT, decode_next};
 use nokv_core::{Error, Result};
@@ -93,8 +94,8 @@ impl Numbers {
             };
             let end = first.saturating_add(BLOCK);
             let mut changes = Changes::default();
-            // Allow this small write to use the disk reserve: commands such as `MOVE` need a number even on a full
-            // disk.
+            // Allow this small write to use the disk reserve: commands such as `MOVE` need a number even on a
+            // full disk.
             changes.note_command(false);
             let value = end.to_le_bytes().to_vec();
             changes.put(Table::System, SYSTEM_NEXT, Put { value, kind: 0, expires_at: 0 });

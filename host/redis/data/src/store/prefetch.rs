@@ -5,7 +5,8 @@ use nokv_core::formats::redis::{self, Head, Kind};
 use super::backend::Table;
 use super::keyspace::Keyspace;
 
-/// Up to this many members are probably those of a packed collection, so reading its head ahead does not pay off.
+/// Up to this many members are probably those of a packed collection, so reading its head ahead does not pay
+/// off.
 const PACKED_MEMBERS_MAX: usize = 16;
 
 impl Keyspace {

@@ -1,5 +1,5 @@
-//! An optimistic transaction on a [`Backend`]. Reads see its own writes, and it commits only if no key that it
-//! read from [`Table::Keys`] was written in the meantime.
+//! An optimistic transaction on a [`Backend`]. Reads see its own writes, and it commits only if no key that
+//! it read from [`Table::Keys`] was written in the meantime.
 //!
 //! 1. Every change to a collection also writes its head. Conflicts are therefore detected on keys alone, and
 //!    element reads need no precondition.
@@ -18,8 +18,8 @@ use super::writes::Walk;
 /// A transaction. It can be used again after [`Txn::begin`].
 pub struct Txn {
     backend: Arc<dyn Backend>,
-    /// The blocking backend while reads are non-blocking, and vice versa; see [`Txn::is_blocking`]. Created on first
-    /// use.
+    /// The blocking backend while reads are non-blocking, and vice versa; see [`Txn::is_blocking`]. Created
+    /// on first use.
     other: Option<Arc<dyn Backend>>,
     is_blocking: bool,
     changes: Changes,
@@ -43,7 +43,8 @@ impl Txn {
         self.is_blocking
     }
 
-    /// Switches between the backend and its [non-blocking view](Backend::nonblocking). Returns false if it has none.
+    /// Switches between the backend and its [non-blocking view](Backend::nonblocking). Returns false if it
+    /// has none.
     #[inline]
     pub(super) fn set_blocking(&mut self, is_blocking: bool) -> bool {
         if self.other.is_none() {
@@ -87,8 +88,8 @@ impl Txn {
         self.changes.note_command(is_denyoom);
     }
 
-    /// Sets whether a key created and deleted within one transaction still writes a tombstone. `WATCH` needs it
-    /// to detect the change.
+    /// Sets whether a key created and deleted within one transaction still writes a tombstone. `WATCH` needs
+    /// it to detect the change.
     pub const fn leave_traces(&mut self, leaves: bool) {
         self.leaves_traces = leaves;
     }
@@ -180,7 +181,8 @@ impl Txn {
         self.changes.drain(table, lower, upper)
     }
 
-    /// Returns the expiry time of `key` in Unix milliseconds (0 = never), if it exists. Does not read the value.
+    /// Returns the expiry time of `key` in Unix milliseconds (0 = never), if it exists. Does not read the
+    /// value.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -227,8 +229,8 @@ impl Txn {
         self.changes.put(table, key, Put { value, kind: 0, expires_at: 0 });
     }
 
-    /// Deletes `key`. If only this transaction created it, the put is discarded instead. Batched commands that
-    /// fill and drain a queue thus leave no tombstones for later scans to skip.
+    /// Deletes `key`. If only this transaction created it, the put is discarded instead. Batched commands
+    /// that fill and drain a queue thus leave no tombstones for later scans to skip.
     pub fn delete(&mut self, table: Table, key: &[u8]) {
         let leaves_trace = self.leaves_traces && !matches!(table, Table::Elements | Table::Scores);
         if !leaves_trace && self.changes.has_put(table, key) && self.backend.lacks(table, key) {
@@ -341,7 +343,8 @@ impl Txn {
         Box::new(Merged { stored, own, hidden, table, reverse, state: State::Fresh, current: None })
     }
 
-    /// Commits. Returns the sequence number of the last write, or the backend's current one if nothing was written.
+    /// Commits. Returns the sequence number of the last write, or the backend's current one if nothing was
+    /// written.
     ///
     /// # Errors
     /// [`CommitError`]: nothing was written.
@@ -352,8 +355,8 @@ impl Txn {
         Ok(self.backend.seq())
     }
 
-    /// Writes `changes` immediately, without preconditions. Only for unreferenced data, such as the elements of a
-    /// collection that has no head yet.
+    /// Writes `changes` immediately, without preconditions. Only for unreferenced data, such as the elements
+    /// of a collection that has no head yet.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.

@@ -141,7 +141,8 @@ impl<'k> Bloom<'k> {
         }
     }
 
-    /// The bits that an item with hashes `(a, b)` sets in layer `at`, each as block, byte offset and bit mask.
+    /// The bits that an item with hashes `(a, b)` sets in layer `at`, each as block, byte offset and bit
+    /// mask.
     fn places(&self, at: usize, (a, b): (u64, u64)) -> impl Iterator<Item = ((u32, u32), usize, u8)> + use<> {
         let layer = self.filter.layers[at];
         let bits = if layer.power == 0 { layer.bits } else { 1 << layer.power };

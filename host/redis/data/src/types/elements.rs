@@ -30,7 +30,8 @@ pub fn check_name(name: &[u8]) -> Result<()> {
     if name.len() > NAME_BYTES_MAX { Err(Error::KeyTooLarge(name.len())) } else { Ok(()) }
 }
 
-/// Returns whether Redis would use a compact encoding. If so, a scan command returns the whole collection at once.
+/// Returns whether Redis would use a compact encoding. If so, a scan command returns the whole collection at
+/// once.
 pub const fn is_compact(kind: Kind, head: &Head) -> bool {
     let count_max = match kind {
         Kind::Set if !head.has(Head::NOT_INTEGERS) => return head.count <= COMPACT_INTEGERS_MAX,

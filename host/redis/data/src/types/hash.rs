@@ -1,5 +1,5 @@
-//! Hashes, stored as one element per field. A field may have an expiry, after which all functions here treat it
-//! as missing.
+//! Hashes, stored as one element per field. A field may have an expiry, after which all functions here treat
+//! it as missing.
 
 use nokv_core::Result;
 use nokv_core::read::point::Value;
@@ -98,8 +98,8 @@ pub fn remove(keys: &mut Keyspace, of: &mut Collection<'_>, field: &[u8]) -> Ans
     Ok(true)
 }
 
-/// As [`elements::walk`], without expired fields. Takes a collection of any type. From the start, a packed one comes in
-/// Redis's order.
+/// As [`elements::walk`], without expired fields. Takes a collection of any type. From the start, a packed
+/// one comes in Redis's order.
 pub(crate) fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box<dyn Cursor>> {
     let fields = if from.is_empty() { keys.all_elements(of)? } else { elements::walk(keys, of, from)? };
     if !keys.has_due_fields(of) {
@@ -121,8 +121,8 @@ impl Expiries {
         Ok(Self { rows: rows.advance()?.then_some(rows) })
     }
 
-    /// Opens the expiry lookup for a whole collection. It finds nothing unless the collection is a hash with field
-    /// expiries.
+    /// Opens the expiry lookup for a whole collection. It finds nothing unless the collection is a hash with
+    /// field expiries.
     pub(crate) fn all(txn: &Txn, of: &Collection<'_>) -> Result<Self> {
         if first(&of.head).is_none() {
             return Ok(Self { rows: None });

@@ -1,6 +1,7 @@
 //! Operations on the Redis data types. Access to a named element is O(log n).
 //!
-//! After changing a collection, the caller must save its head with [`super::store::keyspace::Keyspace::save`].
+//! After changing a collection, the caller must save its head with
+//! [`super::store::keyspace::Keyspace::save`].
 
 pub mod bloom;
 pub mod elements;

@@ -1,4 +1,5 @@
-//! Sets, stored as one element with an empty value per member. Scans are in byte order, so sets can be merge-joined.
+//! Sets, stored as one element with an empty value per member. Scans are in byte order, so sets can be
+//! merge-joined.
 
 use nokv_core::formats::redis::{Head, Kind};
 
@@ -66,7 +67,8 @@ pub enum Combine {
     Diff,
 }
 
-/// Calls `each` once per member of the result, in byte order, until it returns `false`. `None` is an empty set.
+/// Calls `each` once per member of the result, in byte order, until it returns `false`. `None` is an empty
+/// set.
 ///
 /// # Errors
 /// A storage operation or `each` failed.

@@ -1,8 +1,8 @@
 //! Renumbers list elements when no position is free between two neighbours.
 //!
-//! A window around the insertion point doubles until its average spacing is large enough, and its elements are
-//! then redistributed evenly. The required spacing grows with the window, so each half absorbs many insertions
-//! before it fills again. An insertion at any point moves amortized O(log n) elements.
+//! A window around the insertion point doubles until its average spacing is large enough, and its elements
+//! are then redistributed evenly. The required spacing grows with the window, so each half absorbs many
+//! insertions before it fills again. An insertion at any point moves amortized O(log n) elements.
 
 use nokv_core::formats::redis::Head;
 use nokv_core::read::point::Value;
@@ -26,7 +26,8 @@ struct Half {
     bound: Option<u64>,
 }
 
-/// Renumbers the elements around the neighbours at `low` and `low + 1`. Returns a free position between those two.
+/// Renumbers the elements around the neighbours at `low` and `low + 1`. Returns a free position between those
+/// two.
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.
@@ -54,7 +55,8 @@ pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answ
     }
 }
 
-/// The window's exclusive lower bound and slot spacing: even between two bounds, or one stride at an end of the list.
+/// The window's exclusive lower bound and slot spacing: even between two bounds, or one stride at an end of
+/// the list.
 fn spacing(left: &Half, right: &Half, slots: u64) -> Option<(u64, u64)> {
     let wanted = (slots + 1).checked_mul(STRIDE)?;
     let (below, behind) = match (left.bound, right.bound) {
@@ -101,7 +103,8 @@ fn spread(
         return Err(NO_ROOM);
     }
     let all = || left.elements.iter().rev().chain(&right.elements);
-    // ORDER: delete all old rows before writing any, because an element's new position may be another's old one.
+    // ORDER: delete all old rows before writing any, because an element's new position may be another's old
+    // one.
     for (at, _) in all() {
         keys.delete_entry(Table::Elements, &of.element(&at.to_be_bytes()));
     }

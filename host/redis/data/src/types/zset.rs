@@ -1,6 +1,8 @@
-//! Sorted sets: each member has an entry in `Elements` with its score, and one in `Scores` in the order of scores.
+//! Sorted sets: each member has an entry in `Elements` with its score, and one in `Scores` in the order of
+//! scores.
 //!
-//! 1. Both tables have the same members. They are always updated together. A packed set derives `Scores` when read.
+//! 1. Both tables have the same members. They are always updated together. A packed set derives `Scores` when
+//!    read.
 //! 2. A score is never NaN, and -0 is stored as 0.
 //! 3. `Head::ends` bound the scores. A pop moves its bound, so the next pop does not scan the tombstones.
 
@@ -187,7 +189,8 @@ impl Span {
         Ok(count)
     }
 
-    /// Leaves out the first `skip` members, or the last ones if `reverse` is set, by their ranks. The range must not be empty.
+    /// Leaves out the first `skip` members, or the last ones if `reverse` is set, by their ranks. The range
+    /// must not be empty.
     fn skip(&mut self, keys: &mut Keyspace, of: &Collection<'_>, skip: u64, reverse: bool) -> Answer<()> {
         let rank = if reverse {
             self.rank_behind(keys, of)?.checked_sub(skip.saturating_add(1))
@@ -341,7 +344,8 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
     Ok(picked)
 }
 
-/// Ranges of up to this many members are removed directly. Larger ones are counted first, to choose a strategy.
+/// Ranges of up to this many members are removed directly. Larger ones are counted first, to choose a
+/// strategy.
 const LISTED_MAX: usize = 4096;
 /// To remove more members than this, the remaining ones are copied to a new collection instead.
 const REMOVED_MAX: u64 = 250_000;

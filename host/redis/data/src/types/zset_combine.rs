@@ -1,7 +1,7 @@
 //! `ZUNION`, `ZINTER` and `ZDIFF` over sets and sorted sets.
 //!
-//! Both types store members in byte order, so the inputs are merge-joined. If the driving input is much smaller,
-//! its members are looked up in the others instead.
+//! Both types store members in byte order, so the inputs are merge-joined. If the driving input is much
+//! smaller, its members are looked up in the others instead.
 
 use nokv_core::formats::redis::Kind;
 

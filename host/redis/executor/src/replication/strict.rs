@@ -1,4 +1,5 @@
-//! A master sends only commands that succeeded there, so a replica treats any error of such a command as fatal.
+//! A master sends only commands that succeeded there, so a replica treats any error of such a command as
+//! fatal.
 
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
@@ -10,7 +11,8 @@ const SHOWN_BYTES: usize = 64;
 /// Checks the result of a command that the master sent, directly or inside a transaction or script.
 ///
 /// # Errors
-/// Every error of the command, including those that it reports inside its reply, except as `first_error` says.
+/// Every error of the command, including those that it reports inside its reply, except as `first_error`
+/// says.
 pub(crate) fn strictly(result: Answer<Reply>, args: &[&[u8]], in_exec: bool) -> Answer<Reply> {
     let result = result.and_then(|reply| match first_error(&reply) {
         Some(line) => Err(Fail::text(line.to_owned())),
@@ -22,8 +24,9 @@ pub(crate) fn strictly(result: Answer<Reply>, args: &[&[u8]], in_exec: bool) -> 
     })
 }
 
-/// Finds the first error in a reply, including nested arrays such as the reply of a transaction or script. A trailing
-/// [`FULL`] is ignored: `BF.MADD` and `BF.INSERT` store what fits and end with it, on the master too.
+/// Finds the first error in a reply, including nested arrays such as the reply of a transaction or script. A
+/// trailing [`FULL`] is ignored: `BF.MADD` and `BF.INSERT` store what fits and end with it, on the master
+/// too.
 fn first_error(reply: &Reply) -> Option<&str> {
     match reply {
         Reply::Error(line) => Some(line),

@@ -52,7 +52,8 @@ pub fn for_scripts(bytes_max: usize) -> Lua {
     lua
 }
 
-/// The two sets of Lua globals for function libraries: one used while a library loads, one while its functions run.
+/// The two sets of Lua globals for function libraries: one used while a library loads, one while its
+/// functions run.
 #[derive(Debug, Clone, Copy)]
 pub struct Globals {
     /// The environment of all functions: an empty table whose `__index` is one of the two.

@@ -70,8 +70,8 @@ impl Host for Bridge<'_, '_> {
     }
 }
 
-/// Checks that Lua values can be the arguments of a command. Returns the numbers among them as text, each followed by a
-/// space.
+/// Checks that Lua values can be the arguments of a command. Returns the numbers among them as text, each
+/// followed by a space.
 fn format_numbers(args: &mut Args<'_>) -> Result<Vec<u8>, Error> {
     /// Enough for the numbers of most commands.
     const RESERVED_BYTES: usize = 64;
@@ -98,7 +98,8 @@ fn format_numbers(args: &mut Args<'_>) -> Result<Vec<u8>, Error> {
     Ok(numbers)
 }
 
-/// Borrows the arguments of a command: strings from the Lua heap, and numbers from the result of [`format_numbers`].
+/// Borrows the arguments of a command: strings from the Lua heap, and numbers from the result of
+/// [`format_numbers`].
 fn words<'a>(args: &'a Args<'_>, numbers: &'a [u8]) -> Borrowed<'a> {
     let heap: &'a Heap = &*args.heap;
     let mut numbers = numbers.split(|byte| *byte == b' ');

@@ -125,7 +125,8 @@ impl Libraries {
         Ok(())
     }
 
-    /// Replaces all libraries with `texts`. These are already stored, so a library that fails to load is only logged.
+    /// Replaces all libraries with `texts`. These are already stored, so a library that fails to load is only
+    /// logged.
     pub fn replace_all(&mut self, texts: &[Arc<[u8]>]) {
         if texts.len() != self.texts.len() || !texts.iter().all(|text| self.has(text)) {
             self.flush();
@@ -169,8 +170,8 @@ impl Libraries {
         }
     }
 
-    /// Refuses a client's library once the memory limit is reached, unless it replaces one that is at least as long.
-    /// Libraries are data, so none can be evicted.
+    /// Refuses a client's library once the memory limit is reached, unless it replaces one that is at least
+    /// as long. Libraries are data, so none can be evicted.
     #[doc(hidden)]
     pub fn admit(&mut self, code: &[u8]) -> Answer<()> {
         let bytes_max = nokv_redis_data::within_budget(super::STORED_BYTES_MAX);

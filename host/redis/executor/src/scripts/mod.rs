@@ -31,12 +31,13 @@ use flags::ScriptFlags;
 use libraries::Libraries;
 use run::Run;
 
-/// Bytes that an interpreter may hold while it loads code. A running script has the budget of its request instead.
+/// Bytes that an interpreter may hold while it loads code. A running script has the budget of its request
+/// instead.
 const SCRIPT_BYTES_MAX: usize = crate::budget::REQUEST_BYTES;
 /// A garbage collection runs after a script that has grown the interpreter's heap by this much.
 const GARBAGE_BYTES_MAX: usize = 16 << 20;
-/// The limit for the texts of loaded scripts, and for function libraries. A memory budget lowers it. It stays well
-/// below the interpreter's heap limit, near which garbage collection would run constantly.
+/// The limit for the texts of loaded scripts, and for function libraries. A memory budget lowers it. It stays
+/// well below the interpreter's heap limit, near which garbage collection would run constantly.
 const STORED_BYTES_MAX: usize = SCRIPT_BYTES_MAX / 3 * 2;
 
 /// The scripts and functions that a unit can call.

@@ -1,4 +1,5 @@
-//! Starts and runs scripts, in slices of steps. Between two slices a script can be abandoned, killed or paused.
+//! Starts and runs scripts, in slices of steps. Between two slices a script can be abandoned, killed or
+//! paused.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -168,7 +169,8 @@ impl Executor<'_> {
         )
     }
 
-    /// Charges the script's Lua heap to the request's memory budget, and limits the heap to what that budget has left.
+    /// Charges the script's Lua heap to the request's memory budget, and limits the heap to what that budget
+    /// has left.
     pub(super) fn share_budget(&mut self, heap: &mut Heap) {
         let before = self.site.scripts().cache.bytes_before;
         let budget = self.keys.budget();
@@ -213,8 +215,8 @@ impl Executor<'_> {
         reply
     }
 
-    /// Checks the step budget, `busy-reply-threshold` and `SCRIPT KILL` after a slice. Returns whether the script must
-    /// pause periodically so that other clients are answered.
+    /// Checks the step budget, `busy-reply-threshold` and `SCRIPT KILL` after a slice. Returns whether the
+    /// script must pause periodically so that other clients are answered.
     fn after_slice(&mut self, run: &mut Run, args: &[&[u8]]) -> bool {
         if let Some(slices_left) = &mut self.slices_left {
             *slices_left = slices_left.saturating_sub(1);

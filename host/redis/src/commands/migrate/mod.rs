@@ -250,8 +250,8 @@ fn reply(from: &mut impl BufRead) -> Result<(), ReplyError> {
             Err(ReplyError::Refused(Fail::text(line)))
         }
         [b'+', ..] => Ok(()),
-        // The reply is neither a status nor an error, so the target is not a Redis server and has not stored the
-        // key.
+        // The reply is neither a status nor an error, so the target is not a Redis server and has not stored
+        // the key.
         _ => Err(ReplyError::Broken(Fail::of("IOERR the target instance did not reply as a Redis server"))),
     }
 }
@@ -272,7 +272,8 @@ impl Server {
             self.keys.starts(true);
             let table = Table::Keys(self.keys.space(db));
             let condition = Unchanged { table, key: key.clone(), since };
-            // Keep the key if it was written meanwhile, or if `SWAPDB` made its name refer to a different key.
+            // Keep the key if it was written meanwhile, or if `SWAPDB` made its name refer to a different
+            // key.
             if table != Table::Keys(space) || !self.keys.txn().backend().is_unchanged(&condition)? {
                 kept.push(key);
                 continue;

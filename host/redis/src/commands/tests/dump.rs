@@ -66,8 +66,8 @@ fn restore(bench: &mut Bench, payload: &[u8]) -> String {
     crate::testing::replies(&client)
 }
 
-/// 4 million elements in 91 KB took 400 MB and 6 s. Half a million are taken; more than the payload's size may hold are
-/// refused before anything is stored.
+/// 4 million elements in 91 KB took 400 MB and 6 s. Half a million are taken; more than the payload's size
+/// may hold are refused before anything is stored.
 #[test]
 fn a_small_payload_of_many_elements_is_bounded() {
     let mut bench = Bench::new();

@@ -52,7 +52,8 @@ fn for_keys(count: usize, steps: &str) -> Vec<String> {
 impl Case {
     fn open(&self, fs: &MemFs, is_optimized: bool) -> Bench {
         let options = Options {
-            // `max_batch_bytes` also counts separated values, so whole strings are limited by the memtable instead.
+            // `max_batch_bytes` also counts separated values, so whole strings are limited by the memtable
+            // instead.
             max_batch_bytes: if self.read == "GET #" { 0 } else { 10 << 10 },
             mem_table_bytes: 64 << 10,
             wal_segment_bytes: 256 << 10,

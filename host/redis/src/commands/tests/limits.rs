@@ -1,5 +1,5 @@
-//! Values at each limit at which their stored form changes. With and without the optimized format, a server that
-//! crashes after every write must give the replies of one that has only rows and never crashes.
+//! Values at each limit at which their stored form changes. With and without the optimized format, a server
+//! that crashes after every write must give the replies of one that has only rows and never crashes.
 
 use nokv_core::formats::redis::chunked::CHUNK_BYTES;
 use nokv_core::formats::redis::packed::is_packed;
@@ -58,14 +58,15 @@ impl Pair {
     }
 }
 
-/// Replaces `#` by a number, and `@` by that number padded to `width`. Elements sort in the order of their creation.
+/// Replaces `#` by a number, and `@` by that number padded to `width`. Elements sort in the order of their
+/// creation.
 fn element(form: &str, nth: usize, width: usize) -> String {
     let number = (1000 + nth).to_string();
     form.replace('#', &number).replace('@', &format!("{number:x>width$}"))
 }
 
-/// Takes a collection to a limit or beyond it, and back to two elements. A case has the number and width of the first
-/// elements, the width of one more, and whether they all fit in the key's row.
+/// Takes a collection to a limit or beyond it, and back to two elements. A case has the number and width of
+/// the first elements, the width of one more, and whether they all fit in the key's row.
 fn check_collection([add, added, remove, removed, read]: [&str; 5], cases: &[(usize, usize, usize, bool)]) {
     for is_optimized in [false, true] {
         let mut pair = Pair::new(is_optimized);

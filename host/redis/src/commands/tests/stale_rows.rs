@@ -47,7 +47,8 @@ fn repeat(bench: &mut Bench, times: usize, command: &str) {
     }
 }
 
-/// Fills the list `l` with 0 to `len - 1`, and pops 300 elements from the left. A busy list leaves 44 stale rows.
+/// Fills the list `l` with 0 to `len - 1`, and pops 300 elements from the left. A busy list leaves 44 stale
+/// rows.
 fn queue(mut bench: Bench, len: usize) -> Bench {
     let all: Vec<String> = (0..len).map(|n| n.to_string()).collect();
     bench.run(&format!("RPUSH l {}", all.join(" ")));

@@ -79,8 +79,8 @@ struct Limit(u64, &'static str);
 
 impl Limit {
     const VALUE: Self = Self(STRING_BYTES_MAX as u64, "a string is longer than 512 MiB");
-    /// The limit for keys, members and fields. It exceeds what can be stored, because the key may turn out to be
-    /// expired, and so that an error can name the key.
+    /// The limit for keys, members and fields. It exceeds what can be stored, because the key may turn out to
+    /// be expired, and so that an error can name the key.
     const NAME: Self = Self(16 << 20, "a key, member or field is longer than 65500 bytes");
     const METADATA: Self = Self(
         functions::CODE_BYTES_MAX as u64,

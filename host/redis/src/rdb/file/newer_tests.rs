@@ -1,5 +1,5 @@
-//! Files that Redis 7.4.7, Redis 8.8.0 and Valkey 9.1.0 wrote in cluster mode: a string, a stream with a group, and a hash.
-//! That of Redis 8.8 also has an array and a vector set.
+//! Files that Redis 7.4.7, Redis 8.8.0 and Valkey 9.1.0 wrote in cluster mode: a string, a stream with a
+//! group, and a hash. That of Redis 8.8 also has an array and a vector set.
 
 use super::*;
 use crate::rdb::load::{Expired, Loaded, load};

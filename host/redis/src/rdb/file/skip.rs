@@ -52,7 +52,8 @@ impl<R: Read> FileReader<R> {
         Ok(())
     }
 
-    /// Skips a key's module metadata. Returns the first metadata class that is required to load the key, if any.
+    /// Skips a key's module metadata. Returns the first metadata class that is required to load the key, if
+    /// any.
     pub(super) fn skip_key_metadata(&mut self) -> Outcome<Option<String>> {
         let mut required = None;
         for _ in 0..self.length()? {

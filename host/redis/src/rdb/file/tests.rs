@@ -255,7 +255,8 @@ fn long(len: usize) -> Vec<u8> {
     [&[0x80], &(len as u32).to_be_bytes()[..]].concat()
 }
 
-/// An LZF string: `start`, which has two bytes at least, its last two bytes `132 * runs` times more, and the end of a listpack.
+/// An LZF string: `start`, which has two bytes at least, its last two bytes `132 * runs` times more, and the
+/// end of a listpack.
 fn lzf(start: &[u8], runs: usize) -> Vec<u8> {
     let packed = [&[start.len() as u8 - 1], start, &[0xe0, 255, 1].repeat(runs), &[0, 0xff]].concat();
     [&[0xc3], &long(packed.len())[..], &long(start.len() + 264 * runs + 1), &packed].concat()

@@ -107,8 +107,8 @@ pub fn wanted(backend: &dyn Backend, dir: &Path, dump_file: &str) -> Answer<Opti
         return Ok(None);
     }
     let path = dir.join(dump_file);
-    // Starting empty cannot be undone: after the first write, the RDB file is ignored. So any problem other than a
-    // missing file is an error.
+    // Starting empty cannot be undone: after the first write, the RDB file is ignored. So any problem other
+    // than a missing file is an error.
     let problem = match std::fs::metadata(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         _ if !is_new(backend)? => return Ok(None),

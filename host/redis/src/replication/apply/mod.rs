@@ -91,8 +91,8 @@ impl Master {
         }
         let mut at = std::mem::take(&mut self.open);
         let mut parser = std::mem::take(&mut self.parser);
-        // The pipeline holds the cheap commands from offset `of.taken` to `at`, which share a commit. Commands before
-        // `unbatched_until` were rolled back and run individually.
+        // The pipeline holds the cheap commands from offset `of.taken` to `at`, which share a commit.
+        // Commands before `unbatched_until` were rolled back and run individually.
         let mut pipeline = Pipeline::default();
         let mut unbatched_until = 0;
         let mut result = Ok(());
@@ -226,7 +226,8 @@ impl Master {
             return Err(reject(server, &shown(args), &fail));
         }
         let offset = server.state.replication.offset + bytes;
-        // Skip this for a command that `MULTI` only queues: it commits nothing, and `db_after` scans the whole queue.
+        // Skip this for a command that `MULTI` only queues: it commits nothing, and `db_after` scans the
+        // whole queue.
         if self.client.borrow().queue.is_none() || is(name, "exec") {
             server.keys.follow(place(&server.state.replication.id, offset, self.db_after()));
         }
@@ -258,7 +259,8 @@ pub fn place(history: &str, offset: u64, db: u8) -> Option<Vec<u8>> {
     Some(Followed { offset, db, history }.to_bytes())
 }
 
-/// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a full sync.
+/// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a full
+/// sync.
 fn reject(server: &mut Server, command: &str, fail: &Fail) -> String {
     let replication = &mut server.state.replication;
     let is_permanent = match fail {

@@ -1,5 +1,5 @@
-//! Records the form in which a command reaches replicas, for programs that call handlers themselves. The rules are in
-//! [`nokv_redis_executor::replication::effects`].
+//! Records the form in which a command reaches replicas, for programs that call handlers themselves. The
+//! rules are in [`nokv_redis_executor::replication::effects`].
 
 use crate::commands::Call;
 use crate::fail::Answer;

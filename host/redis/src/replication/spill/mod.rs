@@ -1,8 +1,11 @@
-//! The part of the backlog that is on the disk, as the connection thread sees it. A thread of its own does the I/O.
+//! The part of the backlog that is on the disk, as the connection thread sees it. A thread of its own does
+//! the I/O.
 //!
-//! 1. Chunks are numbered in the order of their arrival. Numbers never repeat, although offsets do after a full sync.
+//! 1. Chunks are numbered in the order of their arrival. Numbers never repeat, although offsets do after a
+//!    full sync.
 //! 2. The thread handles requests in order, so a chunk can be read as soon as it is queued.
-//! 3. It drops the oldest chunks if the disk is short, and all after an error. Their replicas then need a full sync.
+//! 3. It drops the oldest chunks if the disk is short, and all after an error. Their replicas then need a
+//!    full sync.
 
 use std::io;
 use std::ops::Range;
@@ -21,7 +24,8 @@ use crate::store::backend::Backend;
 
 mod writer;
 
-/// If the disk falls this far behind, the server waits for it. Dropping the replicas would cost the disk far more.
+/// If the disk falls this far behind, the server waits for it. Dropping the replicas would cost the disk far
+/// more.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 
 enum Request {

@@ -22,7 +22,8 @@ const SPARE_SHARE: u64 = 3;
 const SEGMENT_SHARE: u64 = 8;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
-/// With time to spare, the log is synced in steps of this size, so that sealing a segment does not stall the disk.
+/// With time to spare, the log is synced in steps of this size, so that sealing a segment does not stall the
+/// disk.
 const SYNC_BYTES: usize = 1 << 20;
 const SPACE_POLL: Duration = Duration::from_millis(100);
 /// An empty log is deleted after this time, and a failed one is replaced.

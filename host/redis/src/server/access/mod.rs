@@ -82,7 +82,8 @@ impl Server {
             || (entry.command.name == "exec" && queue_writes())
     }
 
-    /// The rules of admission, for a single request as for one that shares a commit. A refused `EXEC` ends its transaction.
+    /// The rules of admission, for a single request as for one that shares a commit. A refused `EXEC` ends
+    /// its transaction.
     #[inline]
     pub(super) fn objection_to(
         &mut self,
@@ -157,7 +158,8 @@ impl Server {
 }
 
 impl State {
-    /// Returns whether this gateway's cached ACL rules or replication role would reject the request. Both may be stale.
+    /// Returns whether this gateway's cached ACL rules or replication role would reject the request. Both may
+    /// be stale.
     pub(crate) fn lacks_permission(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
         let by_role = (self.is_replica() || self.loading.is_some()) && {
             let flags = self.flags_of(entry.command, args);

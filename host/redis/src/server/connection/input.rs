@@ -20,7 +20,8 @@ const WATCHED_BYTES_MAX: usize = 4 << 20;
 /// A client that has taken no output for this long has stopped reading.
 const STALL: Duration = Duration::from_secs(1);
 
-/// Reads into the spare capacity of `input`, or through the stack. So a buffer grows only by what has arrived.
+/// Reads into the spare capacity of `input`, or through the stack. So a buffer grows only by what has
+/// arrived.
 pub(super) fn read_next(
     reader: &mut (impl AsyncRead + Unpin),
     input: &mut Vec<u8>,
@@ -43,8 +44,9 @@ pub(super) fn read_next(
     })
 }
 
-/// Reads at most `room` bytes more, while a write is pending. `blocked` is when the write stopped making progress.
-/// A client that reads its replies only has to wait. One that does not may be sending a whole pipeline first.
+/// Reads at most `room` bytes more, while a write is pending. `blocked` is when the write stopped making
+/// progress. A client that reads its replies only has to wait. One that does not may be sending a whole
+/// pipeline first.
 pub(super) async fn read_ahead(
     reader: &mut (impl AsyncRead + Unpin),
     input: &mut Vec<u8>,
@@ -143,7 +145,8 @@ impl Connection<'_> {
         let unreserved = self.shared.pool.unreserved_bytes();
         let arrived = self.unread();
         let spare = self.input.capacity() - self.input.len();
-        // A header alone reserves nothing. After it, an argument gets all of its memory at once, so that it can finish.
+        // A header alone reserves nothing. After it, an argument gets all of its memory at once, so that it
+        // can finish.
         let missing = if arrived < READ_BYTES.min(unreserved) {
             0
         } else {

@@ -2,14 +2,16 @@
 //!
 //! 1. Requests are answered in order. While one is blocked, later ones stay in the query buffer.
 //! 2. Requests are read and run while replies are pending, since a client may send everything before it
-//!    reads. Above [`OUT_PAUSE`] bytes of pending replies, requests wait. They are buffered only once the client has
-//!    stopped reading, up to `client-query-buffer-limit`. Reading continues while a request is held up, to detect EOF.
-//!    Large buffers come from the [pool](super::request). A client over the limits is disconnected.
+//!    reads. Above [`OUT_PAUSE`] bytes of pending replies, requests wait. They are buffered only once the
+//!    client has stopped reading, up to `client-query-buffer-limit`. Reading continues while a request is
+//!    held up, to detect EOF. Large buffers come from the [pool](super::request). A client over the limits is
+//!    disconnected.
 //! 3. Cheap requests that arrived together share a commit ([`super::pipeline`]); after a rollback they rerun
 //!    from the buffer. On a cluster, requests that arrived together are dispatched together.
 //! 4. With `appendfsync always`, replies and messages are sent only once the writes they reflect are durable.
-//! 5. Connections that are ready together proceed in phases: all read, all run their requests, all write. That keeps
-//!    the kernel's code and ours from evicting each other from the CPU caches, and wakes a client's process once.
+//! 5. Connections that are ready together proceed in phases: all read, all run their requests, all write.
+//!    That keeps the kernel's code and ours from evicting each other from the CPU caches, and wakes a
+//!    client's process once.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -172,7 +174,8 @@ async fn serve_halves(
             after_ready_tasks().await;
         }
         if client.borrow().request.has_waited() && !client.borrow().is_in_flight() {
-            // The end of the input may have arrived with the last bytes. The runtime sees it in its next turn.
+            // The end of the input may have arrived with the last bytes. The runtime sees it in its next
+            // turn.
             tokio::task::yield_now().await;
         }
         connection.progress = connection.take_requests();
@@ -184,7 +187,8 @@ async fn serve_halves(
         if connection.flush(&mut reader, &mut writer, &mut durable).await == Flow::Close {
             break;
         }
-        // The runtime polls the sockets only after dozens of turns while a task stays ready, as a bulk load's does.
+        // The runtime polls the sockets only after dozens of turns while a task stays ready, as a bulk load's
+        // does.
         if std::mem::take(&mut connection.has_run_long) && in_phases && connection.progress == Progress::Idle
         {
             tokio::task::yield_now().await;
@@ -215,7 +219,8 @@ async fn serve_halves(
     client.borrow_mut().end(Close::Now);
 }
 
-/// Lets the tasks that are ready run first. Unlike [`tokio::task::yield_now`], it does not wait for a poll of the sockets.
+/// Lets the tasks that are ready run first. Unlike [`tokio::task::yield_now`], it does not wait for a poll of
+/// the sockets.
 pub(super) async fn after_ready_tasks() {
     let mut has_yielded = false;
     std::future::poll_fn(|context| {
@@ -259,8 +264,8 @@ pub(super) struct Connection<'s> {
     /// Units that wait to be dispatched together, and their size.
     batch: Vec<Pending>,
     batch_bytes: usize,
-    /// On a cluster: the number of buffered bytes that arrived before the last refresh of the cached ACL and role.
-    /// Requests within them are rejected without another refresh.
+    /// On a cluster: the number of buffered bytes that arrived before the last refresh of the cached ACL and
+    /// role. Requests within them are rejected without another refresh.
     fresh_bytes: usize,
     /// The last call of [`Connection::take_requests`] left units in flight.
     was_in_flight: bool,
@@ -355,8 +360,8 @@ impl<'s> Connection<'s> {
         self.input.len() - self.queue.list.get(self.next).map_or(self.queue.end, |next| next.start)
     }
 
-    /// The socket has failed. Returns whether the connection stays until the requests that have arrived have run, as
-    /// they would in Redis. Their replies are dropped.
+    /// The socket has failed. Returns whether the connection stays until the requests that have arrived have
+    /// run, as they would in Redis. Their replies are dropped.
     fn on_socket_error(&self) -> Flow {
         let client = self.client.borrow();
         if client.rest.is_none() && client.feed.is_none() { Flow::Continue } else { Flow::Close }
@@ -396,7 +401,8 @@ impl<'s> Connection<'s> {
             };
             let needs = std::mem::take(&mut self.client.borrow_mut().needs_durable);
             if needs > durable.borrow().seq && !self.await_durable(needs, durable).await {
-                // The buffer mixes any number of replies and messages, so one error stands for all, and ends the connection.
+                // The buffer mixes any number of replies and messages, so one error stands for all, and ends
+                // the connection.
                 if self.client.borrow().feed.is_none() {
                     self.client.borrow_mut().end(Close::AfterReplies);
                     let mut error = Vec::new();

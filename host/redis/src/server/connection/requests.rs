@@ -269,7 +269,8 @@ impl Connection<'_> {
         {
             return Break(Stop::Idle);
         }
-        // Refresh the cached ACL and role before rejecting: another gateway may have just granted the permission.
+        // Refresh the cached ACL and role before rejecting: another gateway may have just granted the
+        // permission.
         if self.fresh_bytes < request.len
             && request.entry.is_some_and(|entry| server.state.lacks_permission(self.client, entry, &args))
         {

@@ -1,5 +1,5 @@
-//! Parks the writers of an embedded database while its background work is behind. The connection thread does not wait,
-//! and no reader is parked.
+//! Parks the writers of an embedded database while its background work is behind. The connection thread does
+//! not wait, and no reader is parked.
 //!
 //! | behind | who is parked | until |
 //! |---|---|---|
@@ -79,7 +79,8 @@ impl Backpressure {
         }
     }
 
-    /// Records a cleanup of `deleted` keys, after which the oldest one is `lag_ms` overdue. Unused credit lapses.
+    /// Records a cleanup of `deleted` keys, after which the oldest one is `lag_ms` overdue. Unused credit
+    /// lapses.
     pub(super) fn note_cleanup(&self, deleted: usize, lag_ms: u64) {
         let credit = self.expiry_credit.get().unwrap_or(0).min(0) + deleted as i64;
         self.expiry_credit.set((lag_ms >= EXPIRY_LAG_MS).then_some(credit));
@@ -131,8 +132,8 @@ impl Task {
         Some(())
     }
 
-    /// Acquires the commit lock at a moment when a commit will not block. The lock is not held during a stall, because
-    /// some readers need it too.
+    /// Acquires the commit lock at a moment when a commit will not block. The lock is not held during a
+    /// stall, because some readers need it too.
     pub(super) async fn turn_to_write(&self) -> Option<Turn<'_>> {
         loop {
             let turn = self.scheduler.turn().await?;

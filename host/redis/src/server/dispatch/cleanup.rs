@@ -1,5 +1,5 @@
-//! Deletes expired keys, evicted keys and leftover elements on a worker: always on a cluster, and on an embedded database when that
-//! needs the disk. One cleanup runs at a time.
+//! Deletes expired keys, evicted keys and leftover elements on a worker: always on a cluster, and on an
+//! embedded database when that needs the disk. One cleanup runs at a time.
 
 use std::sync::Arc;
 
@@ -36,7 +36,8 @@ impl Server {
         }
     }
 
-    /// Deletes the rows of popped elements: on this thread if their heads are cached, and otherwise on a worker.
+    /// Deletes the rows of popped elements: on this thread if their heads are cached, and otherwise on a
+    /// worker.
     pub(in crate::server) fn sweep_stale_rows(&mut self) {
         if self.is_busy()
             || self.state.excludes_writers()
@@ -75,7 +76,8 @@ impl Server {
             .filter(|due| self.state.config.active_expire && *due <= self.clock.unix_ms())
     }
 
-    /// Returns whether a worker or a master deletes the keys that are due, so that no command would do it first.
+    /// Returns whether a worker or a master deletes the keys that are due, so that no command would do it
+    /// first.
     pub(in crate::server) fn leaves_expiry_to_others(&self) -> bool {
         self.state.is_replica() && self.keys.next_own().is_none()
             || self.state.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_cleaning.get())
@@ -118,7 +120,8 @@ impl Task {
                     self.scheduler.backpressure.note_cleanup(KEYS_MAX, lag_ms);
                 }
                 Some(Err(fail)) => return self.server().warn_of_cleanup(&fail),
-                // Nothing else is urgent. The next tick continues, when more keys have accumulated for one batch.
+                // Nothing else is urgent. The next tick continues, when more keys have accumulated for one
+                // batch.
                 _ => return,
             }
         }
@@ -196,7 +199,8 @@ impl Task {
     }
 }
 
-/// Sweeps leftovers, and deletes expired keys in the open transaction. Returns whether more of either may be waiting.
+/// Sweeps leftovers, and deletes expired keys in the open transaction. Returns whether more of either may be
+/// waiting.
 fn collect(keys: &mut Keyspace, met: &[SpaceKey], is_active: bool) -> Answer<bool> {
     // Leftovers in an unavailable region must not hold up expiry.
     let is_swept = keys.sweep().is_ok();

@@ -58,7 +58,8 @@ impl Loader {
         Self { queue: RefCell::default(), workers: Arc::new(Semaphore::new(workers)), pool }
     }
 
-    /// Returns the fetch once its blocks are loaded. `start` runs work on another thread. The caller may stop waiting.
+    /// Returns the fetch once its blocks are loaded. `start` runs work on another thread. The caller may stop
+    /// waiting.
     pub(in crate::server) async fn load(&self, fetch: Fetch, start: impl FnOnce(Work)) -> Option<Fetch> {
         let (sender, mut loaded) = oneshot::channel();
         {

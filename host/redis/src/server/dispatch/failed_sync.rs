@@ -1,7 +1,8 @@
 //! Serves clients after a sync has failed under `appendfsync always`.
 //!
-//! The last writes are visible but will never be durable, and no reply may reveal them. So a command runs, without
-//! waiting for a sync, if it reads no key or only keys that those writes left alone. All others get `MISCONF`.
+//! The last writes are visible but will never be durable, and no reply may reveal them. So a command runs,
+//! without waiting for a sync, if it reads no key or only keys that those writes left alone. All others get
+//! `MISCONF`.
 
 use nokv_core::formats::redis::SYSTEM_SPACES;
 

@@ -22,7 +22,8 @@ use crate::store::keyspace::Keyspace;
 
 /// Expired keys that are deleted before a command, at most. The rest go between commands.
 const EXPIRE_BEFORE: usize = 16;
-/// The limits of a tentative attempt, about a millisecond of work each. The backend limits the rows that it reads.
+/// The limits of a tentative attempt, about a millisecond of work each. The backend limits the rows that it
+/// reads.
 const TENTATIVE_BYTES: usize = 1 << 20;
 const TENTATIVE_EFFORT: usize = 1 << 20;
 const TENTATIVE_SLICES: u32 = 2;
@@ -33,8 +34,8 @@ const TENTATIVE_ARGS: usize = 2048;
 pub struct Mode<'m> {
     /// A cache miss or a spent budget abandons the attempt.
     pub is_tentative: bool,
-    /// The attempt is abandoned if it writes a key that another unit owns, while another unit excludes all writers, or
-    /// under backpressure.
+    /// The attempt is abandoned if it writes a key that another unit owns, while another unit excludes all
+    /// writers, or under backpressure.
     pub yields: bool,
     /// The unit's ticket for the keys that it owns. A writer with a ticket also holds the commit lock.
     pub ticket: Option<&'m Ticket>,
@@ -66,7 +67,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// For callers that do not resume scripts. A paused script has nothing to send yet, which is [`Reply::None`].
+    /// For callers that do not resume scripts. A paused script has nothing to send yet, which is
+    /// [`Reply::None`].
     ///
     /// # Errors
     /// The unit has to wait.
@@ -119,11 +121,13 @@ impl Server {
             let is_tentative = flags.has(Flags::SCRIPT);
             return is_local.then_some(Mode { is_tentative, ..Mode::default() }).ok_or(Deferral::Slow);
         }
-        // Between a worker's commit and its effects, the counts of keys and the replication offset lag behind the data.
+        // Between a worker's commit and its effects, the counts of keys and the replication offset lag behind
+        // the data.
         if scheduler.is_committing.get() && self.state.sees_lag(entry) {
             return Err(Deferral::Turn);
         }
-        // A read-only server command is tentative too: after a cache miss, a worker loads its keys into the cache.
+        // A read-only server command is tentative too: after a cache miss, a worker loads its keys into the
+        // cache.
         let is_tentative =
             self.state.is_portable(request) || flags.has(Flags::READ) || entry.command.name == "watch";
         let queued = multi.iter().flat_map(|multi| multi.commands.iter().flatten().map(Vec::as_slice));
@@ -195,7 +199,8 @@ impl Server {
         result
     }
 
-    /// Runs or resumes a unit, and ends each of its attempts. Retries on commit conflicts up to `TRIES` times.
+    /// Runs or resumes a unit, and ends each of its attempts. Retries on commit conflicts up to `TRIES`
+    /// times.
     pub(in crate::server) fn run_with_retries(
         &mut self,
         client: &ClientRef,
@@ -246,7 +251,8 @@ impl Server {
 
         let may_defer = mode.is_tentative || !self.keys.is_blocking();
         if self.state.scripts.paused.is_some() {
-            // A paused script commits whenever it ends, so it cannot run beside a unit that excludes all writers.
+            // A paused script commits whenever it ends, so it cannot run beside a unit that excludes all
+            // writers.
             if mode.yields && mode.ticket.is_none() && self.state.excludes_writers() {
                 self.state.scripts.abandon();
                 return Ok(Outcome::Wait(Deferral::Turn));
@@ -282,8 +288,8 @@ impl Server {
         }
     }
 
-    /// A transaction or script with server commands is not abandoned halfway, so it asks for the memory of its reply when
-    /// it has run. Returns false if it has to wait and run again.
+    /// A transaction or script with server commands is not abandoned halfway, so it asks for the memory of
+    /// its reply when it has run. Returns false if it has to wait and run again.
     fn reserves_reply(&mut self, client: &ClientRef, request: Request<'_>, mode: Mode<'_>) -> bool {
         let is_compound = request.multi.is_some() || request.entry.command.flags.has(Flags::SCRIPT);
         let may_wait = mode.yields || mode.ticket.is_some();
@@ -291,8 +297,8 @@ impl Server {
         !(is_compound && may_wait) || self.state.meter(&mut client.borrow_mut()).cover(bytes)
     }
 
-    /// Returns whether a worker's commit may have landed between two reads of the open transaction, such as those of a
-    /// head and its rows. A transaction without writes has no commit to detect that.
+    /// Returns whether a worker's commit may have landed between two reads of the open transaction, such as
+    /// those of a head and its rows. A transaction without writes has no commit to detect that.
     pub(in crate::server) fn has_torn_reads(&self) -> bool {
         self.state.is_committing() && !self.keys.reads_are_current().unwrap_or(false)
     }
@@ -385,8 +391,8 @@ impl State {
         result
     }
 
-    /// Returns whether a command may report key counts or the replication offset, directly or through a nested command.
-    /// Both are stale until a worker's commit is published.
+    /// Returns whether a command may report key counts or the replication offset, directly or through a
+    /// nested command. Both are stale until a worker's commit is published.
     fn sees_lag(&self, entry: &Entry) -> bool {
         let flags = entry.command.flags;
         let is_server_command = self.table.data(entry).is_none() && !flags.has(Flags::KEYLESS);

@@ -45,8 +45,8 @@ pub struct Ran {
     pub keys: Keyspace,
     pub units: Vec<Pending>,
     pub execution: Execution,
-    /// One response per unit. After an error nothing may be committed; [`WOULD_BLOCK`] means that the units must run on
-    /// the connection thread.
+    /// One response per unit. After an error nothing may be committed; [`WOULD_BLOCK`] means that the units
+    /// must run on the connection thread.
     pub responses: Answer<Vec<Response>>,
 }
 
@@ -88,7 +88,8 @@ impl Job {
         Ran { keys, units: self.units, execution: self.execution, responses }
     }
 
-    /// Runs the units in the open transaction, and forgets any earlier run. Scripts are abandoned after `slices_max`.
+    /// Runs the units in the open transaction, and forgets any earlier run. Scripts are abandoned after
+    /// `slices_max`.
     pub fn execute(&mut self, keys: &mut Keyspace, slices_max: Option<u32>) -> Answer<Vec<Response>> {
         let Session { settings, protocol, is_master, is_subscribed, may_stream, .. } = self.execution.session;
         self.execution.session =
@@ -134,8 +135,9 @@ impl Job {
     }
 }
 
-/// Runs units in one transaction. A unit that fails before it has changed anything gets its own error; any other
-/// failure is that of all. After a cache miss the other units still run, so that all their misses are known.
+/// Runs units in one transaction. A unit that fails before it has changed anything gets its own error; any
+/// other failure is that of all. After a cache miss the other units still run, so that all their misses are
+/// known.
 pub fn execute_all(executor: &mut Executor<'_>, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
     let mut answers = Vec::with_capacity(units.len());
     for unit in units {

@@ -5,11 +5,13 @@
 //! ```
 //! 1. A read-only unit is complete when its worker finishes.
 //! 2. After a conflict, the unit also owns the keys that its earlier attempts accessed.
-//! 3. Per-key validation cannot detect phantoms. So a unit that scans keys and writes commits only if nothing was
-//!    written since its snapshot; its next attempt holds the commit lock from start to end.
+//! 3. Per-key validation cannot detect phantoms. So a unit that scans keys and writes commits only if nothing
+//!    was written since its snapshot; its next attempt holds the commit lock from start to end.
 //! 4. Effects are published in commit order, because a unit holds the commit lock until it has published.
-//! 5. A writer waits out `CLIENT PAUSE` without holding keys or the commit lock, so that readers can continue.
-//! 6. A unit waits for memory without holding keys, and for a pause or for blocked clients without holding memory.
+//! 5. A writer waits out `CLIENT PAUSE` without holding keys or the commit lock, so that readers can
+//!    continue.
+//! 6. A unit waits for memory without holding keys, and for a pause or for blocked clients without holding
+//!    memory.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
@@ -148,8 +150,8 @@ impl Task {
         }
     }
 
-    /// Waits until the blocked clients woken by earlier writes to `keys` have been served. They may be waiting for memory,
-    /// so while anybody does, this ends at the next tick.
+    /// Waits until the blocked clients woken by earlier writes to `keys` have been served. They may be
+    /// waiting for memory, so while anybody does, this ends at the next tick.
     async fn until_served(&self, keys: &[SpaceKey]) {
         if !self.scheduler.served.is_empty() {
             let ticket = self.scheduler.served.enqueue(keys);
@@ -220,8 +222,8 @@ impl Task {
                 Outcome::Paused => {}
             }
         }
-        // The unit's script has paused. Its transaction stays open, so the unit still holds its keys and the commit
-        // lock.
+        // The unit's script has paused. Its transaction stays open, so the unit still holds its keys and the
+        // commit lock.
         while self.server().is_busy_for(client) {
             tokio::task::yield_now().await;
             self.server().go_on_with_script(client);
@@ -238,8 +240,8 @@ impl Task {
         attempts: &mut Attempts,
     ) -> Option<ControlFlow<(), Pending>> {
         let scheduler = &self.scheduler;
-        // ORDER: get a worker before taking the commit lock. Long scripts may occupy all workers, and other writers
-        // must not wait for them.
+        // ORDER: get a worker before taking the commit lock. Long scripts may occupy all workers, and other
+        // writers must not wait for them.
         let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
         let pool_bytes = self.server().state.pool_capacity();
         let (mut turn, start) = match attempts.is_exclusive {
@@ -337,7 +339,8 @@ impl Task {
     }
 }
 
-/// Writes large collection changes before the unit takes the commit lock, so that the commit itself stays small.
+/// Writes large collection changes before the unit takes the commit lock, so that the commit itself stays
+/// small.
 fn with_small_commit(mut ran: Ran) -> Ran {
     if ran.responses.is_ok()
         && let Err(error) = ran.keys.rebuild_ahead()
@@ -395,9 +398,9 @@ impl Server {
             return false;
         }
         if !has_changes {
-            // The keys must be unchanged since they were read if the client tracks them or blocks on them: a write
-            // in between would be missed. The same holds if the unit has committed a part of its writes early,
-            // because it has then read two snapshots.
+            // The keys must be unchanged since they were read if the client tracks them or blocks on them: a
+            // write in between would be missed. The same holds if the unit has committed a part of its writes
+            // early, because it has then read two snapshots.
             let is_registered = client.borrow().tracks_reads() || ran.execution.session.wait.is_some();
             let must_be_current = is_registered || keys.txn().backend().seq() != keys.txn().since();
             return !must_be_current

@@ -1,6 +1,8 @@
-//! Remembers the scripts that have run out of steps on the connection thread, so that their next runs start on a worker.
+//! Remembers the scripts that have run out of steps on the connection thread, so that their next runs start
+//! on a worker.
 //!
-//! A script's length can depend on its arguments. So it is tried inline again, after twice as many runs each time.
+//! A script's length can depend on its arguments. So it is tried inline again, after twice as many runs each
+//! time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

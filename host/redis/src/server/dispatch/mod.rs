@@ -18,8 +18,8 @@
 //! A [remote store](super::remote) brings its own routes.
 //!
 //! 1. The connection thread does not wait. An attempt that would is abandoned without a trace.
-//! 2. A client has at most one batch of units in flight, and runs nothing else meanwhile. So its units take effect in
-//!    order, and `maxclients` bounds every queue here.
+//! 2. A client has at most one batch of units in flight, and runs nothing else meanwhile. So its units take
+//!    effect in order, and `maxclients` bounds every queue here.
 //! 3. Without a scheduler, as under [`Server::request`], every unit runs inline and blocks.
 
 use nokv_redis_data::unit::Multi;
@@ -199,8 +199,8 @@ impl Server {
         }
     }
 
-    /// Returns whether this request may be admitted before the client's earlier units have run. That requires that its
-    /// admission does not depend on them and has no side effect.
+    /// Returns whether this request may be admitted before the client's earlier units have run. That requires
+    /// that its admission does not depend on them and has no side effect.
     pub(super) fn may_follow(&self, client: &ClientRef, entry: &Entry) -> bool {
         let command = entry.command;
         let client = client.borrow();
@@ -226,8 +226,8 @@ impl Server {
     pub(super) fn error_reply(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
         let line = fail.line().into_owned();
         self.state.note_error(&line);
-        // On a cluster, a write whose outcome is unknown may still commit. It would land on top of the client's next
-        // write, so the connection ends with the error.
+        // On a cluster, a write whose outcome is unknown may still commit. It would land on top of the
+        // client's next write, so the connection ends with the error.
         if !self.state.is_standalone() && matches!(fail, Fail::Store(nokv_core::Error::OutcomeUnknown(_))) {
             client.borrow_mut().end(Close::AfterReplies);
         }

@@ -1,9 +1,9 @@
-//! Key ownership. Optimistic retries alone would starve a slow unit on a busy key, so such a unit owns its keys, and
-//! writers of those keys queue behind it.
+//! Key ownership. Optimistic retries alone would starve a slow unit on a busy key, so such a unit owns its
+//! keys, and writers of those keys queue behind it.
 //!
-//! A unit joins the queues of all its keys in one step, and owns the keys once it is first in all of them. Queues are
-//! therefore ordered alike, which rules out deadlock and starvation. Ownership only schedules: validation at the commit
-//! still decides.
+//! A unit joins the queues of all its keys in one step, and owns the keys once it is first in all of them.
+//! Queues are therefore ordered alike, which rules out deadlock and starvation. Ownership only schedules:
+//! validation at the commit still decides.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -89,9 +89,9 @@ impl Ticket {
         self.claim.missing.get() == 0
     }
 
-    /// Sets whether writers without a ticket may bypass the queues that this ticket heads. A unit that will finish in
-    /// one step allows that; otherwise writers would join a hot key's queue as fast as it drains, and it would never
-    /// empty.
+    /// Sets whether writers without a ticket may bypass the queues that this ticket heads. A unit that will
+    /// finish in one step allows that; otherwise writers would join a hot key's queue as fast as it drains,
+    /// and it would never empty.
     pub(super) fn admit_writers(&self, admits: bool) {
         self.claim.admits_writers.set(admits);
     }

@@ -16,8 +16,8 @@ use crate::store::keyspace::Keyspace;
 
 /// Approximate memory overhead per argument.
 const ARG_BYTES: usize = 16;
-/// A script that runs on a worker or region leader needs subscriber counts if it calls `PUBLISH`. Up to this size,
-/// the list of all subscriptions is sent with every script, in case it does.
+/// A script that runs on a worker or region leader needs subscriber counts if it calls `PUBLISH`. Up to this
+/// size, the list of all subscriptions is sent with every script, in case it does.
 const AUDIENCE_BYTES_MAX: usize = 2048;
 
 /// A deferred unit with its routing requirements.
@@ -109,14 +109,15 @@ impl Pending {
     pub(crate) fn wake(&mut self, key: &(u8, Vec<u8>)) {
         self.is_retry = true;
         self.unit.ready = Some(key.1.clone());
-        // Route a pop by this key alone: it reads its other keys only if this one has an element. A region leader
-        // that lacks those keys then declines the unit.
+        // Route a pop by this key alone: it reads its other keys only if this one has an element. A region
+        // leader that lacks those keys then declines the unit.
         if !matches!(self.entry.command.keys, Keys::Streams | Keys::Range { last: 2, .. }) {
             self.keys = vec![key.clone()];
         }
     }
 
-    /// Replaces this unit with `new`, the same request analyzed under a newer version of the cluster's shared state.
+    /// Replaces this unit with `new`, the same request analyzed under a newer version of the cluster's shared
+    /// state.
     pub fn renew(&mut self, mut new: Self) {
         new.is_renewed = true;
         new.later_replies = std::mem::take(&mut self.later_replies);
@@ -287,8 +288,8 @@ impl State {
             return;
         }
         pending.needs_server |= self.table.data(entry).is_none();
-        // Only the first unit of a batch passes admission again. A write that this server refuses now that it is a
-        // replica must therefore not be batched.
+        // Only the first unit of a batch passes admission again. A write that this server refuses now that it
+        // is a replica must therefore not be batched.
         pending.needs_server |= self.is_replica() && self.is_gateway() && command.flags.has(Flags::WRITE);
         pending.needs_transaction |= entry.at_leader.is_none();
         pending.needs_elements |= entry.at_leader == Some(Needs::Elements);

@@ -1,4 +1,5 @@
-//! The last stage of dispatch: publishes a commit's effects, records the unit's statistics, and writes its reply.
+//! The last stage of dispatch: publishes a commit's effects, records the unit's statistics, and writes its
+//! reply.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ use crate::store::keyspace::Keyspace;
 /// The answer of a unit that was in flight.
 pub enum Response {
     Answer(Answer<Reply>),
-    /// A reply that a worker or leader has encoded already. An error in it is not counted yet, unless it is a script's.
+    /// A reply that a worker or leader has encoded already. An error in it is not counted yet, unless it is a
+    /// script's.
     Encoded(Vec<u8>),
 }
 
@@ -76,7 +78,8 @@ impl<'f> Conclusion<'f> {
 }
 
 impl Server {
-    /// After the last attempt of a unit: applies its session, and shows it in `MONITOR`, the audit log and the statistics.
+    /// After the last attempt of a unit: applies its session, and shows it in `MONITOR`, the audit log and
+    /// the statistics.
     pub(crate) fn conclude(
         &mut self,
         client: &ClientRef,
@@ -184,8 +187,8 @@ impl Server {
         if client.close.is_none() {
             client.out.extend_from_slice(&pending.later_replies);
         }
-        // Enforce `maxmemory-clients` here: one write can answer many clients before any of their connection tasks
-        // runs.
+        // Enforce `maxmemory-clients` here: one write can answer many clients before any of their connection
+        // tasks runs.
         self.state.note_bytes(&mut client);
         drop(client);
         self.state.shed_clients();
@@ -224,7 +227,8 @@ impl State {
         }
     }
 
-    /// Passes a commit on to replicas, caching clients, subscribers and blocked clients. `by` is the client that wrote.
+    /// Passes a commit on to replicas, caching clients, subscribers and blocked clients. `by` is the client
+    /// that wrote.
     #[doc(hidden)]
     pub fn publish_effects(&mut self, effects: &mut Effects, seq: u64, by: Option<u64>) {
         if self.config.sync == SyncPolicy::Always && !self.sees_only_durable {

@@ -1,4 +1,5 @@
-//! Drives the units that could not finish inline, as tasks of the connection thread, and owns the worker pool.
+//! Drives the units that could not finish inline, as tasks of the connection thread, and owns the worker
+//! pool.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -24,11 +25,12 @@ use crate::server::request::Phase;
 use crate::server::state::State;
 use crate::server::waiting::Expected;
 
-/// The size of the worker pool. Threads start when they are needed. Most of them wait for the disk or the cluster, so
-/// there are more than cores. When all are taken, units wait in the order of arrival.
+/// The size of the worker pool. Threads start when they are needed. Most of them wait for the disk or the
+/// cluster, so there are more than cores. When all are taken, units wait in the order of arrival.
 const WORKERS: usize = 128;
-/// An attempt is charged for a value only after it has read it. So one may start for each such part of the memory pool,
-/// but at least [`STARTS_MIN`]. After [`START`] it is slow rather than large, and lets the next one start.
+/// An attempt is charged for a value only after it has read it. So one may start for each such part of the
+/// memory pool, but at least [`STARTS_MIN`]. After [`START`] it is slow rather than large, and lets the next
+/// one start.
 const START_BYTES: usize = 4 << 20;
 const STARTS_MIN: usize = 4;
 const START: Duration = Duration::from_millis(250);
@@ -53,8 +55,8 @@ pub struct Scheduler {
     pub(crate) wake_order: Rc<Owners>,
     /// Embedded: the commit lock ("turn"). An inline commit needs it only while another unit holds it.
     turn: Semaphore,
-    /// A unit is running under the commit lock. A waiter that was granted the lock but has not resumed does not block
-    /// inline writers yet; otherwise the lock's queue would never drain.
+    /// A unit is running under the commit lock. A waiter that was granted the lock but has not resumed does
+    /// not block inline writers yet; otherwise the lock's queue would never drain.
     is_turn_used: Cell<bool>,
     /// Embedded: a worker is committing, and its effects are not published yet.
     pub(crate) is_committing: Cell<bool>,
@@ -163,8 +165,8 @@ impl Scheduler {
         })
     }
 
-    /// A worker outside the pool, for the holder of the commit lock or the first parked writer. Waiting for a pooled worker
-    /// would stall all writers.
+    /// A worker outside the pool, for the holder of the commit lock or the first parked writer. Waiting for a
+    /// pooled worker would stall all writers.
     pub(super) const fn committer(&self) -> Worker<'_> {
         Worker { scheduler: self, _script_permit: None, _worker_permit: None }
     }
@@ -338,7 +340,8 @@ impl Task {
         is_cancelled
     }
 
-    /// Waits until no script is paused on the connection thread and, for a writer, until `CLIENT PAUSE` has ended.
+    /// Waits until no script is paused on the connection thread and, for a writer, until `CLIENT PAUSE` has
+    /// ended.
     pub async fn until_resumed(&self, writes: bool) {
         loop {
             let resumed = self.scheduler.resumed.notified();

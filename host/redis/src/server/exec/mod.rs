@@ -1,4 +1,5 @@
-//! The server as one value, and its blocking entry points. Connections use the module `dispatch`, which does not block.
+//! The server as one value, and its blocking entry points. Connections use the module `dispatch`, which does
+//! not block.
 
 use super::client::{Client, ClientRef, Close};
 pub use super::clock::{Clock, now_ms};
@@ -78,8 +79,8 @@ impl State {
 }
 
 impl Call<'_> {
-    /// Runs `work` with an executor in this call's transaction, and applies its side effects at once. This is for
-    /// programs that call handlers themselves; the server creates its executors in the module `dispatch`.
+    /// Runs `work` with an executor in this call's transaction, and applies its side effects at once. This is
+    /// for programs that call handlers themselves; the server creates its executors in the module `dispatch`.
     pub(crate) fn with_executor(
         &mut self,
         work: impl FnOnce(&mut Executor<'_>) -> Answer<Reply>,

@@ -1,5 +1,5 @@
-//! Bounds the input and the prepared results that I/O threads hold. They borrow a part of what the pool has free, and
-//! nobody waits for it: without credit, reads are small and little is prepared.
+//! Bounds the input and the prepared results that I/O threads hold. They borrow a part of what the pool has
+//! free, and nobody waits for it: without credit, reads are small and little is prepared.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

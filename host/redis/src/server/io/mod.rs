@@ -1,5 +1,5 @@
-//! I/O threads (`io-threads`): they own the sockets, and [prepare](super::prepare) requests for the connection thread,
-//! which still decides everything.
+//! I/O threads (`io-threads`): they own the sockets, and [prepare](super::prepare) requests for the
+//! connection thread, which still decides everything.
 //!
 //! ```text
 //! piped     a connection's end of its pipe, on the connection thread
@@ -8,7 +8,8 @@
 //! doorbell  wakes the tasks of another thread, once for all that were ready together
 //! credit    bounds the memory that is in no client's account
 //! ```
-//! 1. A socket is read only when its connection asks for input, so every limit on input still holds a client back.
+//! 1. A socket is read only when its connection asks for input, so every limit on input still holds a client
+//!    back.
 //! 2. An I/O thread never waits for the disk, and sleeps when it has no work.
 //! 3. A connection stays with one thread.
 

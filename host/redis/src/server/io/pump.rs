@@ -1,4 +1,5 @@
-//! An I/O thread's task for each connection: it moves bytes between the socket and the pipe, and prepares requests.
+//! An I/O thread's task for each connection: it moves bytes between the socket and the pipe, and prepares
+//! requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -25,7 +26,8 @@ const LOADERS: usize = 4;
 const READ_BYTES_MAX: usize = 128 << 10;
 /// After writing this much, a connection lets the others run.
 const TURN_BYTES: usize = 1 << 20;
-/// For how long preparation may hold input back. A longer wait must be on the connection thread, which watches it.
+/// For how long preparation may hold input back. A longer wait must be on the connection thread, which
+/// watches it.
 const HOLD_MAX: Duration = Duration::from_millis(50);
 
 /// What the connections of one I/O thread share.

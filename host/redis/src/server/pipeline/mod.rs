@@ -11,10 +11,11 @@
 //!    affects only its own command, as in [`Server::request`]. If the commit's outcome is unknown, all
 //!    commands get that error, because a rerun could apply them twice.
 //! 3. A command joins only if it touches nothing but keys, is deterministic, and uses only point lookups or
-//!    one range of a collection ([`Flags::CHEAP`]). A long range exceeds the read budget, which counts as a failure.
-//!    `SPOP` is excluded: it would scan all pending changes for each member.
-//! 4. Batching is off while anything must happen between two commands: a client is blocked on the key, `MONITOR` is
-//!    active, this client is subscribed, `SLOWLOG` records every command, or this thread has keys to expire.
+//!    one range of a collection ([`Flags::CHEAP`]). A long range exceeds the read budget, which counts as a
+//!    failure. `SPOP` is excluded: it would scan all pending changes for each member.
+//! 4. Batching is off while anything must happen between two commands: a client is blocked on the key,
+//!    `MONITOR` is active, this client is subscribed, `SLOWLOG` records every command, or this thread has
+//!    keys to expire.
 //! 5. A transaction of such commands joins as a whole, if all of it has arrived and no key is watched.
 
 use std::time::Duration;
@@ -37,7 +38,8 @@ use crate::store::backend::CommitError;
 const COMMANDS_MAX: usize = 32;
 /// No more commands join once the changes exceed this size.
 const BYTES_MAX: usize = 64 << 10;
-/// No more commands join once the replies exceed this size, so that short ranges do not add up to the read budget.
+/// No more commands join once the replies exceed this size, so that short ranges do not add up to the read
+/// budget.
 const REPLY_BYTES_MAX: usize = 8 << 10;
 
 /// Returns whether the named command may join a pipeline.

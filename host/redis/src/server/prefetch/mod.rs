@@ -17,7 +17,8 @@ const MEMBERS_MIN: usize = 4;
 /// A single request with fewer arguments is not worth a lookahead.
 const ARGS_MIN: usize = 9;
 
-/// Prefetches for the requests from number `first` on. Returns the number of the first one that is not covered.
+/// Prefetches for the requests from number `first` on. Returns the number of the first one that is not
+/// covered.
 pub(super) fn prefetch(requests: &Requests, input: &[u8], first: usize, store: &Keyspace, db: u8) -> usize {
     if !nokv_core::prefetch::WORKS || (first + 1 == requests.list.len() && requests.arg_count() < ARGS_MIN) {
         return requests.list.len();

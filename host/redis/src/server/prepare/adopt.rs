@@ -64,7 +64,8 @@ impl Prepared {
 }
 
 impl Server {
-    /// Runs a unit in the open transaction. If it uses a prepared read, [`Prepared::take_reply`] has the reply.
+    /// Runs a unit in the open transaction. If it uses a prepared read, [`Prepared::take_reply`] has the
+    /// reply.
     #[inline]
     pub(in crate::server) fn execute(
         &mut self,

@@ -1,4 +1,5 @@
-//! Finds the requests in a connection's input. It holds no byte back, and keeps its own copy of an incomplete request.
+//! Finds the requests in a connection's input. It holds no byte back, and keeps its own copy of an incomplete
+//! request.
 //!
 //! After a request that it cannot follow, it guesses that the next piece of input starts a new one.
 

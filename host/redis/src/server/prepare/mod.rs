@@ -1,5 +1,5 @@
-//! Work that an [I/O thread](super::io) does ahead of the connection thread: it runs read-only commands, and for a
-//! write it brings the old rows into the cache and compresses large values.
+//! Work that an [I/O thread](super::io) does ahead of the connection thread: it runs read-only commands, and
+//! for a write it brings the old rows into the cache and compresses large values.
 //!
 //! ```text
 //! framer    parses the requests in a connection's input
@@ -9,7 +9,8 @@
 //! ```
 //! 1. A result is a hint. Dropping it is always right.
 //! 2. A result belongs to a position in the input. If the framer errs, no request begins there.
-//! 3. A result replaces only the handler. Admission, the commit, durability and statistics are those of any command.
+//! 3. A result replaces only the handler. Admission, the commit, durability and statistics are those of any
+//!    command.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

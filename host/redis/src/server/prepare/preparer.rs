@@ -94,7 +94,8 @@ impl Permissions for NoRights {
     }
 }
 
-/// Returns whether a data command's reply follows from the keys that it reads, and from which of them have expired.
+/// Returns whether a data command's reply follows from the keys that it reads, and from which of them have
+/// expired.
 const fn is_pure_read(flags: Flags) -> bool {
     const IMPURE: Flags = Flags::WRITE.and(Flags::BLOCKING).and(Flags::SCANS_KEYS).and(Flags::LOCAL);
     flags.has(Flags::READ.and(Flags::TIMELESS)) && flags.0 & IMPURE.0 == 0
@@ -124,7 +125,8 @@ impl Preparer {
         self.now_ms = now_ms;
         self.keys.assume(view.caller.spaces, view.is_optimized);
         let scope = std::mem::take(&mut job.fetch).enter();
-        // A command may see a collection's head and rows of different commits. That must cost no more than its result.
+        // A command may see a collection's head and rows of different commits. That must cost no more than
+        // its result.
         let progress = catch_unwind(AssertUnwindSafe(|| self.run(job, &view, credit))).unwrap_or_else(|_| {
             *self = Self::new(self.table, self.keys.txn_ref().backend().clone());
             Progress::Done

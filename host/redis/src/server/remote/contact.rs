@@ -16,11 +16,13 @@ use crate::server::client::{ClientRef, Close};
 use crate::server::dispatch::take_multi;
 use crate::server::state::State;
 
-/// A gateway hears from its cluster every second. After this long without contact, Sentinel clients are sent elsewhere.
+/// A gateway hears from its cluster every second. After this long without contact, Sentinel clients are sent
+/// elsewhere.
 pub(crate) const SUSPECT_MS: u64 = 3000;
 /// After this long, which outlasts an election, the gateway is cut off.
 const CUT_OFF_MS: u64 = 6000;
-/// It must also have run for this many ticks since [`SUSPECT_MS`], because the silence may be a pause of its own process.
+/// It must also have run for this many ticks since [`SUSPECT_MS`], because the silence may be a pause of its
+/// own process.
 const SUSPECT_TICKS_MIN: u32 = 20;
 
 /// Clients repeat a command after this error, so it is only for those that had no effect.

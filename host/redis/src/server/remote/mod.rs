@@ -1,7 +1,8 @@
 //! The server's interface to a remote store that other servers share. `nokv-redis-cluster` implements it.
 //!
-//! All calls come from the connection thread and return at once, except [`Remote::close`] and [`Connector::import`].
-//! What the server needs for every request is plain data in [`RemoteStatus`], which the implementation keeps current.
+//! All calls come from the connection thread and return at once, except [`Remote::close`] and
+//! [`Connector::import`]. What the server needs for every request is plain data in [`RemoteStatus`], which
+//! the implementation keeps current.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -42,7 +43,8 @@ pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
 /// As [`Later`], for a future that borrows.
 pub type Scoped<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// Where a server's data is. Code below the server asks [`Keyspace::is_shared`](crate::store::keyspace::Keyspace::is_shared).
+/// Where a server's data is. Code below the server asks
+/// [`Keyspace::is_shared`](crate::store::keyspace::Keyspace::is_shared).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Topology {
     Standalone,
@@ -62,7 +64,8 @@ pub trait Connector {
         timeout: Scoped<'a, ()>,
     ) -> Scoped<'a, Answer<()>>;
 
-    /// Adds the keys of a dump that have not expired at `now`. `reopen` gives another reader of the same bytes.
+    /// Adds the keys of a dump that have not expired at `now`. `reopen` gives another reader of the same
+    /// bytes.
     fn import(
         &self,
         input: &mut dyn Read,
@@ -147,7 +150,8 @@ pub trait Remote {
 pub enum Event<'e> {
     /// A client has connected.
     Connected(&'e ClientRef),
-    /// The cached ACL or replication role would reject the client's next request. The client waits for a cache refresh.
+    /// The cached ACL or replication role would reject the client's next request. The client waits for a
+    /// cache refresh.
     Refused(&'e ClientRef),
     /// A request has ended. It may have changed this server's [`Peer`].
     RequestEnded,
@@ -163,7 +167,8 @@ pub enum Event<'e> {
     Committed(&'e Effects, u64),
     /// Clients of peers may be blocked on these keys, which were written.
     Written(&'e [(u8, Vec<u8>)]),
-    /// A client is blocked until this many replicas have its writes. The function builds the reply for a count.
+    /// A client is blocked until this many replicas have its writes. The function builds the reply for a
+    /// count.
     AwaitsReplicas(&'e ClientRef, u32, Box<dyn Fn(u32) -> crate::resp::reply::Reply>),
     /// Asks every peer to carry out this query through [`State::answer_peer`].
     Order(&'e [&'e [u8]]),
@@ -231,7 +236,8 @@ pub struct RemoteStatus {
     pub subscribers: Subscribers,
     /// This server's subscriptions whose counts the peers do not have yet; `None` without peers.
     pub unreported: Option<BTreeSet<Subscription>>,
-    /// Written keys that this server leaves to a peer's older blocked client, each with the ticks elapsed since.
+    /// Written keys that this server leaves to a peer's older blocked client, each with the ticks elapsed
+    /// since.
     yielded: BTreeMap<Key, u8>,
     /// See [`Bound::set_host`](super::listen::Bound::set_host).
     pub(crate) host: Option<String>,
@@ -407,7 +413,8 @@ impl State {
         }
     }
 
-    /// Updates `remote_status.own`, and returns whether it has changed. `host` applies unless one is announced.
+    /// Updates `remote_status.own`, and returns whether it has changed. `host` applies unless one is
+    /// announced.
     #[doc(hidden)]
     pub fn update_own_peer(&mut self, host: &str, events: Class) -> bool {
         let announced = &self.config.announced;

@@ -1,5 +1,6 @@
-//! Queries about the clients of peers. The answers are gathered before a command runs, and its handler adds them to
-//! its own result. A query has no side effects: the handlers of `KILL` and `UNBLOCK` send it again to have it executed.
+//! Queries about the clients of peers. The answers are gathered before a command runs, and its handler adds
+//! them to its own result. A query has no side effects: the handlers of `KILL` and `UNBLOCK` send it again to
+//! have it executed.
 //!
 //! | query | answer |
 //! |---|---|
@@ -47,7 +48,8 @@ impl Call<'_> {
         self.client.borrow().peer_answers.get(&query).cloned().unwrap_or_default()
     }
 
-    /// Has the peers carry out this `CLIENT` command too. Returns the number of clients that it matched there.
+    /// Has the peers carry out this `CLIENT` command too. Returns the number of clients that it matched
+    /// there.
     pub(crate) fn order_peers(&mut self) -> usize {
         let query = &self.args[1..];
         self.state.notify_remote(super::Event::Order(query));

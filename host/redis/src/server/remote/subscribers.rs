@@ -1,5 +1,5 @@
-//! Subscriber counts over all servers of a remote store. Each server has a copy of its peers' counts, so `PUBLISH`
-//! and `PUBSUB` need no round trip.
+//! Subscriber counts over all servers of a remote store. Each server has a copy of its peers' counts, so
+//! `PUBLISH` and `PUBSUB` need no round trip.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,8 +49,8 @@ impl Subscribers {
         self.0.get(topic as usize).and_then(|sums| sums.get(name)).copied().unwrap_or(0)
     }
 
-    /// The number of subscribers on peers that a message reaches. A pattern that is too expensive to match is not
-    /// counted.
+    /// The number of subscribers on peers that a message reaches. A pattern that is too expensive to match is
+    /// not counted.
     pub(crate) fn reached(&self, to: Listeners, channel: &[u8]) -> usize {
         if to == Listeners::Shards {
             return self.get(Topic::Shard, channel);

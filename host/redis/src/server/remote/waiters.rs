@@ -1,7 +1,8 @@
-//! The order of blocked clients across servers. Each server reports when the first client of each wait queue arrived.
+//! The order of blocked clients across servers. Each server reports when the first client of each wait queue
+//! arrived.
 //!
-//! A server leaves a written key to a peer with an older client. It tries again when that peer's queue has moved, or
-//! after [`YIELD_TICKS`]. So a wrong or lost report only delays a client.
+//! A server leaves a written key to a peer with an older client. It tries again when that peer's queue has
+//! moved, or after [`YIELD_TICKS`]. So a wrong or lost report only delays a client.
 //!
 //! ```text
 //! name of a queue := db:u8 length:u32 key (00 | 01 | 02 group)      list, sorted set, consumer group
@@ -17,7 +18,8 @@ use crate::server::waiting::{Class, Key};
 
 const YIELD_TICKS: u8 = 3;
 
-/// Encodes the name under which a wait queue is reported to peers; `None` if its clients do not compete for elements.
+/// Encodes the name under which a wait queue is reported to peers; `None` if its clients do not compete for
+/// elements.
 fn name_of((db, key): &Key, class: &Class) -> Option<Subscription> {
     let mut name = vec![*db];
     name.extend(u32::try_from(key.len()).ok()?.to_be_bytes());
@@ -50,7 +52,8 @@ impl State {
         }
     }
 
-    /// The wait queues that have changed, or `all`, each with the arrival of its first client; 0 if it is empty.
+    /// The wait queues that have changed, or `all`, each with the arrival of its first client; 0 if it is
+    /// empty.
     #[doc(hidden)]
     pub fn take_wait_queues(&self, all: bool) -> Vec<(Subscription, u32)> {
         let waiting = &self.common.waiting;
@@ -92,7 +95,8 @@ impl State {
         yields
     }
 
-    /// Returns whether this server has yielded the key to its peers for `YIELD_TICKS`, and if so stops yielding it.
+    /// Returns whether this server has yielded the key to its peers for `YIELD_TICKS`, and if so stops
+    /// yielding it.
     pub(crate) fn take_overdue(&mut self, key: &Key) -> bool {
         let yielded = &mut self.remote_status.yielded;
         yielded.get(key).is_some_and(|ticks| *ticks >= YIELD_TICKS) && yielded.remove(key).is_some()

@@ -4,11 +4,11 @@
 //! | pool: requests and replies, which wait for it | allowances | subscribers, replicas, stuck clients |
 //!                      1/2                            1/4                       1/4
 //! ```
-//! When memory is short, empty buffers are freed, then clients wait for the pool, and new connections are refused. Only
-//! memory that cannot wait gets a client disconnected.
+//! When memory is short, empty buffers are freed, then clients wait for the pool, and new connections are
+//! refused. Only memory that cannot wait gets a client disconnected.
 //!
-//! A client is *stuck* if it stops in the middle of a request, or stops reading. Stuck clients leave the pool while they
-//! fit their quarter. The others are disconnected if somebody waits for their memory.
+//! A client is *stuck* if it stops in the middle of a request, or stops reading. Stuck clients leave the pool
+//! while they fit their quarter. The others are disconnected if somebody waits for their memory.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -26,8 +26,8 @@ const STUCK_TICKS: u32 = 10;
 const PROGRESS_BYTES: usize = 4 << 10;
 /// It can be disconnected after this many.
 const EVICTION_TICKS: u32 = 30;
-/// The same while it is sent the reply to a write, which it cannot ask for again. TCP shows a reader's progress in steps of
-/// 100 KB or more, so a slow one looks stuck between them.
+/// The same while it is sent the reply to a write, which it cannot ask for again. TCP shows a reader's
+/// progress in steps of 100 KB or more, so a slow one looks stuck between them.
 const WRITER_EVICTION_TICKS: u32 = 200;
 /// Idle time after which a client's empty buffers are freed.
 const IDLE: Duration = Duration::from_secs(2);
@@ -127,8 +127,8 @@ impl State {
         })
     }
 
-    /// Pushes one copy of a fanned-out message and charges it to `maxmemory-clients`. The connection tasks would check
-    /// that limit only after every recipient has its copy.
+    /// Pushes one copy of a fanned-out message and charges it to `maxmemory-clients`. The connection tasks
+    /// would check that limit only after every recipient has its copy.
     pub(in crate::server) fn push(&self, client: &ClientRef, message: &Reply, how: fn(&mut Client, &Reply)) {
         let mut client = client.borrow_mut();
         let before = client.waiting_bytes();
@@ -154,9 +154,9 @@ impl State {
         self.counters.evicted_clients += self.ledger.evicted.take();
     }
 
-    /// The largest client goes first, as in Redis, with exceptions where the limit leaves room for the pool. A client in
-    /// overdraft has the whole limit for itself. Subscribers and stuck clients cannot push out those in the pool, and nobody
-    /// can push out one within its allowance.
+    /// The largest client goes first, as in Redis, with exceptions where the limit leaves room for the pool.
+    /// A client in overdraft has the whole limit for itself. Subscribers and stuck clients cannot push out
+    /// those in the pool, and nobody can push out one within its allowance.
     #[cold]
     fn enforce_limit(&self) {
         let max = Some(self.config.clients_limit()).filter(|max| *max > 0).unwrap_or(usize::MAX);

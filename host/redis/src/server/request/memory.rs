@@ -111,8 +111,8 @@ impl Client {
         self.request.memory.wanted_bytes = self.request.memory.wanted_bytes.max(bytes);
     }
 
-    /// Releases the memory of the last attempt, whose reply is charged by now. Returns whether the next one needs
-    /// [`Task::until_attempt_reserved`].
+    /// Releases the memory of the last attempt, whose reply is charged by now. Returns whether the next one
+    /// needs [`Task::until_attempt_reserved`].
     #[doc(hidden)]
     #[inline]
     pub fn end_attempt(&mut self) -> bool {
@@ -171,7 +171,8 @@ impl State {
         self.pool.room().max(self.allowance())
     }
 
-    /// The replies that a leader may commit to for this client: its reservation, and its share of the free memory.
+    /// The replies that a leader may commit to for this client: its reservation, and its share of the free
+    /// memory.
     #[doc(hidden)]
     pub fn reply_allowance(&self, client: &Client) -> usize {
         let reserved = client.request.memory.attempt.as_ref().map_or(0, |attempt| attempt.reserved());
@@ -208,7 +209,8 @@ impl State {
         client.request.memory.wanted_bytes = 0;
     }
 
-    /// Asks for `bytes` more of the query buffer. Once it has grown and is charged, call [`MemoryAccount::end_upload`].
+    /// Asks for `bytes` more of the query buffer. Once it has grown and is charged, call
+    /// [`MemoryAccount::end_upload`].
     pub(in crate::server) fn reserve_upload(&self, client: &mut Client, bytes: usize) -> bool {
         let upload = &mut client.request.memory.upload;
         upload.take_if(|upload| upload.asked < bytes);
@@ -230,8 +232,8 @@ impl State {
         meter
     }
 
-    /// For a client with units in flight: if memory is short, its replies must be sent before the next unit runs. Returns
-    /// the signal to wait for.
+    /// For a client with units in flight: if memory is short, its replies must be sent before the next unit
+    /// runs. Returns the signal to wait for.
     #[doc(hidden)]
     pub fn drain(&self, client: &mut Client) -> Option<Rc<Notify>> {
         let room = if client.request.memory.wanted_bytes > 0 { self.allowance() } else { self.reply_room() };
@@ -246,8 +248,8 @@ impl State {
 }
 
 impl Task {
-    /// Waits for the memory of a unit's next attempt. Returns false if there is to be none, because the request is cancelled,
-    /// or because it is a blocked command whose time is up.
+    /// Waits for the memory of a unit's next attempt. Returns false if there is to be none, because the
+    /// request is cancelled, or because it is a blocked command whose time is up.
     pub async fn until_attempt_reserved(&self, client: &ClientRef) -> bool {
         let is_over = |client: &Client| {
             let until = client.blocked.as_ref().and_then(|blocked| blocked.until);
@@ -267,8 +269,8 @@ impl Task {
         is_granted
     }
 
-    /// Waits for the memory that the client's next attempt wants, or until it `is_pointless`. The caller must hold nothing
-    /// that another attempt may wait for.
+    /// Waits for the memory that the client's next attempt wants, or until it `is_pointless`. The caller must
+    /// hold nothing that another attempt may wait for.
     pub(crate) async fn until_reserved(&self, client: &ClientRef, is_pointless: fn(&Client) -> bool) {
         let meter = self.server().state.meter(&mut client.borrow_mut());
         while !meter.is_granted() && !is_pointless(&client.borrow()) {

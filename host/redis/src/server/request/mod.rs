@@ -1,5 +1,5 @@
-//! The life of a request, from its first byte to the last byte of its reply, on a server as on a gateway. Decision 42
-//! has the reasons.
+//! The life of a request, from its first byte to the last byte of its reply, on a server as on a gateway.
+//! Decision 42 has the reasons.
 //!
 //! ```text
 //! mod          the phase of a request, and what it waits for

@@ -2,16 +2,17 @@
 //!
 //! A client has an account for its requests, and one for its attempts and replies.
 //!
-//! 1. An account may grow only while as much stays free as it then has. So large accounts always leave room for smaller
-//!    ones, however slow their clients are.
-//! 2. Of each kind, one account may be in *overdraft*: it grows without limit, and does not count. It returns to the pool
-//!    as soon as it fits.
-//! 3. The overdraft passes to the oldest waiter. So nobody starves, and half-read requests cannot deadlock each other.
-//!    A client that holds memory for a reply never waits for that of a request, so the two kinds cannot either.
-//! 4. Buffers can also grow without asking, as for a client that sends a whole pipeline before it reads. Such an account
-//!    counts for at most half of the pool, and `maxmemory-clients` bounds it.
-//! 5. Each client has an *allowance* of each kind, for which it never waits. Allowances shrink as clients arrive, so that
-//!    together they take half as much as the pool.
+//! 1. An account may grow only while as much stays free as it then has. So large accounts always leave room
+//!    for smaller ones, however slow their clients are.
+//! 2. Of each kind, one account may be in *overdraft*: it grows without limit, and does not count. It returns
+//!    to the pool as soon as it fits.
+//! 3. The overdraft passes to the oldest waiter. So nobody starves, and half-read requests cannot deadlock
+//!    each other. A client that holds memory for a reply never waits for that of a request, so the two kinds
+//!    cannot either.
+//! 4. Buffers can also grow without asking, as for a client that sends a whole pipeline before it reads. Such
+//!    an account counts for at most half of the pool, and `maxmemory-clients` bounds it.
+//! 5. Each client has an *allowance* of each kind, for which it never waits. Allowances shrink as clients
+//!    arrive, so that together they take half as much as the pool.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

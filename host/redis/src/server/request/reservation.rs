@@ -1,7 +1,8 @@
 //! Memory that is taken from the [pool](super::pool) before it is used.
 //!
-//! An attempt does not know its size, so its reservation grows with what it reads and builds. It never waits while it
-//! runs: if the pool refuses, the attempt fails as after a conflict, and the next one waits for a larger reservation.
+//! An attempt does not know its size, so its reservation grows with what it reads and builds. It never waits
+//! while it runs: if the pool refuses, the attempt fails as after a conflict, and the next one waits for a
+//! larger reservation.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -90,7 +91,8 @@ impl Meter {
         self.is_closed.store(true, Relaxed);
     }
 
-    /// What the next attempt should reserve; 0 unless this one was refused. It grows fast enough to bound the repetitions.
+    /// What the next attempt should reserve; 0 unless this one was refused. It grows fast enough to bound the
+    /// repetitions.
     pub(super) fn next_size(&self) -> usize {
         let needed = if self.is_refused() { self.needed() } else { 0 };
         needed.saturating_add(if self.asked == 0 { needed / 4 } else { needed })

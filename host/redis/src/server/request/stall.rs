@@ -1,8 +1,9 @@
-//! Orders the requests that arrived while a standalone server stood still: its process was paused, or one command held
-//! its thread.
+//! Orders the requests that arrived while a standalone server stood still: its process was paused, or one
+//! command held its thread.
 //!
-//! Their clients had no other server to go to, and nothing was acknowledged meanwhile. So all of them run, as in Redis.
-//! Those on closed connections run first, so that a write that has timed out cannot undo one that gets a reply.
+//! Their clients had no other server to go to, and nothing was acknowledged meanwhile. So all of them run, as
+//! in Redis. Those on closed connections run first, so that a write that has timed out cannot undo one that
+//! gets a reply.
 
 use std::time::{Duration, Instant};
 
@@ -44,8 +45,8 @@ impl Stall {
 }
 
 impl State {
-    /// As [`Stall::is_draining`]. The head start lasts up to [`GAP_MAX`] longer while an I/O thread has yet to deliver
-    /// the input of a client that has left.
+    /// As [`Stall::is_draining`]. The head start lasts up to [`GAP_MAX`] longer while an I/O thread has yet
+    /// to deliver the input of a client that has left.
     #[inline]
     pub(in crate::server) fn is_draining(&mut self, now: Instant) -> bool {
         let is_extended = |end| (end..end + GAP_MAX).contains(&now) && self.awaits_last_input();

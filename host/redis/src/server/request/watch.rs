@@ -11,7 +11,8 @@ use crate::server::client::Client;
 use crate::server::remote::Event;
 use crate::server::state::State;
 
-/// For this long after a pause, a gateway may still find requests that have lain in sockets, or in the listen queue.
+/// For this long after a pause, a gateway may still find requests that have lain in sockets, or in the listen
+/// queue.
 const AFTER_PAUSE_MS: u64 = 500;
 /// The runtime takes at least this many socket events in one turn.
 const EVENTS_PER_TURN: usize = 512;
@@ -75,7 +76,8 @@ impl State {
             if has_moved {
                 client.active = now;
             }
-            // The kernel reports a full socket as writable only when much of it is free, which hides a slow reader.
+            // The kernel reports a full socket as writable only when much of it is free, which hides a slow
+            // reader.
             if client.request.transfer == Transfer::Sending {
                 client.wake.notify_one();
             }
@@ -92,7 +94,8 @@ impl State {
         if was_paused { self.recheck_after_pause(now_ms) } else { self.notify_remote(Event::Watched(now_ms)) }
     }
 
-    /// The runtime learns only in its next turns which sockets were closed during the pause. Writes wait until then.
+    /// The runtime learns only in its next turns which sockets were closed during the pause. Writes wait
+    /// until then.
     fn recheck_after_pause(&self, now_ms: u64) {
         let Some(scheduler) = &self.scheduler else { return };
         let turns = 2 + self.clients.len() / EVENTS_PER_TURN;

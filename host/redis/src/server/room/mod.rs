@@ -60,7 +60,8 @@ impl Server {
             return Ok(None);
         }
         self.state.scripts.lacks_room = false;
-        // A gateway checks `maxmemory` later, when it sends the command to the cluster, because it can wait there.
+        // A gateway checks `maxmemory` later, when it sends the command to the cluster, because it can wait
+        // there.
         if self.state.config.eviction.bytes_max == 0 || self.state.is_gateway() {
             return Ok(None);
         }

@@ -81,8 +81,8 @@ impl Tracks {
 #[derive(Debug, Default)]
 struct Readers {
     ids: Vec<u64>,
-    /// On a cluster: the oldest snapshot at which one of these clients read the key, and (`expires_at`) when to
-    /// send them the invalidation for its expiry.
+    /// On a cluster: the oldest snapshot at which one of these clients read the key, and (`expires_at`) when
+    /// to send them the invalidation for its expiry.
     snapshot: u64,
     expires_at: Option<u64>,
 }
@@ -267,8 +267,8 @@ impl State {
             let readers = self.tracking.take(key);
             let writer = if is_own(at) { by } else { None };
             self.invalidate_readers(&readers, key, writer);
-            // A `NOLOOP` writer gets no invalidation for its own write. Keep tracking the key for it, since an
-            // earlier write through another gateway may not have been seen here yet.
+            // A `NOLOOP` writer gets no invalidation for its own write. Keep tracking the key for it, since
+            // an earlier write through another gateway may not have been seen here yet.
             if let (Some(read_at), Some(id)) = (read_at, writer)
                 && readers.contains(&id)
                 && self.has_tracks(id, |tracks| tracks.no_loop)
@@ -320,12 +320,12 @@ impl State {
         }
     }
 
-    /// Schedules an invalidation at `time` for a key that client `id` read at `snapshot`, if the client may cache the
-    /// key.
+    /// Schedules an invalidation at `time` for a key that client `id` read at `snapshot`, if the client may
+    /// cache the key.
     #[doc(hidden)]
     pub fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
-        /// Clients in broadcast mode get an invalidation when the key is deleted, which normally happens within
-        /// this time after its expiry.
+        /// Clients in broadcast mode get an invalidation when the key is deleted, which normally happens
+        /// within this time after its expiry.
         const DELETION_MS: u64 = 1000;
         if self.has_prefix_of(id, key) {
             self.tracking.note(id, key.to_vec(), snapshot);

@@ -185,7 +185,8 @@ fn a_script_tracks_the_keys_that_it_reads_and_not_those_it_declares() {
     }
 }
 
-/// Keys that go because the client looks for them are told to it, too, and more than go before every command are due.
+/// Keys that go because the client looks for them are told to it, too, and more than go before every command
+/// are due.
 #[test]
 fn lazy_expiry_invalidation_follows_the_reply() {
     let mut bench = Bench::new();

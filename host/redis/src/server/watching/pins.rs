@@ -1,10 +1,11 @@
 //! Snapshot pins that keep a compaction from aborting a `WATCH`.
 //!
-//! Once a compaction has dropped any tombstone that is newer than a watch, the engine cannot rule out that an absent
-//! key was created and deleted, and reports a change. A snapshot keeps those tombstones.
+//! Once a compaction has dropped any tombstone that is newer than a watch, the engine cannot rule out that an
+//! absent key was created and deleted, and reports a change. A snapshot keeps those tombstones.
 //!
 //! 1. The oldest pin is at or before every watch that can still succeed.
-//! 2. Watches of unchanged keys periodically restart at a new pin, so an idle client holds back no compaction or erasure.
+//! 2. Watches of unchanged keys periodically restart at a new pin, so an idle client holds back no compaction
+//!    or erasure.
 //! 3. A missing pin can abort an `EXEC`, but never hides a change.
 
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::store::backend::Backend;
 /// The time between renewals. It grows with the number of watches, because each costs a lookup.
 const PERIOD: Duration = Duration::from_millis(500);
 const PERIOD_PER_WATCH: Duration = Duration::from_micros(20);
-/// A running `EXEC` has taken its watches along, so they are not renewed. Old pins stay for it this much longer.
+/// A running `EXEC` has taken its watches along, so they are not renewed. Old pins stay for it this much
+/// longer.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// The snapshots, oldest first, each with the time at which its renewal is due.
@@ -27,7 +29,8 @@ const GRACE: Duration = Duration::from_secs(5);
 pub(crate) struct WatchPins(Vec<(Instant, Arc<dyn Backend>)>);
 
 impl Call<'_> {
-    /// Returns the sequence number at which new watches start, and pins it. A cluster has its GC lifetime instead.
+    /// Returns the sequence number at which new watches start, and pins it. A cluster has its GC lifetime
+    /// instead.
     pub(crate) fn pin_watches(&mut self) -> Answer<u64> {
         let mut since = self.keys.txn().since();
         if self.state.watch_pins.0.is_empty()
@@ -62,7 +65,8 @@ impl Server {
 }
 
 impl State {
-    /// Moves the watches of unchanged keys to `pin`, and marks the others dirty. Returns how many can still succeed.
+    /// Moves the watches of unchanged keys to `pin`, and marks the others dirty. Returns how many can still
+    /// succeed.
     fn restart_watches(&self, pin: &dyn Backend) -> u32 {
         let seq = pin.seq();
         let mut watches = 0;

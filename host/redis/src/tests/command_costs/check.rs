@@ -1,7 +1,7 @@
 //! Runs `table.txt` against a store, and compares the violations with the exceptions in the manual.
 //!
-//! The tests of the simulated cluster and of disk waits include this file too. A case that exceeds its bound is repeated, because a
-//! conversion, the build of a rank index and background work happen only now and then.
+//! The tests of the simulated cluster and of disk waits include this file too. A case that exceeds its bound
+//! is repeated, because a conversion, the build of a rank index and background work happen only now and then.
 
 use std::collections::BTreeSet;
 
@@ -148,7 +148,8 @@ const fn is_within(cost: [u64; 2], bound: [u64; 2]) -> bool {
     cost[0] <= bound[0] && cost[1] <= bound[1]
 }
 
-/// Asserts that each command is within its bound or an exception, and that each exception is needed and at most linear.
+/// Asserts that each command is within its bound or an exception, and that each exception is needed and at
+/// most linear.
 pub fn assert_costs<T: Target>() {
     let (all, exceptions) = (cases(), exceptions(T::NAME));
     let (mut unneeded, mut failures) = (exceptions.iter().copied().collect::<BTreeSet<_>>(), Vec::new());

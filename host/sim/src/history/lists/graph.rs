@@ -1,19 +1,20 @@
 //! The dependency graph of a transaction history. A cycle is an isolation anomaly.
 //!
-//! A transaction is two nodes: its snapshot and its commit. An anti-dependency runs from a snapshot to a commit, and
-//! every other dependency from a commit to a snapshot. So two anti-dependencies in a row form no path, and the cycles
-//! that are left are those that snapshot isolation forbids. For serializability the two nodes are merged, so every cycle
-//! counts.
+//! A transaction is two nodes: its snapshot and its commit. An anti-dependency runs from a snapshot to a
+//! commit, and every other dependency from a commit to a snapshot. So two anti-dependencies in a row form no
+//! path, and the cycles that are left are those that snapshot isolation forbids. For serializability the two
+//! nodes are merged, so every cycle counts.
 
 use std::collections::VecDeque;
 
 use super::{Anomaly, End, Txn};
 
-/// After finding a dependency cycle, the checker searches for a simpler one from at most this many of its nodes.
+/// After finding a dependency cycle, the checker searches for a simpler one from at most this many of its
+/// nodes.
 const STARTS_MAX: usize = 32;
 
-/// The kind of a dependency edge. The cycle search adds the kinds in this order, so that it reports the simplest
-/// anomaly.
+/// The kind of a dependency edge. The cycle search adds the kinds in this order, so that it reports the
+/// simplest anomaly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Edge {
     /// A structural edge: from a transaction's snapshot to its commit, or out of an auxiliary node.
@@ -37,8 +38,8 @@ pub struct Graph<'a> {
 }
 
 impl<'a> Graph<'a> {
-    /// Builds the real-time edges. A chain of auxiliary nodes, one per acknowledgement, keeps the number of edges
-    /// linear.
+    /// Builds the real-time edges. A chain of auxiliary nodes, one per acknowledgement, keeps the number of
+    /// edges linear.
     pub fn new(history: &'a [Txn], is_serial: bool) -> Self {
         let mut graph = Self { history, is_serial, edges: vec![Vec::new(); 2 * history.len()] };
         let mut events = Vec::new();

@@ -1,16 +1,17 @@
-//! Checks a history of list-append transactions for strict snapshot isolation or strict serializability, in the manner
-//! of Jepsen's Elle.
+//! Checks a history of list-append transactions for strict snapshot isolation or strict serializability, in
+//! the manner of Jepsen's Elle.
 //!
 //! Lists must start empty, and each value may be appended to a key only once. The checked properties are:
 //!
 //! 1. A transaction reads one snapshot plus its own appends, even if it aborts later.
 //! 2. A snapshot contains every commit that was acknowledged before the transaction began.
 //! 3. Of two committed writers of a key, one has the other in its snapshot. Write skew is allowed.
-//! 4. For [`check_serializable`] only: all transactions fit one serial order that respects real time, the order of each
-//!    session, and what key scans have found. So there is no write skew and no phantom.
+//! 4. For [`check_serializable`] only: all transactions fit one serial order that respects real time, the
+//!    order of each session, and what key scans have found. So there is no write skew and no phantom.
 //!
-//! The longest read of a key gives the order of its writers. There are no false positives. Every anomaly is found if
-//! the history ends with a read of all keys; otherwise the order of appends that were never read is not checked.
+//! The longest read of a key gives the order of its writers. There are no false positives. Every anomaly is
+//! found if the history ends with a read of all keys; otherwise the order of appends that were never read is
+//! not checked.
 
 mod graph;
 
@@ -54,26 +55,27 @@ pub enum End {
 pub struct Txn {
     /// The transaction's operations, in order.
     pub steps: Vec<Step>,
-    /// The transaction's start time on the history's logical clock. Any time before the transaction took its snapshot
-    /// is valid.
+    /// The transaction's start time on the history's logical clock. Any time before the transaction took its
+    /// snapshot is valid.
     pub begun: u64,
     /// The outcome reported to the client.
     pub end: End,
 }
 
-/// What clients know beside the steps of their transactions. Transactions are identified by their index in the history.
+/// What clients know beside the steps of their transactions. Transactions are identified by their index in
+/// the history.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Constraints {
     /// Transactions that a client sent without waiting for replies. Those that commit do so in this order.
     pub sessions: Vec<Vec<usize>>,
-    /// (transaction, key): a key scan before the transaction's own appends listed this key. A key that a scan did not
-    /// list is a [`Step::Read`] of an empty list.
+    /// (transaction, key): a key scan before the transaction's own appends listed this key. A key that a scan
+    /// did not list is a [`Step::Read`] of an empty list.
     pub listed: Vec<(usize, u64)>,
 }
 
-/// An isolation anomaly. Displays its name, an explanation, and the transactions involved with their indexes in the
-/// history.
+/// An isolation anomaly. Displays its name, an explanation, and the transactions involved with their indexes
+/// in the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Anomaly(String);
 
@@ -164,7 +166,8 @@ struct List<'a> {
     writers: BTreeMap<u64, usize>,
     /// The values that each transaction appended.
     appends: BTreeMap<usize, Vec<u64>>,
-    /// Each read of the list, as (reading transaction, elements), without the elements that the reader itself appended.
+    /// Each read of the list, as (reading transaction, elements), without the elements that the reader itself
+    /// appended.
     reads: Vec<(usize, &'a [u64])>,
     longest: (usize, &'a [u64]),
     /// The position of each value in the longest read.
@@ -287,8 +290,8 @@ impl<'a> List<'a> {
         for pair in self.order.windows(2).filter(|pair| pair[0] != pair[1]) {
             graph.add(Graph::commit(pair[0]), Edge::WriteWrite, Graph::snapshot(pair[1]));
         }
-        // Add a helper node to the dependency graph. It orders every snapshot that read this key before the commit of
-        // every append that no read returned.
+        // Add a helper node to the dependency graph. It orders every snapshot that read this key before the
+        // commit of every append that no read returned.
         let beyond = graph.add_auxiliary_node();
         let unread: Vec<usize> =
             self.unread().map(|(_, writer)| *writer).filter(|writer| committed[*writer]).collect();

@@ -1,7 +1,8 @@
 //! Tests of the checkers of snapshot isolation and serializability.
 //!
 //! Notation: `x+1` appends 1 to list x, `x=12` reads [1, 2], `!` marks an abort and `?` an unknown outcome.
-//! Transactions separated by `|` are concurrent. Transactions after a `;` begin when all earlier ones have ended.
+//! Transactions separated by `|` are concurrent. Transactions after a `;` begin when all earlier ones have
+//! ended.
 
 use super::*;
 use crate::Rng;
@@ -75,7 +76,8 @@ const RIGHT: &[&str] = &[
     "x+1 | y+1 | x=1 y= | x=1 y=1",
     "x=1 x+2 | x= x+1",
     "x= x+1 | x+2 ; x=12",
-    // Histories with write skew, which snapshot isolation allows. The last adds a reader that observes the anomaly.
+    // Histories with write skew, which snapshot isolation allows. The last adds a reader that observes the
+    // anomaly.
     "x= y+1 | y= x+1 ; x=1 y=1",
     "x= y= x+1 | x= y= y+1",
     "x= y+1 | y= z+1 | z= x+1",
@@ -134,8 +136,8 @@ fn right_histories_are_accepted() {
 
 type Lists = BTreeMap<u64, Vec<u64>>;
 
-/// Executes a transaction's reads and appends on the model database `lists`. Returns the same operations with the
-/// results of the reads filled in.
+/// Executes a transaction's reads and appends on the model database `lists`. Returns the same operations with
+/// the results of the reads filled in.
 fn run(steps: &[Step], lists: &mut Lists) -> Vec<Step> {
     let step = |step: &Step| match *step {
         Step::Read { key, .. } => Step::Read { key, list: lists.get(&key).cloned().unwrap_or_default() },
@@ -148,8 +150,8 @@ fn run(steps: &[Step], lists: &mut Lists) -> Vec<Step> {
 }
 
 /// Brute-force reference checker for snapshot isolation: tries every commit order and every snapshot for the
-/// transactions in `left`. `done` holds, for each transaction already ordered, its outcome and the database state after
-/// it.
+/// transactions in `left`. `done` holds, for each transaction already ordered, its outcome and the database
+/// state after it.
 fn brute_force(left: &[&Txn], done: &mut Vec<(End, Lists)>) -> bool {
     let fits = |at: usize| {
         let (txn, rest) = (left[at], [&left[..at], &left[at + 1..]].concat());
@@ -192,8 +194,8 @@ fn draw_steps(rng: &mut Rng, txn: u64, keys: u64) -> Vec<Step> {
     values.map(step).collect()
 }
 
-/// Generates a history of a faulty database: stale and mixed snapshots, ignored conflicts, and wrongly reported
-/// outcomes.
+/// Generates a history of a faulty database: stale and mixed snapshots, ignored conflicts, and wrongly
+/// reported outcomes.
 fn draw_sloppy(rng: &mut Rng) -> Vec<Txn> {
     let mut versions = vec![Lists::new()];
     let mut history = Vec::new();

@@ -1,16 +1,18 @@
 //! Linearizability checker for the reads and writes of one key (a register).
 //!
-//! One pass over the history tracks every state that the register may be in. These rules keep the number of states
-//! small:
+//! One pass over the history tracks every state that the register may be in. These rules keep the number of
+//! states small:
 //!
-//! 1. A read takes effect as soon as the register has its value. Writes are deferred until some operation must
-//!    complete.
-//! 2. A value is *spent* once its last read has begun. Its writes take effect just before the next write, without
-//!    branching.
-//! 3. Of several writes of one value, the one that ends first is applied first. Unacknowledged writes are only counted.
+//! 1. A read takes effect as soon as the register has its value. Writes are deferred until some operation
+//!    must complete.
+//! 2. A value is *spent* once its last read has begun. Its writes take effect just before the next write,
+//!    without branching.
+//! 3. Of several writes of one value, the one that ends first is applied first. Unacknowledged writes are
+//!    only counted.
 //! 4. A state is dropped if it overwrites a value that is not spent and cannot be written again.
 //!
-//! The result is exact. The running time is near linear if few values are written more than once (deletes all write 0).
+//! The result is exact. The running time is near linear if few values are written more than once (deletes all
+//! write 0).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,13 +32,13 @@ pub struct Op {
     pub did: OpKind,
     /// The time at which the client invoked the operation, in the history's time unit.
     pub begun: u64,
-    /// The time at which the client received the response, in the history's time unit. `None` if no response arrived:
-    /// the operation may have taken effect, or may still do so.
+    /// The time at which the client received the response, in the history's time unit. `None` if no response
+    /// arrived: the operation may have taken effect, or may still do so.
     pub ended: Option<u64>,
 }
 
-/// Returns whether the history is linearizable: each operation appears to take effect atomically between its request
-/// and its response.
+/// Returns whether the history is linearizable: each operation appears to take effect atomically between its
+/// request and its response.
 pub fn is_linearizable(history: &[Op]) -> bool {
     let mut ahead = Ahead::default();
     let mut events = Vec::new();
@@ -89,10 +91,11 @@ struct State {
     value: u64,
     /// Reads that have begun but are not yet linearized, as sorted (response time, value read) pairs.
     reads: Vec<(u64, u64)>,
-    /// Acknowledged writes that have begun but are not yet linearized, as sorted (response time, value written) pairs.
+    /// Acknowledged writes that have begun but are not yet linearized, as sorted (response time, value
+    /// written) pairs.
     writes: Vec<(u64, u64)>,
-    /// For each value, the number of its writes that never got a response and are not yet linearized. Counts are never
-    /// 0.
+    /// For each value, the number of its writes that never got a response and are not yet linearized. Counts
+    /// are never 0.
     spare: BTreeMap<u64, usize>,
 }
 
@@ -111,8 +114,8 @@ impl State {
         self.spare.contains_key(&value) || self.writes.iter().any(|write| write.1 == value)
     }
 
-    /// Returns the register state after linearizing a pending write of `value`. `None` if no such write is pending, or
-    /// if it would overwrite a value that a later read returns and that cannot be written again.
+    /// Returns the register state after linearizing a pending write of `value`. `None` if no such write is
+    /// pending, or if it would overwrite a value that a later read returns and that cannot be written again.
     fn write(&self, value: u64, ahead: &Ahead) -> Option<Self> {
         let old = self.value;
         if !self.can_write(value) || !(ahead.is_spent(old) || ahead.will_write(old) || self.can_write(old)) {
@@ -129,16 +132,16 @@ impl State {
         Some(next)
     }
 
-    /// Returns whether this register state makes `other` redundant in the search: the two are equal, except that this
-    /// one may have more unacknowledged writes left to linearize.
+    /// Returns whether this register state makes `other` redundant in the search: the two are equal, except
+    /// that this one may have more unacknowledged writes left to linearize.
     fn covers(&self, other: &Self) -> bool {
         (self.value, &self.reads, &self.writes) == (other.value, &other.reads, &other.writes)
             && other.spare.iter().all(|(value, count)| self.spare.get(value) >= Some(count))
     }
 }
 
-/// Returns the register states reachable from the candidate states `open` by linearizing every operation whose response
-/// has arrived.
+/// Returns the register states reachable from the candidate states `open` by linearizing every operation
+/// whose response has arrived.
 fn settle(mut open: Vec<State>, ahead: &Ahead) -> Vec<State> {
     let mut settled: Vec<State> = Vec::new();
     let mut seen = BTreeSet::new();

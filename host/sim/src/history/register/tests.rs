@@ -1,6 +1,7 @@
 //! Tests of the linearizability checker.
 //!
-//! Notation: `w1 0-3` writes 1 between times 0 and 3, `r1 4-5` reads 1, and `w2 6-` is a write without a response.
+//! Notation: `w1 0-3` writes 1 between times 0 and 3, `r1 4-5` reads 1, and `w2 6-` is a write without a
+//! response.
 
 use super::*;
 use crate::Rng;

@@ -26,8 +26,8 @@ impl Client {
         for (key, new) in keys.into_iter().zip([old[0] - sum, old[1] + sum, old[2] + 1]) {
             txn.put(key, bytes_of(new));
         }
-        // Sometimes add a check-only mutation, to test lock cleanup by the stores. Readers never resolve its lock;
-        // stores do so once the lock is older than the GC lifetime.
+        // Sometimes add a check-only mutation, to test lock cleanup by the stores. Readers never resolve its
+        // lock; stores do so once the lock is older than the GC lifetime.
         if self.plan.has(super::Part::ShortHistory) && self.rng.chance(200) {
             txn.check(key('a', self.rng.below(ACCOUNTS)));
         }
@@ -72,8 +72,8 @@ impl Client {
         }
     }
 
-    /// Scans snapshots so slowly that a short GC lifetime runs out. Without a snapshot pin the scan may fail, but it
-    /// must never return wrong data.
+    /// Scans snapshots so slowly that a short GC lifetime runs out. Without a snapshot pin the scan may fail,
+    /// but it must never return wrong data.
     pub async fn back_up(mut self) {
         while self.rest(1_000).await {
             let Ok(at) = self.cluster.timestamps(1).await else { continue };

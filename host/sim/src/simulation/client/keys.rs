@@ -1,4 +1,5 @@
-//! The register workload: reads, deletes and writes of unique values on single keys, and a change feed over those keys.
+//! The register workload: reads, deletes and writes of unique values on single keys, and a change feed over
+//! those keys.
 
 use nokv_client::{Bytes, ClusterError, Position, Result, Span, delete, put};
 
@@ -24,8 +25,8 @@ impl Client {
         }
         let write = if value == 0 { delete(key('k', at)) } else { put(key('k', at), bytes) };
         let result = self.cluster.write(vec![write]).await;
-        // Record the write if it succeeded or its outcome is unknown. After any other error, no read may return its
-        // value.
+        // Record the write if it succeeded or its outcome is unknown. After any other error, no read may
+        // return its value.
         if result.as_ref().err().is_none_or(is_outcome_unknown) {
             self.note(at, OpKind::Set(value), begun, result.is_ok());
         }
@@ -69,8 +70,8 @@ impl Client {
         Ok(first)
     }
 
-    /// Consumes the change feed, starting after `timestamp`. At random times, the client closes the feed and opens a
-    /// new one that resumes at the same position.
+    /// Consumes the change feed, starting after `timestamp`. At random times, the client closes the feed and
+    /// opens a new one that resumes at the same position.
     pub async fn follow(mut self, timestamp: u64) {
         let mut position = Position::after(timestamp);
         while !self.has_followed() {

@@ -8,8 +8,8 @@ use crate::history::leases::{Lease, Read, Write};
 /// The TTL of each of the workload's locks, in milliseconds.
 const TTL_MS: [u64; 4] = [60, 300, 1_200, 4_000];
 
-/// A key that the lock holder writes in the same transaction as the lock. It sorts first, so it is often in another
-/// region.
+/// A key that the lock holder writes in the same transaction as the lock. It sorts first, so it is often in
+/// another region.
 fn guarded(lock: u64) -> Bytes {
     key('A', lock)
 }
@@ -39,7 +39,8 @@ impl Client {
         Ok(())
     }
 
-    /// Acquires a lock if it is free. If the lock is about to expire, usually renews it on behalf of its owner.
+    /// Acquires a lock if it is free. If the lock is about to expire, usually renews it on behalf of its
+    /// owner.
     pub(super) async fn take_lock(&mut self) -> Result<()> {
         let lock = self.rng.below(TTL_MS.len() as u64);
         let sent = self.now_ms();

@@ -12,7 +12,8 @@ use crate::history::lists::{End, Step, Txn};
 pub(super) const LISTS: u64 = 10;
 const TURN: u64 = 25;
 
-/// Returns the key of a list in the list-append workload. A new list's key sorts next to that of the list it replaces.
+/// Returns the key of a list in the list-append workload. A new list's key sorts next to that of the list it
+/// replaces.
 fn key_of(list: u64) -> Bytes {
     [&key('l', list % LISTS)[..], &list.to_be_bytes()].concat().into()
 }
@@ -25,8 +26,8 @@ fn content(value: Option<Value>) -> Bytes {
     value.unwrap_or_default().value
 }
 
-/// A coprocessor whose request is an 8-byte element followed by a key. It appends the element and returns the previous
-/// list.
+/// A coprocessor whose request is an 8-byte element followed by a key. It appends the element and returns the
+/// previous list.
 #[derive(Debug)]
 pub struct Appender;
 
@@ -73,8 +74,8 @@ impl Client {
         self.note_txn(steps, begun, result.map(drop))
     }
 
-    /// Appends through a coprocessor request. Like the Redis gateway, it falls back to a transaction if the leader
-    /// declines.
+    /// Appends through a coprocessor request. Like the Redis gateway, it falls back to a transaction if the
+    /// leader declines.
     pub(super) async fn append_at_leader(&mut self) -> Result<()> {
         let key = self.any_list();
         let value = self.recorder.observed().tick();

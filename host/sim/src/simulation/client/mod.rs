@@ -18,8 +18,8 @@ mod operator;
 
 pub(super) use self::lists::Appender;
 
-/// The length of one work-and-idle cycle in milliseconds. With [`Part::Lulls`], clients work for the first `WORK_MS` of
-/// each cycle and are idle for the rest.
+/// The length of one work-and-idle cycle in milliseconds. With [`Part::Lulls`], clients work for the first
+/// `WORK_MS` of each cycle and are idle for the rest.
 const PERIOD_MS: u64 = 7_000;
 const WORK_MS: u64 = 4_000;
 
@@ -109,8 +109,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sleeps for a random time below `ms` milliseconds, then until the workload's idle phase, if any, is over. Returns
-    /// false once fault injection has ended.
+    /// Sleeps for a random time below `ms` milliseconds, then until the workload's idle phase, if any, is
+    /// over. Returns false once fault injection has ended.
     async fn rest(&mut self, ms: u64) -> bool {
         self.pause(ms).await;
         let into_ms = self.cluster.net().now_ms() % PERIOD_MS;
@@ -133,8 +133,8 @@ impl Client {
         self.count_transfers().await
     }
 
-    /// Scans all keys of the cluster. For each rolled-back transaction, a page of the scan resolves one of its locks
-    /// and skips the others.
+    /// Scans all keys of the cluster. For each rolled-back transaction, a page of the scan resolves one of
+    /// its locks and skips the others.
     pub async fn scan_all(self) -> Result<()> {
         let mut rest = Some(Span { start: FIRST_KEY, keys_only: true, ..Span::default() });
         while let Some(span) = rest {

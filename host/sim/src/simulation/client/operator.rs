@@ -1,4 +1,5 @@
-//! A simulated administrator who issues random splits, merges, leader transfers, replica moves and store drains.
+//! A simulated administrator who issues random splits, merges, leader transfers, replica moves and store
+//! drains.
 
 use nokv_client::StoreState;
 
@@ -25,8 +26,8 @@ impl Client {
             };
             let from = rng.pick(&region.peers).map_or(0, |peer| peer.store);
             let to = 1 + rng.below(stores);
-            // Ignore the result of the admin operation: whether or not it succeeds, the checks at the end of the
-            // simulation require consistent regions and replicas.
+            // Ignore the result of the admin operation: whether or not it succeeds, the checks at the end of
+            // the simulation require consistent regions and replicas.
             let _ = match operation {
                 Part::Splits if overview.regions.len() >= REGIONS_MAX => continue,
                 Part::Splits => {

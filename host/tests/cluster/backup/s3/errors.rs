@@ -16,7 +16,8 @@ fn refusal(status: u16, code: &str) -> String {
     format!("HTTP/1.1 {status} Refused\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{xml}", xml.len())
 }
 
-/// Returns `nokv` with a server that sends `responses` in turn, and a channel with one message for each request.
+/// Returns `nokv` with a server that sends `responses` in turn, and a channel with one message for each
+/// request.
 fn scripted(responses: Vec<String>) -> (Command, Receiver<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut nokv = confined(&format!("http://{}", listener.local_addr().unwrap()));

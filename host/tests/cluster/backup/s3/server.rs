@@ -173,7 +173,8 @@ impl Server {
         *self.traffic.lock().unwrap() = (Box::new(rule), Vec::new());
     }
 
-    /// Runs `start`, and waits for a request whose first line has all of `words`. Delays it until the sender is dropped.
+    /// Runs `start`, and waits for a request whose first line has all of `words`. Delays it until the sender
+    /// is dropped.
     pub fn delay<T>(&self, words: [&'static str; 2], start: impl FnOnce() -> T) -> (T, Sender<()>) {
         let (release, released) = channel();
         let (mut released, is_it) =

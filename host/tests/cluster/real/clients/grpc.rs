@@ -1,4 +1,5 @@
-//! A client of `pb.TinyKv` and `pb.PD`. It runs both phases of a commit itself, and resolves the locks that it meets.
+//! A client of `pb.TinyKv` and `pb.PD`. It runs both phases of a commit itself, and resolves the locks that
+//! it meets.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,5 +1,5 @@
-//! Three kinds of clients behind one interface. They share their keys, so each kind's writes are checked by the others'
-//! reads.
+//! Three kinds of clients behind one interface. They share their keys, so each kind's writes are checked by
+//! the others' reads.
 
 mod grpc;
 mod redis;
@@ -12,7 +12,8 @@ pub use grpc::Grpc;
 pub use redis::Redis;
 pub use rust::Rust;
 
-/// Keys begin with the number of a slot, and regions are cut between slots. Each slot has one list, stored as a string.
+/// Keys begin with the number of a slot, and regions are cut between slots. Each slot has one list, stored as
+/// a string.
 pub const SLOTS: u64 = 8;
 /// Shorter than a fault, so that clients give up on some operations.
 const DEADLINE_MS: u64 = 2500;
@@ -40,7 +41,8 @@ pub trait Session: Send {
     /// Writes or deletes a string.
     fn set(&mut self, key: &str, value: Option<String>) -> Answer<()>;
 
-    /// Runs `plan` as one transaction. Adds to `done` every read that was answered and every append that was tried.
+    /// Runs `plan` as one transaction. Adds to `done` every read that was answered and every append that was
+    /// tried.
     fn transact(&mut self, round: u64, plan: &[Step], done: &mut Vec<Step>) -> Answer<()>;
 }
 

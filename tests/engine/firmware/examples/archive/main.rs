@@ -1,4 +1,5 @@
-//! The whole engine on a Cortex-M4: the example of `docs/porting.md` overwrites a text on a file system in RAM.
+//! The whole engine on a Cortex-M4: the example of `docs/porting.md` overwrites a text on a file system in
+//! RAM.
 #![no_std]
 #![no_main]
 

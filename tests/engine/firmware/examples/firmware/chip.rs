@@ -1,7 +1,7 @@
 //! A NOR flash driver whose chip is a file of the host, reached through semihosting, and a watchdog.
 //!
-//! The emulator does not model the time that flash takes. So the watchdog counts what the programs and erases would take on an
-//! nRF52840, and ends the emulator in the middle of one.
+//! The emulator does not model the time that flash takes. So the watchdog counts what the programs and erases
+//! would take on an nRF52840, and ends the emulator in the middle of one.
 
 use core::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,8 +1,9 @@
-//! Firmware for a Cortex-M4 that keeps 10,000 keys in a [`Store`] on NOR flash. `.ci/firmware` runs it and kills it at random.
-//! A watchdog resets it too.
+//! Firmware for a Cortex-M4 that keeps 10,000 keys in a [`Store`] on NOR flash. `.ci/firmware` runs it and
+//! kills it at random. A watchdog resets it too.
 //!
-//! It writes a fixed sequence of numbered batches. After each reset it checks that the store holds exactly the result of some
-//! prefix of them, prints the length of that prefix, and continues. It prints each length again once it is acknowledged.
+//! It writes a fixed sequence of numbered batches. After each reset it checks that the store holds exactly
+//! the result of some prefix of them, prints the length of that prefix, and continues. It prints each length
+//! again once it is acknowledged.
 #![no_std]
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! The heap, and measurements of heap, stack and code. Unsafe code implements the allocator and reads the unused stack.
+//! The heap, and measurements of heap, stack and code. Unsafe code implements the allocator and reads the
+//! unused stack.
 #![allow(unsafe_code)]
 
 use core::alloc::{GlobalAlloc, Layout};

@@ -6,8 +6,8 @@ use nokv_vfs_mem::MemFs;
 
 use crate::alone;
 
-/// Appends to `prefixes` places in each of `families` column families for `memtables` flushes, and overwrites `markers`.
-/// Returns the bytes written to tables as a percentage of those stored, and the number of tables.
+/// Appends to `prefixes` places in each of `families` column families for `memtables` flushes, and overwrites
+/// `markers`. Returns the bytes written to tables as a percentage of those stored, and the number of tables.
 fn append(families: u32, prefixes: u8, markers: &[(u32, &[u8])], memtables: u64) -> (u64, usize) {
     let _alone = alone();
     let options = Options {

@@ -105,7 +105,8 @@ impl Fixture {
             self.clock.advance_ms(30_000);
             self.db.run_background_work().unwrap();
         }
-        // The engine counts a pause in idle checks, and waits for at most 600 before it starts the work of a quiet database.
+        // The engine counts a pause in idle checks, and waits for at most 600 before it starts the work of a
+        // quiet database.
         for _ in 0..610 {
             self.db.engine().look_when_idle();
             self.db.run_background_work().unwrap();

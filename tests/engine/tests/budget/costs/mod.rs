@@ -1,7 +1,7 @@
 //! The cost of an operation follows what it changes, not the size of the database.
 //!
-//! Each operation runs on a database of N and of 10 N keys, and then the background work ends. All costs are counts.
-//! A sample runs only the smaller database.
+//! Each operation runs on a database of N and of 10 N keys, and then the background work ends. All costs are
+//! counts. A sample runs only the smaller database.
 
 mod appends;
 mod fixture;
@@ -87,8 +87,8 @@ macro_rules! operations {
     )+};
 }
 
-// The bounds are for bytes read, bytes written (without the mapped WAL) and bytes stored. Value-log GC reads a sample
-// of each segment before it deletes it.
+// The bounds are for bytes read, bytes written (without the mapped WAL) and bytes stored. Value-log GC reads
+// a sample of each segment before it deletes it.
 operations! {
     a_load_in_key_order_writes_its_tables_once:
         empty, |f| f.put(0..f.keys, VALUE_BYTES, |_| false), [Percent(5), Percent(135), Percent(120)];

@@ -1,5 +1,6 @@
-//! Ten times the entries of a write, versions of a key, range deletes, snapshots or column families cost about ten times as
-//! much. The costs are the allocations, their bytes and the file traffic of the operation, a recovery and a compaction.
+//! Ten times the entries of a write, versions of a key, range deletes, snapshots or column families cost
+//! about ten times as much. The costs are the allocations, their bytes and the file traffic of the operation,
+//! a recovery and a compaction.
 
 use nokv_db::core::splitmix::mix;
 use nokv_db::{CfId, IterOptions, Options, Result, Version, WriteBatch, WriteOptions};
@@ -43,7 +44,8 @@ fn write(db: &TestDb, n: u64, add: impl Fn(&mut WriteBatch, u64) -> Result<()>) 
     db.write(batch, &WriteOptions::default()).map(drop)
 }
 
-/// Deletes the row after the first `kept` again and again. With `requeues`, it also adds rows among the deleted ones.
+/// Deletes the row after the first `kept` again and again. With `requeues`, it also adds rows among the
+/// deleted ones.
 fn drain(db: &TestDb, n: u64, reverse: bool, kept: usize, requeues: bool) -> Result<()> {
     write(db, n + 1, |batch, i| batch.put(CF, &key(i), b"job"))?;
     db.transaction(|tx| {

@@ -236,8 +236,8 @@ fn write_limit() {
     assert_eq!([passed(7), passed(0)], [7, 50]);
 }
 
-/// The most batches in one log record when six more writers of a key that was written `before` times queue up.
-/// Records have room for two batches of a cold key.
+/// The most batches in one log record when six more writers of a key that was written `before` times queue
+/// up. Records have room for two batches of a cold key.
 fn largest_record(before: u64, options: Options) -> u64 {
     let o = Options { value_threshold_bytes: 0, write_batch_max_count: 2, ..options };
     queued_behind(o, before, |_| [1]).record_batches_max

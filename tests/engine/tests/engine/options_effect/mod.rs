@@ -1,8 +1,9 @@
 //! Every option has an effect that a test observes.
 //!
-//! Each module lists the cases of some options in `CASES`: the option's name and a function that fails when the
-//! option does nothing. A case looks at what the database does, not at what was stored. Modules by theme: `memory`
-//! (memtables and log), `writes`, `tables`, `levels`, `tree`, `value_log`, `hot`, `watchdog`, `stats`.
+//! Each module lists the cases of some options in `CASES`: the option's name and a function that fails when
+//! the option does nothing. A case looks at what the database does, not at what was stored. Modules by theme:
+//! `memory` (memtables and log), `writes`, `tables`, `levels`, `tree`, `value_log`, `hot`, `watchdog`,
+//! `stats`.
 
 mod hot;
 mod levels;

@@ -1,7 +1,7 @@
 //! Effects of the options of the tree.
 //!
-//! Where steps are counted, the only thread for compactions is held up once it has run one, and the case runs the
-//! steps that the engine hands out, one by one.
+//! Where steps are counted, the only thread for compactions is held up once it has run one, and the case runs
+//! the steps that the engine hands out, one by one.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -140,7 +140,8 @@ fn ingest_compact_batch_size() {
 }
 
 fn ingest_backlog_merge_score() {
-    // Tables that wait in the set when it is first merged, while what is below them is being drained. It should hold four.
+    // Tables that wait in the set when it is first merged, while what is below them is being drained. It
+    // should hold four.
     let merged_from = |ingest_backlog_merge_score| {
         let held = Held::open(
             Options {

@@ -191,7 +191,8 @@ fn with_backlog(db: &TestDb) {
     let (batch, guard) = db.engine().prepare(&batch).unwrap();
     let mut member = Member { batch: &batch, disable_wal: false, outcome: None };
     db.engine().log(core::slice::from_mut(&mut member));
-    // Never applied: its seq stays unpublished, and so does the memtable unflushed. The database is thrown away.
+    // Never applied: its seq stays unpublished, and so does the memtable unflushed. The database is thrown
+    // away.
     drop(guard);
     db.engine().rotate_memtable().unwrap();
     assert!(db.engine().gc_load().backlog >= 1);

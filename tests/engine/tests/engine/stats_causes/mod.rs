@@ -1,4 +1,5 @@
-//! Each number of the statistics, driven by its cause. Time is a manual clock that a slow file system advances.
+//! Each number of the statistics, driven by its cause. Time is a manual clock that a slow file system
+//! advances.
 #![allow(missing_docs)]
 
 use std::sync::Arc;
@@ -80,8 +81,8 @@ impl Slow {
         self.db.stats()
     }
 
-    /// The first statistics that are as wanted. Nobody is told when the last reader of a file leaves: a background
-    /// thread sees it when it next looks, once a second.
+    /// The first statistics that are as wanted. Nobody is told when the last reader of a file leaves: a
+    /// background thread sees it when it next looks, once a second.
     fn until(&self, is_wanted: impl Fn(&StatsSnapshot) -> bool) -> StatsSnapshot {
         loop {
             let stats = self.stats();

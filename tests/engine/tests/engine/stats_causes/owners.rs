@@ -1,5 +1,5 @@
-//! Numbers of the log's typed records, of collections, of the ingest set, of filters, of queued writers and of hot
-//! keys, as JSON shows them.
+//! Numbers of the log's typed records, of collections, of the ingest set, of filters, of queued writers and
+//! of hot keys, as JSON shows them.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -138,8 +138,8 @@ fn four_tables(slow: &Slow) -> StatsSnapshot {
     soon(slow, |s| s.lsm.levels[0].table_count == 0)
 }
 
-/// The first statistics that are as wanted, while a background thread is held up. Levels and what happened to them
-/// are looked at one after the other: wait for both.
+/// The first statistics that are as wanted, while a background thread is held up. Levels and what happened to
+/// them are looked at one after the other: wait for both.
 fn soon(slow: &Slow, is_wanted: impl Fn(&StatsSnapshot) -> bool) -> StatsSnapshot {
     let given_up = Instant::now() + Duration::from_secs(60);
     loop {
@@ -152,8 +152,8 @@ fn soon(slow: &Slow, is_wanted: impl Fn(&StatsSnapshot) -> bool) -> StatsSnapsho
     }
 }
 
-/// Four tables move into the set of the last level. Their drain stops at the first read of the level's table, so the
-/// next four can only be merged among themselves.
+/// Four tables move into the set of the last level. Their drain stops at the first read of the level's table,
+/// so the next four can only be merged among themselves.
 #[test]
 fn work_on_the_ingest_set_is_counted_by_level() {
     let options = Options {

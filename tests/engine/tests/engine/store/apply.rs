@@ -1,5 +1,5 @@
-//! `Db::apply` and `Db::try_apply`, for writes already committed by Raft: no WAL record, no throttling, and no blocking
-//! in `try_apply`.
+//! `Db::apply` and `Db::try_apply`, for writes already committed by Raft: no WAL record, no throttling, and
+//! no blocking in `try_apply`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -95,8 +95,8 @@ fn apply_with_full_memtables_fails_at_once_and_writes_nothing() {
     assert!((0..=i).all(|i| db.get(format!("key {i}").as_bytes()).unwrap().is_some()));
 }
 
-/// The maximum number of batches is logged but not yet inserted. Background work cannot end that state, so the writer
-/// must wait for the inserts.
+/// The maximum number of batches is logged but not yet inserted. Background work cannot end that state, so
+/// the writer must wait for the inserts.
 #[test]
 fn writers_that_are_still_inserting_are_waited_for() {
     let db = open(&MemFs::new(), options());
@@ -141,8 +141,8 @@ fn apply_at_the_level_0_stop_trigger_fails_at_once() {
     db.try_apply(&batch("k", b"3")).unwrap();
 }
 
-/// The commit leader waits for an ingest and another writer is queued behind it. `try_apply` must still return `Busy`
-/// immediately.
+/// The commit leader waits for an ingest and another writer is queued behind it. `try_apply` must still
+/// return `Busy` immediately.
 #[test]
 fn apply_during_an_ingest_fails_at_once_even_behind_a_waiting_writer() {
     let fs = MemFs::new();

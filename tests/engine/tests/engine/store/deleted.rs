@@ -1,4 +1,5 @@
-//! Tombstones and expired entries do not slow down reads for long, and removing them does not change any result.
+//! Tombstones and expired entries do not slow down reads for long, and removing them does not change any
+//! result.
 //!
 //! The cost of a scan is measured in skipped keys, not in time.
 
@@ -61,8 +62,8 @@ fn a_scan_skips_few_keys_after_many_locks_were_released() {
     assert!(skipped <= FEW, "{skipped} keys");
 }
 
-/// A key that was written and deleted after a transaction began counts as changed, and an untouched key does not, even
-/// across a flush.
+/// A key that was written and deleted after a transaction began counts as changed, and an untouched key does
+/// not, even across a flush.
 #[test]
 fn conflict_detection_survives_a_flush_that_drops_the_key() {
     let db = open(&MemFs::new(), options());
@@ -142,7 +143,8 @@ fn expired_sessions_stop_slowing_scans() {
         db.set_with_ttl(format!("session:{n:08}").as_bytes(), b"who", Expiry::At(1_000_001 + n)).unwrap();
     });
     clock.advance_ms(2 * MANY);
-    // No event signals expiry. The first scan discovers the expired keys, and later scans do not pay for them again.
+    // No event signals expiry. The first scan discovers the expired keys, and later scans do not pay for them
+    // again.
     let (keys, first) = scan(&db, "");
     db.run_background_work().unwrap();
     let (again, skipped) = scan(&db, "");

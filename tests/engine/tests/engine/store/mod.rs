@@ -1,5 +1,5 @@
-//! Tests of the database features that a cluster store needs: writes that skip the WAL, single-threaded operation, Raft
-//! records of many groups, and copying key ranges.
+//! Tests of the database features that a cluster store needs: writes that skip the WAL, single-threaded
+//! operation, Raft records of many groups, and copying key ranges.
 
 mod ahead;
 mod apply;
@@ -18,7 +18,8 @@ use nokv_db::{ManualClock, Options};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
-/// Small memtables and files, so that little data triggers flushes and compactions, and no background threads.
+/// Small memtables and files, so that little data triggers flushes and compactions, and no background
+/// threads.
 pub(crate) fn options() -> Options {
     Options {
         mem_table_bytes: 64 << 10,

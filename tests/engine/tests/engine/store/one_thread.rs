@@ -1,5 +1,5 @@
-//! A database without background threads is deterministic: callers run the background work, and the same calls produce
-//! the same files.
+//! A database without background threads is deterministic: callers run the background work, and the same
+//! calls produce the same files.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! Raft group pointers combined with writes that skip the WAL. After a crash at any point, each Raft entry is either in
-//! the WAL or applied in an SSTable, and no group loses its vote.
+//! Raft group pointers combined with writes that skip the WAL. After a crash at any point, each Raft entry is
+//! either in the WAL or applied in an SSTable, and no group loses its vote.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -245,7 +245,8 @@ fn raft_entries_and_hard_states_are_never_lost_while_pointers_move() {
         for (image, books, what) in images {
             let db = open(&image, watched.clone());
             verify(&db, &books, &what);
-            // The WAL may hold copies that no pointer references. Votes must still survive the next pointer update.
+            // The WAL may hold copies that no pointer references. Votes must still survive the next pointer
+            // update.
             let newest: Vec<_> = books.keys().map(|id| replay(&db, *id).1.last().copied()).collect();
             let end = db.wal().end().unwrap();
             books.iter().for_each(|(id, group)| {

@@ -68,8 +68,8 @@ fn one_pass_over_the_log_gives_the_records_of_all_groups() {
         db.set(&[i], b"v").unwrap();
     }
     assert_eq!(check_replay(&db, 0..8).len(), 120);
-    // Covers live copies, copies that no pointer references any more, a removed group, and a removed group that is
-    // recreated.
+    // Covers live copies, copies that no pointer references any more, a removed group, and a removed group
+    // that is recreated.
     let at = append(&db, 1, b"from here on");
     wal.set_raft_pointer(RaftPointer {
         group: 1,
@@ -140,7 +140,8 @@ fn point(db: &TestDb, group: u64, at: Position) {
     db.wal().set_raft_pointer(pointer).unwrap();
 }
 
-/// Regression test: a flush must sync Raft records first, including those that only a pointer retains after a release.
+/// Regression test: a flush must sync Raft records first, including those that only a pointer retains after a
+/// release.
 #[test]
 fn records_behind_a_pointer_are_durable_before_a_table_also_after_a_release() {
     let fs = MemFs::new();

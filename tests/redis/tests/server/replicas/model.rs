@@ -1,9 +1,11 @@
 //! Three servers go through random writes, changes of role and faults.
 //!
-//! 1. Whenever two servers report the same replication id and offset, even at different times, they have the same data.
+//! 1. Whenever two servers report the same replication id and offset, even at different times, they have the
+//!    same data.
 //! 2. Once the faults end, all catch up.
 //!
-//! The seed fixes the events, but not the schedule of the threads. `NOKV_REPLICA_SEEDS` sets the number of seeds.
+//! The seed fixes the events, but not the schedule of the threads. `NOKV_REPLICA_SEEDS` sets the number of
+//! seeds.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The same random commands on a server whose data is all on disk, so that they run on workers, and on one in memory.
+//! The same random commands on a server whose data is all on disk, so that they run on workers, and on one in
+//! memory.
 
 use nokv_testkit::Rng;
 

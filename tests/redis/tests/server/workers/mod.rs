@@ -78,7 +78,8 @@ fn a_slow_unit_owns_an_undeclared_key_after_one_conflict() {
     assert_eq!(server.ask("GET hot"), "0asb");
 }
 
-/// An inline read does not wait for the owner of its key. So a read that waits has left the connection thread.
+/// An inline read does not wait for the owner of its key. So a read that waits has left the connection
+/// thread.
 #[test]
 fn large_commands_leave_the_connection_thread() {
     let server = server("");

@@ -1,7 +1,7 @@
 //! Runs the engine on indexes from the caller's function.
 //!
-//! The engine creates indexes from a `Config`, which the check does not have, and the function is neither `Send` nor
-//! `'static`. An adapter therefore takes them from a pool that is refilled between steps.
+//! The engine creates indexes from a `Config`, which the check does not have, and the function is neither
+//! `Send` nor `'static`. An adapter therefore takes them from a pool that is refilled between steps.
 
 use std::sync::{Arc, Mutex};
 

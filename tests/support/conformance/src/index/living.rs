@@ -29,7 +29,8 @@ fn name(course: &mut Course) -> Vec<u8> {
 /// The seqs of a key's entries, ascending, and whether each is a delete.
 type Histories = BTreeMap<Vec<u8>, Vec<(u64, bool)>>;
 
-/// A step from a deleted key leaves out only keys of which the read sees no value, and none at or behind the limit. So it is the first time, and when the same is walked again after more writes.
+/// A step from a deleted key leaves out only keys of which the read sees no value, and none at or behind the
+/// limit. So it is the first time, and when the same is walked again after more writes.
 pub fn steps_leave_out_only_deleted_keys<I: MemIndex>(make: &impl Fn() -> I) {
     let (rounds, steps) = sized((15, 40), (2, 10));
     for round in 0..rounds {
@@ -94,8 +95,8 @@ fn check_walk<I: MemIndex>(
     left.for_each(|(name, history)| check(name, history));
 }
 
-/// What was written before a read begins is seen by it, beside walks that leave out what is deleted, and writers that take
-/// back what they write.
+/// What was written before a read begins is seen by it, beside walks that leave out what is deleted, and
+/// writers that take back what they write.
 pub fn readers_find_what_comes_back<I: MemIndex>(make: &impl Fn() -> I) {
     let (readers, count) = sized((3, 1500), (2, 20));
     let index = Arc::new(make());

@@ -1,7 +1,9 @@
-//! The laws of [`MemIndex`]: every index passes [`check_index`], or has a test of each law by [`each_index_law`].
+//! The laws of [`MemIndex`]: every index passes [`check_index`], or has a test of each law by
+//! [`each_index_law`].
 //!
-//! Who may call it: the suites; each law gets a function that makes an empty index. Random parts run from fixed
-//! seeds. Counts shrink under Miri (second number of `sized`), which runs the suite too; no law is left out there.
+//! Who may call it: the suites; each law gets a function that makes an empty index. Random parts run from
+//! fixed seeds. Counts shrink under Miri (second number of `sized`), which runs the suite too; no law is left
+//! out there.
 //!
 //! [`each_index_law`]: crate::each_index_law
 
@@ -69,8 +71,8 @@ macro_rules! each_index_law {
 
 /// Checks an index against the documentation of [`MemIndex`] and [`Cursor`], and runs the engine on it.
 ///
-/// `make` returns a new, empty index, and is called about 1,600 times. A size of 1 MiB suits it. Some checks use
-/// several threads, and may miss a rare race.
+/// `make` returns a new, empty index, and is called about 1,600 times. A size of 1 MiB suits it. Some checks
+/// use several threads, and may miss a rare race.
 ///
 /// # Panics
 /// If a check fails. The message names it.
@@ -84,8 +86,8 @@ pub fn check_index<I: MemIndex>(make: impl Fn() -> I) {
     }
 }
 
-/// An xorshift64* generator. The model and crash campaigns keep it instead of `nokv_testkit::Rng`, because their seeds
-/// must go on finding the planted bugs.
+/// An xorshift64* generator. The model and crash campaigns keep it instead of `nokv_testkit::Rng`, because
+/// their seeds must go on finding the planted bugs.
 #[derive(Debug, Clone)]
 pub struct Course(u64);
 

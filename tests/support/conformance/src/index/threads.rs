@@ -9,7 +9,8 @@ use nokv_core::{Cursor, MemIndex};
 
 use super::{Course, key, keys_of, put, sized, stamps};
 
-/// The key and value that thread `writer` inserts as its `i`th: both from one number, so that a torn entry shows.
+/// The key and value that thread `writer` inserts as its `i`th: both from one number, so that a torn entry
+/// shows.
 fn derived(writer: usize, i: usize) -> (Vec<u8>, Vec<u8>) {
     let mut course = Course::new((writer * 1_000_003 + i) as u64);
     let number = course.next();
@@ -94,8 +95,8 @@ pub fn readers_beside_writers<I: MemIndex>(make: &impl Fn() -> I) {
     assert_eq!(index.len(), writers * count);
 }
 
-/// One node gets child after child, from one to all 256, while readers walk over it: nothing that was there before a walk
-/// is missed by it.
+/// One node gets child after child, from one to all 256, while readers walk over it: nothing that was there
+/// before a walk is missed by it.
 pub fn readers_beside_a_growing_node<I: MemIndex>(make: &impl Fn() -> I) {
     let (rounds, children, readers) = sized((20, 256, 3), (1, 52, 2));
     for round in 0..rounds {

@@ -1,4 +1,5 @@
-//! Edge cases in which NoKV's own file systems agree, so that one can simulate another. The trait leaves them open.
+//! Edge cases in which NoKV's own file systems agree, so that one can simulate another. The trait leaves them
+//! open.
 
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 
@@ -18,7 +19,8 @@ fn missing_names<V: Vfs>(vfs: &V, dir: &str) {
 }
 
 fn name_case<V: Vfs>(vfs: &V, dir: &str) {
-    // Names are taken whole. Case is kept; it also matters, except in the usual file systems of Windows and macOS.
+    // Names are taken whole. Case is kept; it also matters, except in the usual file systems of Windows and
+    // macOS.
     put(vfs, &join(dir, "Ab"), b"upper");
     assert_eq!(entries(vfs, dir)[0].name, "Ab");
     let ignores_case = cfg!(any(windows, target_os = "macos")) && vfs.size(&join(dir, "ab")).is_ok();

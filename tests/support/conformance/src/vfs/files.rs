@@ -109,7 +109,8 @@ fn sync<V: Vfs>(vfs: &V, dir: &str) {
     assert!(vfs.list(dir).unwrap().is_empty());
 }
 
-/// Creates `path` with one write, as large and as far from the start as the storage allows. Returns its offset and bytes.
+/// Creates `path` with one write, as large and as far from the start as the storage allows. Returns its
+/// offset and bytes.
 fn write_largest<V: Vfs>(vfs: &V, dir: &str, path: &str) -> (V::File, u64, Vec<u8>) {
     const OFFSETS_AND_LENGTHS: [(u64, usize); 3] = [((56 << 20) + 1, 9 << 20), (1, 3 << 20), (1, 1 << 20)];
     let free_bytes = vfs.free_space(dir).unwrap();

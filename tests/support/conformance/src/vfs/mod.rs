@@ -20,10 +20,12 @@ mod provided;
 
 /// Checks a file system against the documentation of [`Vfs`], and runs the engine on it.
 ///
-/// Each call of `make` returns a file system and a new, empty directory with at least 2 MiB of free space. The check
-/// writes only below those directories, and leaves files there. With 1 GiB free, it also writes a file of 65 MiB.
+/// Each call of `make` returns a file system and a new, empty directory with at least 2 MiB of free space.
+/// The check writes only below those directories, and leaves files there. With 1 GiB free, it also writes a
+/// file of 65 MiB.
 ///
-/// It cannot observe durability, the atomicity of a rename, locks between processes, or errors of a full disk.
+/// It cannot observe durability, the atomicity of a rename, locks between processes, or errors of a full
+/// disk.
 ///
 /// # Panics
 /// If a check fails. The message names it.

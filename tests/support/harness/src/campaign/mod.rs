@@ -1,5 +1,5 @@
-//! Runs test campaigns: sets of counted cases for one kind of fault. The suites run a slice of each; the program
-//! `campaigns` runs them at full volume and prints the results.
+//! Runs test campaigns: sets of counted cases for one kind of fault. The suites run a slice of each; the
+//! program `campaigns` runs them at full volume and prints the results.
 //!
 //! Who may call it: the suites, `campaigns`, and the test of planted bugs.
 
@@ -32,7 +32,8 @@ pub enum Scale {
 }
 
 impl Scale {
-    /// The scale of a test in a suite: one in `every` cases of a slice, or the whole slice if `NOKV_WHOLE_SLICES` is set.
+    /// The scale of a test in a suite: one in `every` cases of a slice, or the whole slice if
+    /// `NOKV_WHOLE_SLICES` is set.
     pub fn of_suite(every: u64) -> Self {
         if std::env::var_os("NOKV_WHOLE_SLICES").is_some() { Self::Slice } else { Self::Sample(every) }
     }
@@ -153,7 +154,8 @@ pub fn picked() -> Option<(String, String)> {
     Some((campaign.to_owned(), name.to_owned()))
 }
 
-/// The one case of `campaign` to run; all, if there is none. A case of another campaign is none of this one: it runs nothing.
+/// The one case of `campaign` to run; all, if there is none. A case of another campaign is none of this one:
+/// it runs nothing.
 pub fn picked_of(campaign: &str) -> Option<String> {
     ASKED.set(true);
     picked().map(|(of, name)| if of == campaign { name } else { String::new() })
@@ -186,8 +188,8 @@ fn seeds() -> String {
     set.collect()
 }
 
-/// Runs every case, on all cores, up to the first that panics; gives their number. `NOKV_CASE=campaign:name` runs that one
-/// alone.
+/// Runs every case, on all cores, up to the first that panics; gives their number. `NOKV_CASE=campaign:name`
+/// runs that one alone.
 ///
 /// # Panics
 /// When a case does, with what it said and the command that replays it.
@@ -234,7 +236,8 @@ fn run_picked<T: Sync>(
 
 static QUIET: AtomicBool = AtomicBool::new(false);
 
-/// Silences [`say`] for the whole process, or gives it its voice back: for those who run campaigns that are to fail.
+/// Silences [`say`] for the whole process, or gives it its voice back: for those who run campaigns that are
+/// to fail.
 pub fn be_quiet(quiet: bool) {
     QUIET.store(quiet, Ordering::SeqCst);
 }

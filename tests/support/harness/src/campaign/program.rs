@@ -1,15 +1,17 @@
 //! The command line of a program that runs campaigns and prints a table: `PROGRAM [--slice] [CAMPAIGN...]`.
 //!
-//! Ends with 0 when all of them passed with as many cases as they promise, with 1 when one did not, with 2 for arguments
-//! that it does not know, and with 3 when nothing failed but a campaign could not be run here.
+//! Ends with 0 when all of them passed with as many cases as they promise, with 1 when one did not, with 2
+//! for arguments that it does not know, and with 3 when nothing failed but a campaign could not be run here.
 //!
-//! `NOKV_CASE=campaign:name` runs that case alone. Built with the feature `planted`, `NOKV_PLANTED=BUG` plants one.
+//! `NOKV_CASE=campaign:name` runs that case alone. Built with the feature `planted`, `NOKV_PLANTED=BUG`
+//! plants one.
 
 use std::process::ExitCode;
 
 use super::{Campaign, Ended, PROGRAM, Scale, picked, print};
 
-/// Runs those of `campaigns` that the arguments name. `program` holds the Cargo flags that select the calling program.
+/// Runs those of `campaigns` that the arguments name. `program` holds the Cargo flags that select the calling
+/// program.
 pub fn main(program: &'static str, campaigns: &'static [Campaign]) -> ExitCode {
     PROGRAM.get_or_init(|| program);
     let mut scale = Scale::Full;

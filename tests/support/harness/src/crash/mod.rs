@@ -1,8 +1,8 @@
-//! Crash testing: runs a workload on a simulated disk, takes a crash image before every mutating file system call, and
-//! verifies recovery from each image.
+//! Crash testing: runs a workload on a simulated disk, takes a crash image before every mutating file system
+//! call, and verifies recovery from each image.
 //!
-//! One thread runs the workload; two check images. Everything is deterministic: the same seed gives the same calls
-//! and images. A failing image prints how to run just that one, its name being
+//! One thread runs the workload; two check images. Everything is deterministic: the same seed gives the same
+//! calls and images. A failing image prints how to run just that one, its name being
 //! `workload/call.image[/call.image...]`. Nested parts are crashes during the recovery of the image before.
 //! `NOKV_CRASH_SEED` gives other images.
 

@@ -1,13 +1,15 @@
-//! Kill points: runs histories whose data is mostly still in the WAL, and simulates a crash before every mutating call.
+//! Kill points: runs histories whose data is mostly still in the WAL, and simulates a crash before every
+//! mutating call.
 //!
-//! A seed generates the history: small batches, group commits, batches that span segments, unlogged batches, typed
-//! records with and without a batch, syncs, flushes, kills and clean closes, on one of four disk types. Before every
-//! call, including stores to a memory map, two images are checked: one after a process kill and one after a power
-//! failure. The campaign `crash` covers what is not checked here for every image (writes after recovery, other power
-//! failures, orphaned files).
+//! A seed generates the history: small batches, group commits, batches that span segments, unlogged batches,
+//! typed records with and without a batch, syncs, flushes, kills and clean closes, on one of four disk types.
+//! Before every call, including stores to a memory map, two images are checked: one after a process kill and
+//! one after a power failure. The campaign `crash` covers what is not checked here for every image (writes
+//! after recovery, other power failures, orphaned files).
 //!
 //! Invariants:
-//! 1. A history depends only on its seed and length: equal inputs give the same calls with the same arguments.
+//! 1. A history depends only on its seed and length: equal inputs give the same calls with the same
+//!    arguments.
 //! 2. A kill point is one moment of one history, and is never counted twice.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -272,7 +274,8 @@ impl Records {
         if there < least || there > self.bounds.len() {
             return Err(format!("{there} typed records, not within {least}..={}", self.bounds.len()));
         }
-        // One log, one order: what stands before a record is there when it is, and nothing behind one that is not.
+        // One log, one order: what stands before a record is there when it is, and nothing behind one that is
+        // not.
         let with = self.bounds[..there].last().map_or(0, |bounds| bounds.with);
         let before = self.bounds.get(there).map_or(u64::MAX, |bounds| bounds.before);
         if found.last < with || found.last > before {
@@ -285,7 +288,8 @@ impl Records {
     }
 }
 
-/// Runs a history and checks its points; gives their number, and how many of them stand before a store to a map.
+/// Runs a history and checks its points; gives their number, and how many of them stand before a store to a
+/// map.
 fn points(seed: u64, steps: u64) -> (u64, u64) {
     /// Also after a panic: the hook owns the file system that owns the hook.
     struct End(MemFs);

@@ -1,5 +1,5 @@
-//! A file system wrapper that hashes every call with its arguments, data and result. Equal hashes show that two runs
-//! made the same calls, which tests that a workload is deterministic.
+//! A file system wrapper that hashes every call with its arguments, data and result. Equal hashes show that
+//! two runs made the same calls, which tests that a workload is deterministic.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};

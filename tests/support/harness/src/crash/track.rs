@@ -1,7 +1,7 @@
 //! The oracle that crash images are compared with: a workload's writes in commit order.
 //!
-//! A *step* is an atomic unit: a batch or a bulk ingest. It is registered before the engine call and acknowledged after
-//! it. An image taken in between may or may not contain the step.
+//! A *step* is an atomic unit: a batch or a bulk ingest. It is registered before the engine call and
+//! acknowledged after it. An image taken in between may or may not contain the step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -117,7 +117,8 @@ pub struct Mark {
     pub acknowledged: usize,
     /// Steps that may be there.
     pub registered: usize,
-    /// Steps that there were when the first image was taken: a crash in a recovery knows more than may be there.
+    /// Steps that there were when the first image was taken: a crash in a recovery knows more than may be
+    /// there.
     pub known: usize,
     /// Seqs that may be the flushed one, where steps without a log record matter.
     pub flushed: [u64; 2],

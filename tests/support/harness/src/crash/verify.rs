@@ -230,8 +230,9 @@ impl Question<'_> {
         Ok(found)
     }
 
-    /// What a program writes after a recovery to `last`: half of the time what was lost, once more. Its log record is as
-    /// long as the lost one was, so it ends exactly where the next one began, should that be there still.
+    /// What a program writes after a recovery to `last`: half of the time what was lost, once more. Its log
+    /// record is as long as the lost one was, so it ends exactly where the next one began, should that be
+    /// there still.
     fn next_batch(&self, last: u64, families: &BTreeSet<u32>) -> Vec<Op> {
         let lost = self.track.lost_behind(self.mark, last);
         lost.filter(|ops| mix(self.seed, 31) % 2 == 1 && ops.iter().all(|op| families.contains(&op.family())))

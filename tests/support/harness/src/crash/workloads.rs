@@ -14,8 +14,8 @@ fn del(cf: u32, n: usize) -> Op {
     Op::Delete(cf, key(n).into_bytes())
 }
 
-/// Creation, synced and unsynced writes, batches across families, groups, values in both places, flush, a clean
-/// close, a death.
+/// Creation, synced and unsynced writes, batches across families, groups, values in both places, flush, a
+/// clean close, a death.
 pub fn writes(mut d: Drive) {
     for i in 0..12 {
         let ops = vec![d.put(0, &key(i), 50), d.put(1, &key(i), 200), d.put(2, &key(i + 1), 1)];

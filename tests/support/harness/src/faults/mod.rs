@@ -1,14 +1,15 @@
-//! I/O fault injection: failing calls, full disks and syncs that lose data, at every call of every workload, including
-//! recovery.
+//! I/O fault injection: failing calls, full disks and syncs that lose data, at every call of every workload,
+//! including recovery.
 //!
-//! No synced write may be lost, and nothing may panic. A full disk is a clean, recoverable error. Any other failed
-//! write or sync closes the database to writes. Reads continue, and may fail but never return wrong data. This is
-//! checked right after the fault, while unflushed data is still only in the WAL, and again at the end.
+//! No synced write may be lost, and nothing may panic. A full disk is a clean, recoverable error. Any other
+//! failed write or sync closes the database to writes. Reads continue, and may fail but never return wrong
+//! data. This is checked right after the fault, while unflushed data is still only in the WAL, and again at
+//! the end.
 //!
-//! - `workloads` has the workloads; `outcomes` records the result of each write, and derives the allowed database
-//!   contents.
-//! - `calls` fails the Nth call, `space` fills the disk at the Nth call, and `syncs` fails the Nth sync in each way
-//!   that operating systems do.
+//! - `workloads` has the workloads; `outcomes` records the result of each write, and derives the allowed
+//!   database contents.
+//! - `calls` fails the Nth call, `space` fills the disk at the Nth call, and `syncs` fails the Nth sync in
+//!   each way that operating systems do.
 
 pub mod calls;
 mod outcomes;
@@ -38,7 +39,8 @@ thread_local! {
     static CLOCK: Arc<ManualClock> = Arc::new(ManualClock::new(1_000_000));
 }
 
-/// Lets the errors end whose cause the engine cannot check. The wall clock stays, so that cases are independent.
+/// Lets the errors end whose cause the engine cannot check. The wall clock stays, so that cases are
+/// independent.
 fn pass_quiet_time() {
     CLOCK.with(|clock| {
         clock.advance_ms(crate::health::QUIET_MS);

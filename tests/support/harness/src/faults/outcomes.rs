@@ -38,7 +38,8 @@ pub(super) struct Outcomes {
     pub(super) reopened: Option<usize>,
     /// No process comes after the one that met an error.
     pub(super) ends_with_error: bool,
-    /// It was opened again after an error and could not be read: which of the failed writes happened is not known.
+    /// It was opened again after an error and could not be read: which of the failed writes happened is not
+    /// known.
     pub(super) is_vague: bool,
 }
 
@@ -80,15 +81,15 @@ impl Outcomes {
         if self.is_vague { self.allows(found) } else { *found == self.acknowledged() }
     }
 
-    /// Is `found` what some history leaves: all acknowledged and logged writes up to some point, at least all that are
-    /// durable, where each of the others happened, whole, or did not?
+    /// Is `found` what some history leaves: all acknowledged and logged writes up to some point, at least all
+    /// that are durable, where each of the others happened, whole, or did not?
     pub(super) fn allows(&self, found: &Content) -> bool {
         let histories = self.histories();
         (self.synced..=self.writes.len()).rev().any(|n| self.leaves(&histories, n, found))
     }
 
-    /// Is `found` what all acknowledged and logged writes leave, where each of the others happened or not? The death of a
-    /// process takes none.
+    /// Is `found` what all acknowledged and logged writes leave, where each of the others happened or not?
+    /// The death of a process takes none.
     pub(super) fn has_all(&self, found: &Content) -> bool {
         self.leaves(&self.histories(), self.writes.len(), found)
     }
@@ -141,8 +142,8 @@ impl Outcomes {
         histories
     }
 
-    /// Is `found` what the first `n` writes leave? Of those that may be absent, one whose value is there happened, with
-    /// all of its keys.
+    /// Is `found` what the first `n` writes leave? Of those that may be absent, one whose value is there
+    /// happened, with all of its keys.
     fn leaves(&self, histories: &Histories<'_>, n: usize, found: &Content) -> bool {
         let mut happened: Vec<bool> =
             self.writes[..n].iter().map(|(_, fate)| *fate == Outcome::Logged).collect();

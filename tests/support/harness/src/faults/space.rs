@@ -1,5 +1,5 @@
-//! Fills the disk at the Nth call, permanently or temporarily, or limits its size from the start. Space is then freed
-//! again.
+//! Fills the disk at the Nth call, permanently or temporarily, or limits its size from the start. Space is
+//! then freed again.
 
 use nokv_vfs_mem::MemFs;
 

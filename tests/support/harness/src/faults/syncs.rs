@@ -1,5 +1,5 @@
-//! Fails the Nth sync in each way that operating systems do. The process then exits, and the next one sees either the
-//! page cache or the state after a power failure.
+//! Fails the Nth sync in each way that operating systems do. The process then exits, and the next one sees
+//! either the page cache or the state after a power failure.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -76,7 +76,8 @@ fn is_sync(op: &str) -> bool {
     matches!(op, "sync" | "sync_dir" | "flush")
 }
 
-/// What the open database shows is what was acknowledged; an error only where bytes were thrown away under it.
+/// What the open database shows is what was acknowledged; an error only where bytes were thrown away under
+/// it.
 fn reads(engine: &Db, case: &Case, outcomes: &Outcomes) {
     match content(engine) {
         Ok(found) => {
@@ -142,7 +143,8 @@ fn run_works(only: Option<&str>, scale: Scale) -> u64 {
                 let first = scale.pick((w + m * 2 + usize::from(sticky)) % step, 0);
                 let syncs = kinds.iter().zip(0..).skip(first).step_by(step);
                 cases.extend(syncs.map(|(&(is_dir, in_close), skip)| {
-                    // A close that fails leaves what a death does: each second one is tried, and all in the close itself.
+                    // A close that fails leaves what a death does: each second one is tried, and all in the
+                    // close itself.
                     let closes = in_close || skip % 2 == 1;
                     Case { work, model, sticky, skip, is_dir, closes }
                 }));
@@ -156,7 +158,8 @@ fn run_works(only: Option<&str>, scale: Scale) -> u64 {
     run_cases("syncs", &scale.sample(cases), name, fail)
 }
 
-/// The syncs of files, directories and maps that the work makes: is it one of a directory, and of the last close?
+/// The syncs of files, directories and maps that the work makes: is it one of a directory, and of the last
+/// close?
 fn syncs_of(work: &Workload) -> Vec<(bool, bool)> {
     let (fs, mut outcomes) = work.disk();
     let syncs: Arc<Mutex<Vec<bool>>> = Arc::default();

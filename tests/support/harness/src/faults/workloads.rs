@@ -1,5 +1,5 @@
-//! The fault injection workloads: forty writes each, with all kinds of background work in between. They continue after
-//! errors.
+//! The fault injection workloads: forty writes each, with all kinds of background work in between. They
+//! continue after errors.
 
 use nokv_core::engine::{EngineOptions, GcStep};
 use nokv_core::error::{Error, Result};
@@ -53,7 +53,8 @@ pub(super) struct Workload {
     recovers: bool,
 }
 
-/// A put or delete of one of few keys, with values on both sides of the threshold; a third of them in another family.
+/// A put or delete of one of few keys, with values on both sides of the threshold; a third of them in another
+/// family.
 pub(super) fn op(i: usize) -> Op {
     let len = [30, 700, 4000, 0, 2500][i % 5];
     let cf = u32::from(i % 3 == 2);
@@ -69,7 +70,8 @@ fn ranges(i: usize) -> Vec<Op> {
     if i % 6 == 5 { vec![Op::DeleteRange(0, key(i % 11), key((i + 3) % 11))] } else { vec![op(i)] }
 }
 
-/// Values that stay in the log, so many that it starts segment after segment, and memtables are full between flushes.
+/// Values that stay in the log, so many that it starts segment after segment, and memtables are full between
+/// flushes.
 fn wide(i: usize) -> Vec<Op> {
     let put = |n: usize| Op::Put(n as u32 % 3, key((i * 3 + n) % KEYS), vec![i as u8; 2900 - n].into());
     (0..9).map(put).collect()
@@ -183,7 +185,8 @@ pub(super) static WORKLOADS: [Workload; 11] = [
         then: rarely,
         ..MIXED
     },
-    // Batches of two families with log records and without, edits of the manifest that nobody syncs, and reopening.
+    // Batches of two families with log records and without, edits of the manifest that nobody syncs, and
+    // reopening.
     Workload {
         name: "lazy-unlogged",
         options: lazy,
@@ -244,8 +247,9 @@ impl Workload {
         (fs.kill_clone(), outcomes)
     }
 
-    /// Does it all; gives the database as it is at the end, unless it could not be opened again. `look` is called behind
-    /// each write and each thing that follows one, with what only the log holds still in the log alone.
+    /// Does it all; gives the database as it is at the end, unless it could not be opened again. `look` is
+    /// called behind each write and each thing that follows one, with what only the log holds still in the
+    /// log alone.
     pub(super) fn run<V: Vfs>(
         &self,
         fs: &V,

@@ -1,8 +1,8 @@
 //! A memtable index out of the standard library: a `BTreeMap` behind a lock, in safe code.
 //!
 //! Any number of threads may insert and read.
-//! 1. An entry is in the slots before its number is in the map, and stays where it is: a reader needs the lock only
-//!    to learn numbers.
+//! 1. An entry is in the slots before its number is in the map, and stays where it is: a reader needs the
+//!    lock only to learn numbers.
 //! 2. A cursor keeps a copy of its key and of its key's numbers, so it holds no lock between moves.
 
 use std::cmp::Reverse;

@@ -1,8 +1,8 @@
 //! A file system that is one map from path to bytes behind one lock: no maps, no atomic rename, no directory
 //! syncs, no hard links.
 //!
-//! Any thread may call it. Every write is there at once, so a copy of the map is what the death of the process
-//! leaves.
+//! Any thread may call it. Every write is there at once, so a copy of the map is what the death of the
+//! process leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,5 +1,5 @@
-//! File systems and a memtable index written only against the public API, as a user would write them. They test that
-//! the extension points are sufficient.
+//! File systems and a memtable index written only against the public API, as a user would write them. They
+//! test that the extension points are sufficient.
 
 mod index;
 mod map_fs;

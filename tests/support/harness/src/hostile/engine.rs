@@ -137,8 +137,8 @@ pub fn open(bytes: &[u8]) {
     });
 }
 
-/// Writes, flushes, merges, collects, closes, opens again. If the database checked clean, nothing of this may fail, but
-/// for seqs and numbers that are used up.
+/// Writes, flushes, merges, collects, closes, opens again. If the database checked clean, nothing of this may
+/// fail, but for seqs and numbers that are used up.
 fn use_it(engine: &Db, all: Option<All>, fs: &MemFs) {
     let ops = [
         Op::Put(0, b"new".to_vec(), Arc::from([7; 40])),

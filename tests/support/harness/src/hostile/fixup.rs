@@ -50,8 +50,8 @@ pub fn segment(bytes: &mut [u8], number: Option<u32>) {
     frames(bytes, HEADER_BYTES, number);
 }
 
-/// Record frames from `from` on: trailers, padding and checksums. With the number of a segment of the engine's own log
-/// each envelope gets the place where it stands.
+/// Record frames from `from` on: trailers, padding and checksums. With the number of a segment of the
+/// engine's own log each envelope gets the place where it stands.
 pub fn frames(bytes: &mut [u8], from: usize, number: Option<u32>) {
     let mut at = from;
     while let (Some(crc), Some(len)) = (u32_at(bytes, at), u32_at(bytes, at + 4)) {

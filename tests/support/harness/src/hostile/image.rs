@@ -132,7 +132,8 @@ pub fn fix(files: &mut [File]) {
         manifest = Some((file.bytes.len() as u64, crc32c(&file.bytes)));
     }
     for file in files.iter_mut().filter(|file| file.path.contains("CURRENT")) {
-        // magic 8, format 2, flags 2, zero 4, three numbers 24, then what a clean close states of the manifest.
+        // magic 8, format 2, flags 2, zero 4, three numbers 24, then what a clean close states of the
+        // manifest.
         if let Some((len, crc)) = manifest.filter(|_| file.bytes.len() >= 44 + 40) {
             fixup::put(&mut file.bytes, 40, &len.to_le_bytes());
             fixup::put(&mut file.bytes, 48, &crc.to_le_bytes());

@@ -61,8 +61,8 @@ fn records(log: &Log<MemFs>) -> (Records, bool) {
         if let Ok(read) = log.read(*place) {
             assert_eq!(read, *payload);
         }
-        // An index file has no checksum: one of the right form is believed, also where records were made up that stand
-        // elsewhere. Its places are read with their checksums, as all are.
+        // An index file has no checksum: one of the right form is believed, also where records were made up
+        // that stand elsewhere. Its places are read with their checksums, as all are.
         let read = places.iter().filter(|p| p.segment == place.segment).map(|p| p.offset);
         let elsewhere = log
             .index(place.segment)

@@ -1,12 +1,12 @@
 //! Fuzz targets: for each decoder, a function that accepts arbitrary bytes.
 //!
-//! The one-line targets in `tests/fuzz` call them. So do the campaign and the suite `hostile`, which replay and mutate
-//! the stored corpus on any toolchain.
+//! The one-line targets in `tests/fuzz` call them. So do the campaign and the suite `hostile`, which replay
+//! and mutate the stored corpus on any toolchain.
 //!
 //! A target:
 //! 1. Never panics, hangs or exceeds its memory bound. Returning an error is allowed.
-//! 2. Runs twice if the format has checksums: on the input as it is, and with recomputed checksums ([`fixup`]).
-//!    Otherwise a mutated byte would never get past the first checksum.
+//! 2. Runs twice if the format has checksums: on the input as it is, and with recomputed checksums
+//!    ([`fixup`]). Otherwise a mutated byte would never get past the first checksum.
 //! 3. Checks round trips, from bytes to value to bytes and from value to bytes to value.
 //! 4. Depends only on its input: no clock, no randomness and no real files.
 
@@ -24,7 +24,8 @@ pub mod suite;
 pub mod tables;
 pub mod text;
 
-/// How much memory a target may hold at once, beside what it held before: `fixed + per_byte * bytes of input`.
+/// How much memory a target may hold at once, beside what it held before:
+/// `fixed + per_byte * bytes of input`.
 #[derive(Debug, Clone, Copy)]
 pub struct Bound {
     /// Whatever the input is, in bytes.

@@ -5,8 +5,8 @@
 //! op    := code u8, arguments                  what is missing at the end counts as 0
 //! key   := u8: 24 short keys, 8 long ones      value := u8: its length class      family := u8
 //! ```
-//! Everything runs on one thread and one disk in memory; a kill drops the engine without closing it, a power cut comes
-//! after a sync and keeps nothing else.
+//! Everything runs on one thread and one disk in memory; a kill drops the engine without closing it, a power
+//! cut comes after a sync and keeps nothing else.
 
 use std::sync::Arc;
 

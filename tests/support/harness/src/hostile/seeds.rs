@@ -112,7 +112,8 @@ fn put(cf: u32, key: &str, value: &[u8]) -> Op {
     Op::Put(cf, key.as_bytes().to_vec(), Arc::from(value))
 }
 
-/// A database with everything: levels, range deletes, versions, a value log, a second family, a log, a raft group.
+/// A database with everything: levels, range deletes, versions, a value log, a second family, a log, a raft
+/// group.
 fn database(fs: &MemFs, stop: Stop) -> Vec<File> {
     let options = EngineOptions { value_threshold_bytes: 300, ..options() };
     let engine = open_engine(fs.clone(), DIR, options, environment()).expect("new");

@@ -56,7 +56,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         self.assert_followed(before)
     }
 
-    /// A transaction above the size of a memtable, which scans its own writes while another writer may cause a conflict.
+    /// A transaction above the size of a memtable, which scans its own writes while another writer may cause
+    /// a conflict.
     pub(super) fn large_transaction(&mut self) -> Result<()> {
         if self.is_compared() {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Random inputs of the model test: keys that are prefixes of one another, values of all sizes, and option sets.
+//! Random inputs of the model test: keys that are prefixes of one another, values of all sizes, and option
+//! sets.
 
 use std::sync::Arc;
 use std::time::Duration;

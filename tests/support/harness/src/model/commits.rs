@@ -65,7 +65,8 @@ impl Commits {
 }
 
 impl<V: Vfs, I: MemIndex> Run<V, I> {
-    /// Takes the database's answer to a commit, which is its last seq. Any error but one means that nothing was written.
+    /// Takes the database's answer to a commit, which is its last seq. Any error but one means that nothing
+    /// was written.
     pub(super) fn committed(&mut self, answer: Result<Seq>, changes: Changes, route: Route) -> Result<()> {
         match answer {
             Ok(last) => self.record(last, changes, route),

@@ -26,7 +26,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         }
     }
 
-    /// Runs `work` until a random call of the file system, and returns what `capture` returned just before that call.
+    /// Runs `work` until a random call of the file system, and returns what `capture` returned just before
+    /// that call.
     pub(super) fn capture_during<T: Clone + Send + Sync + 'static>(
         &mut self,
         work: fn(&mut Self) -> Result<()>,
@@ -47,7 +48,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         captured.get_or_init(capture).clone()
     }
 
-    /// A function that returns the files after a kill or a power cut, and the seq up to which logged writes must survive.
+    /// A function that returns the files after a kill or a power cut, and the seq up to which logged writes
+    /// must survive.
     fn crash_image(&mut self) -> impl Fn() -> (V, Seq) + Clone + Send + Sync + use<V, I> {
         let (Mode::Stress { power_cut }, Some(kill)) = (&self.mode, self.setup.kill) else {
             panic!("no crash images")
@@ -69,7 +71,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         self.recover(image);
     }
 
-    /// A call fails. Either the database goes on with exactly the acknowledged writes, or it is read-only until a restart.
+    /// A call fails. Either the database goes on with exactly the acknowledged writes, or it is read-only
+    /// until a restart.
     pub(super) fn io_error(&mut self) {
         let kind = pick(&mut self.course, &[IoErrorKind::Other, IoErrorKind::NoSpace]);
         let calls = [

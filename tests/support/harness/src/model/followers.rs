@@ -28,7 +28,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         }
     }
 
-    /// The writer goes on while a read-only open waits in one of its calls. The reader gets a state that the database had.
+    /// The writer goes on while a read-only open waits in one of its calls. The reader gets a state that the
+    /// database had.
     pub(super) fn read_beside(&mut self) {
         if self.db().options().background_threads {
             return;

@@ -1,9 +1,9 @@
 //! The reference model: keeps all operations of each key, and answers a read by examining every one of them.
 //!
-//! An entry is visible at (seq S, time T) when it is a put with seq <= S, not expired at T, and no operation with a
-//! higher seq, up to S, hides it: one of the same version; a delete, or a put that has expired at T, of the same or
-//! a higher version; a range delete over its key. A read gives the visible entry with the highest version up to a
-//! bound.
+//! An entry is visible at (seq S, time T) when it is a put with seq <= S, not expired at T, and no operation
+//! with a higher seq, up to S, hides it: one of the same version; a delete, or a put that has expired at T,
+//! of the same or a higher version; a range delete over its key. A read gives the visible entry with the
+//! highest version up to a bound.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -231,8 +231,8 @@ impl History {
         }
     }
 
-    /// Forgets what no read at or behind `oldest` can tell from not being there. The newest operation on a key
-    /// stays.
+    /// Forgets what no read at or behind `oldest` can tell from not being there. The newest operation on a
+    /// key stays.
     pub fn prune(&mut self, oldest: Read) {
         for family in self.families.values_mut() {
             let ranges = std::mem::take(&mut family.ranges);
@@ -241,8 +241,8 @@ impl History {
                     ranges.iter().filter(|r| r.seq <= oldest.seq && r.covers(key)).map(|r| r.seq).max();
                 prune_key(ops, range.unwrap_or_default(), oldest);
             }
-            // A range delete is needed while it covers anything older, or is the last that touched a key: never
-            // known here, so the newest of equal ranges stay.
+            // A range delete is needed while it covers anything older, or is the last that touched a key:
+            // never known here, so the newest of equal ranges stay.
             let mut kept: Vec<RangeDelete> = Vec::new();
             for r in ranges.into_iter().rev() {
                 let beaten = |k: &RangeDelete| k.seq <= oldest.seq && k.start <= r.start && r.end <= k.end;

@@ -1,4 +1,5 @@
-//! One history under many option sets: the same operations, the same answers, whatever the options of each open are.
+//! One history under many option sets: the same operations, the same answers, whatever the options of each
+//! open are.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -18,8 +19,8 @@ struct Case {
 /// Runs the histories; gives the number of operations.
 ///
 /// # Panics
-/// When an answer is not the model's, two option sets saw different histories, or a seed came to nothing: no flush, no
-/// compaction, no collection, neither a reopening nor a kill.
+/// When an answer is not the model's, two option sets saw different histories, or a seed came to nothing: no
+/// flush, no compaction, no collection, neither a reopening nor a kill.
 pub fn run_all(scale: Scale) -> u64 {
     let (seeds, sets, ops) = scale.pick((1, 8, scale.share(3_000)), (10, 64, 10_000));
     let cases: Vec<Case> =

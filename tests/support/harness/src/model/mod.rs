@@ -7,8 +7,8 @@
 //! - `coverage` fails if a method or an option is missing.
 //! - `metamorphic` runs one history under many option sets.
 //!
-//! A run is a sequence fixed by its seed. Background threads of the database work at moments of their own: answers
-//! must not depend on it. `NOKV_MODEL_SEED` and `NOKV_MODEL_OPS` override seed and length.
+//! A run is a sequence fixed by its seed. Background threads of the database work at moments of their own:
+//! answers must not depend on it. `NOKV_MODEL_SEED` and `NOKV_MODEL_OPS` override seed and length.
 
 mod bulk;
 mod choices;

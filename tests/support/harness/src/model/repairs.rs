@@ -69,7 +69,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         }
     }
 
-    /// Only the manifest knows the names of families, empty and dropped ones, and the seqs of compacted deletes.
+    /// Only the manifest knows the names of families, empty and dropped ones, and the seqs of compacted
+    /// deletes.
     fn adopt_repaired(&mut self, db: &Db<AnyFs, I>) {
         self.made = db.cfs();
         for cf in self.model.families().into_iter().filter(|cf| self.made.iter().all(|made| made.1 != *cf)) {

@@ -80,7 +80,8 @@ pub(super) struct Run<V: Vfs, I: MemIndex> {
     pub(super) options_text: String,
 }
 
-/// Runs operations on a new database and on the model. Gives a number that all runs of the same operations share.
+/// Runs operations on a new database and on the model. Gives a number that all runs of the same operations
+/// share.
 ///
 /// # Panics
 /// When they differ; prints seed, operation number and the last operations.

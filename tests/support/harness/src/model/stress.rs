@@ -16,7 +16,8 @@ fn power_cut(fs: &MemFs, seed: u64) -> MemFs {
     fs.crash_clone(seed, CrashMode::Posix, images[(seed % 4) as usize])
 }
 
-/// Runs the histories from the seed `NOKV_STRESS_FIRST` on, and returns their number, which `NOKV_STRESS_SEEDS` overrides.
+/// Runs the histories from the seed `NOKV_STRESS_FIRST` on, and returns their number, which
+/// `NOKV_STRESS_SEEDS` overrides.
 ///
 /// # Panics
 /// When an answer is not the model's, or a kind of event never happened.

@@ -1,5 +1,5 @@
-//! The threaded form. Writers, maintenance and readers race in a column family of their own, and every state that a
-//! snapshot, a read-only open, a checkpoint or a power cut shows keeps these invariants:
+//! The threaded form. Writers, maintenance and readers race in a column family of their own, and every state
+//! that a snapshot, a read-only open, a checkpoint or a power cut shows keeps these invariants:
 //!
 //! 1. Transfers between accounts keep their sum.
 //! 2. All rows have the same generation. Large transactions and ingests write them.

@@ -1,8 +1,9 @@
-//! Mutation testing: maps each planted bug of `nokv_core::planted` to the test campaign that must detect it, and to a
-//! budget of cases.
+//! Mutation testing: maps each planted bug of `nokv_core::planted` to the test campaign that must detect it,
+//! and to a budget of cases.
 //!
-//! The test `planted` uses this list. A probe is a campaign's ordinary code, narrowed to the smallest run that must
-//! detect the bug, and does not know which bug is planted. A bug that is not detected within the budget has escaped.
+//! The test `planted` uses this list. A probe is a campaign's ordinary code, narrowed to the smallest run
+//! that must detect the bug, and does not know which bug is planted. A bug that is not detected within the
+//! budget has escaped.
 
 use nokv_core::planted::Bug;
 use nokv_db::{BuiltinIndex, MemTableEngine};

@@ -28,9 +28,9 @@ fn read_pair<V: nokv_db::Vfs>(db: &Db<V>, writer: u64, n: u64) -> Option<Vec<u8>
     a
 }
 
-/// Writers with and without sync, in groups of two at most: each gets its own answer, no two the same seq; what one
-/// wrote it reads; a counter that they raise in transactions misses none; a kill then loses none, a power cut none that
-/// was synced.
+/// Writers with and without sync, in groups of two at most: each gets its own answer, no two the same seq;
+/// what one wrote it reads; a counter that they raise in transactions misses none; a kill then loses none, a
+/// power cut none that was synced.
 pub(super) fn groups() {
     const WRITERS: u64 = 3;
     let fs = MemFs::new();
@@ -97,8 +97,8 @@ pub(super) fn groups() {
     }
 }
 
-/// A call of the file system fails while groups are written: everybody gets an answer, and what was acknowledged is there
-/// after a kill, and if it was synced after a power cut.
+/// A call of the file system fails while groups are written: everybody gets an answer, and what was
+/// acknowledged is there after a kill, and if it was synced after a power cut.
 pub(super) fn failures() {
     const WRITERS: u64 = 3;
     let fs = FaultFs::new(MemFs::new());

@@ -1,4 +1,5 @@
-//! Lifetime of files: readers hold tables and value-log segments that compactions and collections have replaced.
+//! Lifetime of files: readers hold tables and value-log segments that compactions and collections have
+//! replaced.
 
 use std::time::Duration;
 
@@ -15,8 +16,9 @@ fn value(key: u8, round: u8) -> Vec<u8> {
     value
 }
 
-/// Readers with snapshots and iterators beside flushes, compactions and collections: no read fails, a snapshot gives the
-/// same answer twice, a key never shows an older round than before; and what nobody holds any more is deleted.
+/// Readers with snapshots and iterators beside flushes, compactions and collections: no read fails, a
+/// snapshot gives the same answer twice, a key never shows an older round than before; and what nobody holds
+/// any more is deleted.
 pub(super) fn deleted_under_readers() {
     let fs = MemFs::new();
     let mut small = options();

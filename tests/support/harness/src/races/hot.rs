@@ -18,8 +18,8 @@ fn ring(node_cap: u64) -> HotRing {
     HotRing::new(options, 0)
 }
 
-/// Without a cap no touch is lost and no key stands twice; a limit lets exactly so many pass; with a cap, and keys that are
-/// removed meanwhile, places stay within it.
+/// Without a cap no touch is lost and no key stands twice; a limit lets exactly so many pass; with a cap, and
+/// keys that are removed meanwhile, places stay within it.
 pub(super) fn enter_and_compete() {
     match below(3) {
         0 => exact(),

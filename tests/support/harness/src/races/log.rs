@@ -15,8 +15,8 @@ fn payload(index: u64, generation: u8) -> Vec<u8> {
     payload
 }
 
-/// A reader sees whole records, their indexes one after the other, never one of an older generation behind one of a newer;
-/// what it cannot go on with is told by a typed error.
+/// A reader sees whole records, their indexes one after the other, never one of an older generation behind
+/// one of a newer; what it cannot go on with is told by a typed error.
 pub(super) fn readers_and_cuts() {
     let retention = Retention { enabled: true, max_segments: 2, ..Retention::default() };
     let options = LogOptions { segment_bytes: 1024, retention, ..LogOptions::default() };

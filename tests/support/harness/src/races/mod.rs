@@ -1,12 +1,14 @@
 //! Races: the real engine on the file system in memory, run under one schedule of its threads after another.
 //!
-//! Only builds with `--cfg shuttle` have this module: there the locks, atomics and threads of core, host and the file
-//! system are those of the checker `shuttle`, which decides alone which thread goes on at each of them.
+//! Only builds with `--cfg shuttle` have this module: there the locks, atomics and threads of core, host and
+//! the file system are those of the checker `shuttle`, which decides alone which thread goes on at each of
+//! them.
 //!
 //! Who may call it: the program `campaigns` (`.ci/races`). Invariants
-//! 1. A chunk is so many schedules from one seed of one scheduler; it is what a failure names and what runs again.
-//! 2. Nothing in a body depends on time, on addresses or on the order of a hash map, so a chunk always fails in the same
-//!    schedule. What a body draws, it draws from the checker.
+//! 1. A chunk is so many schedules from one seed of one scheduler; it is what a failure names and what runs
+//!    again.
+//! 2. Nothing in a body depends on time, on addresses or on the order of a hash map, so a chunk always fails
+//!    in the same schedule. What a body draws, it draws from the checker.
 
 mod commit;
 mod files;

@@ -1,5 +1,5 @@
-//! Races in the ring that publishes batches in commit order. It is tested alone, so that schedules can explore it
-//! deeply.
+//! Races in the ring that publishes batches in commit order. It is tested alone, so that schedules can
+//! explore it deeply.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use nokv_db::Seq;
 
 use super::{join, on_thread};
 
-/// Writers end in any order; what is published never goes back, never passes a batch that is not in, and ends at the last.
+/// Writers end in any order; what is published never goes back, never passes a batch that is not in, and ends
+/// at the last.
 pub(super) fn in_order() {
     const TICKETS: u64 = 6;
     let publisher = Arc::new(Publisher::new(Seq(10)));

@@ -10,8 +10,8 @@ fn key(writer: u8, n: u16) -> Vec<u8> {
     [&[writer], n.to_be_bytes().as_slice()].concat()
 }
 
-/// A close while others write, read, flush and compact: it ends, all calls end, later ones say so; the next open finds it
-/// clean, with every write that was acknowledged and none beside.
+/// A close while others write, read, flush and compact: it ends, all calls end, later ones say so; the next
+/// open finds it clean, with every write that was acknowledged and none beside.
 pub(super) fn beside_everything() {
     let fs = MemFs::new();
     let db = Db::open_on(fs.clone(), options()).unwrap();

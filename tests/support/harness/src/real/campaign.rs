@@ -1,7 +1,8 @@
-//! Runs a series of processes on one database. Each is suspended at random moments to copy a crash image, and is
-//! finally killed.
+//! Runs a series of processes on one database. Each is suspended at random moments to copy a crash image, and
+//! is finally killed.
 //!
-//! Two threads check the images. The child stays suspended while they lag, so that most of the time is spent on checks.
+//! Two threads check the images. The child stays suspended while they lag, so that most of the time is spent
+//! on checks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -46,7 +47,8 @@ pub struct Done {
     pub steps: u64,
     /// Bytes of all images.
     pub bytes: u64,
-    /// Time that the child was let run, that taking images took, and that checking them took, all threads together.
+    /// Time that the child was let run, that taking images took, and that checking them took, all threads
+    /// together.
     pub ran: Duration,
     /// Time to take images.
     pub taking: Duration,
@@ -225,8 +227,8 @@ impl Campaign<'_> {
         self.after_kill(&record)
     }
 
-    /// On Windows, starting and recovering take longer than a child lives. So its time counts from its start for one
-    /// child in three, which is killed during recovery, and from the end of recovery for the others.
+    /// On Windows, starting and recovering take longer than a child lives. So its time counts from its start
+    /// for one child in three, which is killed during recovery, and from the end of recovery for the others.
     fn wait_for_start(&mut self, child: &Process, record: &Record) -> Verdict<()> {
         let has_begun = if self.rng.one_in(3) { Record::is_started } else { Record::is_open };
         let deadline = Instant::now() + Duration::from_secs(120);

@@ -27,7 +27,8 @@ pub struct ChildArgs {
     pub generation: u64,
     /// The first step of each thread, the unlogged one last.
     pub first: Vec<u64>,
-    /// On a full disk: the files that are removed, one at a time, to make space. When none is left it kills itself.
+    /// On a full disk: the files that are removed, one at a time, to make space. When none is left it kills
+    /// itself.
     pub ballast: Vec<PathBuf>,
 }
 
@@ -250,14 +251,16 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Each time that every thread has met a full disk: reads must go on, then a file is removed, and all go on.
+    /// Each time that every thread has met a full disk: reads must go on, then a file is removed, and all go
+    /// on.
     fn free_space(&self) {
         for path in &self.child_args.ballast {
             self.full.wait_for(self.child_args.shape.threads);
             self.readable();
             std::fs::remove_file(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
             let before = self.steps.load(Ordering::Relaxed);
-            // Background work that met the full disk tries again by itself: until then writers may meet it once more.
+            // Background work that met the full disk tries again by itself: until then writers may meet it
+            // once more.
             while self.steps.load(Ordering::Relaxed) < before + 50 {
                 self.full.next_round();
                 std::thread::sleep(Duration::from_millis(1));

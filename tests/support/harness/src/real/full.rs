@@ -1,12 +1,14 @@
-//! A disk of 16 MiB that becomes full under writes, gets some space back three times, and is full when the process dies.
+//! A disk of 16 MiB that becomes full under writes, gets some space back three times, and is full when the
+//! process dies.
 //!
-//! The disk is a tmpfs. It is mounted in a mount namespace of its own where the system lets an ordinary user have one:
-//! nothing of it is left then, however the run ends. Else `mount` is asked, as root. Where neither works nothing is run,
-//! and that is said.
+//! The disk is a tmpfs. It is mounted in a mount namespace of its own where the system lets an ordinary user
+//! have one: nothing of it is left then, however the run ends. Else `mount` is asked, as root. Where neither
+//! works nothing is run, and that is said.
 //!
-//! What must hold: no call but a write says that the disk is full, and that write left nothing; reads go on; writes go on
-//! by themselves when there is space; nothing ends the process (a store to a mapped log on a full disk would, by
-//! `SIGBUS`); an open on the full disk works or says why and changes nothing; nothing acknowledged is lost.
+//! What must hold: no call but a write says that the disk is full, and that write left nothing; reads go on;
+//! writes go on by themselves when there is space; nothing ends the process (a store to a mapped log on a
+//! full disk would, by `SIGBUS`); an open on the full disk works or says why and changes nothing; nothing
+//! acknowledged is lost.
 
 use std::path::Path;
 use std::process::Command;
@@ -97,7 +99,8 @@ pub fn run(seed: u64, count: u64) -> u64 {
 pub fn supervise(mount: &Path, work: &Path, seed: u64) {
     super::process::die_with_parent();
     let mut rng = Rng::new(mix(seed, 5));
-    // What lives in so many keys is more than the disk holds: compaction and collection cannot keep it from being full.
+    // What lives in so many keys is more than the disk holds: compaction and collection cannot keep it from
+    // being full.
     let shape = Shape { seed, threads: 1 + rng.below(3), keys: 6000, large: 12_000, large_one_in: 2 };
     let file = |name: String| {
         let path = mount.join(name);

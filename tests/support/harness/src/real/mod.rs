@@ -1,10 +1,12 @@
 //! Real processes on real files: they are killed, stopped, run out of space, and are counted.
 //!
-//! Who may call it: the list of campaigns, the suites `real` and `redis`, and the program `campaigns`. Each runs itself again as the process
-//! that dies (`campaigns --child ...`). Kills run on every system. The other campaigns need Linux; elsewhere they say that they were not run, and count no case.
+//! Who may call it: the list of campaigns, the suites `real` and `redis`, and the program `campaigns`. Each
+//! runs itself again as the process that dies (`campaigns --child ...`). Kills run on every system. The other
+//! campaigns need Linux; elsewhere they say that they were not run, and count no case.
 //!
-//! Workloads, options and the moments of kills are drawn from `NOKV_REAL_SEED` (1 without it). What a process has done
-//! when it is killed depends on the machine all the same: a failing image is kept, with what it should hold.
+//! Workloads, options and the moments of kills are drawn from `NOKV_REAL_SEED` (1 without it). What a process
+//! has done when it is killed depends on the machine all the same: a failing image is kept, with what it
+//! should hold.
 
 pub mod campaign;
 pub mod child;

@@ -1,7 +1,8 @@
-//! The expected contents of a database after a crash, and their text form, which is saved beside a failing image.
+//! The expected contents of a database after a crash, and their text form, which is saved beside a failing
+//! image.
 //!
-//! The last write wins: by sequence number for shared keys, and by step number for private keys. Writes may be applied
-//! to the model in any order, so the steps of several threads need not be sorted.
+//! The last write wins: by sequence number for shared keys, and by step number for private keys. Writes may
+//! be applied to the model in any order, so the steps of several threads need not be sorted.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -70,8 +71,8 @@ impl Model {
         }
     }
 
-    /// Reads what a process has done since the last look. Its first steps were `first`, the unlogged one last. Gives the
-    /// number of steps that were acknowledged since.
+    /// Reads what a process has done since the last look. Its first steps were `first`, the unlogged one
+    /// last. Gives the number of steps that were acknowledged since.
     ///
     /// # Errors
     /// What reading the record gives.

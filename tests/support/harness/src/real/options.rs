@@ -1,5 +1,5 @@
-//! Random options from a seed. Sizes are small, so that little data triggers all background work. Each open uses
-//! different options.
+//! Random options from a seed. Sizes are small, so that little data triggers all background work. Each open
+//! uses different options.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The record of what a workload was about to do and what was acknowledged to it: a file of words, written with plain
-//! positional writes, so that it survives the death of the process that writes it.
+//! The record of what a workload was about to do and what was acknowledged to it: a file of words, written
+//! with plain positional writes, so that it survives the death of the process that writes it.
 //!
 //! ```text
 //! word 0              1 once the process runs, 2 once the database is open
@@ -7,7 +7,8 @@
 //! word 2 + t          the step that thread t is at, or was at last
 //! row t               one word a step: 0, or 1 + the seq that acknowledged it (1 where no seq is told)
 //! ```
-//! One thread writes a row. Steps count from the first one of the record on, which the process that reads it chose.
+//! One thread writes a row. Steps count from the first one of the record on, which the process that reads it
+//! chose.
 
 use std::io::{Error, Result};
 use std::path::Path;

@@ -1,13 +1,13 @@
-//! Bounds of open files, threads, memory, space and number of files, measured after each of many rounds of open, work, kill and
-//! open again.
+//! Bounds of open files, threads, memory, space and number of files, measured after each of many rounds of
+//! open, work, kill and open again.
 //!
-//! A round has two halves. A child works on the database; stopped under way, its open files and threads are counted; then
-//! it is killed. This process opens what was left, works on it and closes it: then it must have exactly the open files
-//! and threads that it had before. What the directory takes is measured in between, when nothing is left to do.
-//! Memory is what a process has resident of its own, without maps of files: of the child while it is stopped, and of this
-//! process, which opens, checks and closes each database twice, behind each round.
-//! "Stays at its level" means that the most of the second half of all rounds is not above the most of the first half by
-//! more than a quarter; of memory, by more than an eighth and a MiB.
+//! A round has two halves. A child works on the database; stopped under way, its open files and threads are
+//! counted; then it is killed. This process opens what was left, works on it and closes it: then it must have
+//! exactly the open files and threads that it had before. What the directory takes is measured in between,
+//! when nothing is left to do. Memory is what a process has resident of its own, without maps of files: of
+//! the child while it is stopped, and of this process, which opens, checks and closes each database twice,
+//! behind each round. "Stays at its level" means that the most of the second half of all rounds is not above
+//! the most of the first half by more than a quarter; of memory, by more than an eighth and a MiB.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -28,16 +28,17 @@ use crate::campaign::Scale;
 
 /// Threads of a child that are not its own: the first one.
 const THREADS_OF_PROCESS: u64 = 1;
-/// Background threads of a database under the options of these suites: flush, compactions, log, collections, heat, and
-/// the timer of the process.
+/// Background threads of a database under the options of these suites: flush, compactions, log, collections,
+/// heat, and the timer of the process.
 const THREADS_OF_DB: u64 = 9;
 /// Open files of a process without a database: three streams and the record.
 const FILES_OF_PROCESS: u64 = 4;
-/// Open files of a database besides its tables: lock, manifest, log segments (active, next, sealed and live ones), and
-/// one for each value-log segment.
+/// Open files of a database besides its tables: lock, manifest, log segments (active, next, sealed and live
+/// ones), and one for each value-log segment.
 const FILES_OF_DB: u64 = 16;
 
-/// Most memory of a child, in KiB: the caches and memtables of these options, stacks, and what the allocator keeps.
+/// Most memory of a child, in KiB: the caches and memtables of these options, stacks, and what the allocator
+/// keeps.
 const MEMORY_OF_CHILD_KIB: u64 = 32 << 10;
 /// What an allocator may keep more or less of, in KiB.
 const MEMORY_SLACK_KIB: u64 = 1 << 10;
@@ -89,8 +90,8 @@ fn open_below(dir: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Threads of this process that a database started and that do not end. The system lists a thread for a moment after
-/// `join` has returned.
+/// Threads of this process that a database started and that do not end. The system lists a thread for a
+/// moment after `join` has returned.
 fn threads_that_stay() -> Vec<String> {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
@@ -199,7 +200,8 @@ fn one(
     model.follow(&record, first).map_err(|e| e.to_string())?;
     let child_options = options(dir, shape.seed, n * 2);
     check_child(&figures, &child_options, (segments, log))?;
-    // The table cache differs between rounds, and the number of segments depends on how far background work lags.
+    // The table cache differs between rounds, and the number of segments depends on how far background work
+    // lags.
     let expected = child_options.open_files_max as u64 + segments + log;
     figures.child_files = figures.child_files.saturating_sub(expected).max(FILES_OF_PROCESS + FILES_OF_DB);
     let resolved = Question { dir, model, n }.verify()?;
@@ -245,15 +247,17 @@ fn check_child(figures: &Round, options: &Options, (segments, log): (u64, u64)) 
     Ok(())
 }
 
-/// Brings the database to rest: everything merged and collected, and all tables cut to the same size in each round.
+/// Brings the database to rest: everything merged and collected, and all tables cut to the same size in each
+/// round.
 ///
-/// Children differ in their options. A table of the last level stays as a child cut it until something newer overlaps it: how
-/// many of those are left tells when the kill came, not whether anything grows.
+/// Children differ in their options. A table of the last level stays as a child cut it until something newer
+/// overlaps it: how many of those are left tells when the kill came, not whether anything grows.
 fn settle(dir: &Path, seed: u64, n: u64) -> Result<(), String> {
     let with_context = |what: &'static str| move |e: nokv_db::Error| format!("{what}: {e}");
     let options = Options { value_log_gc_interval: Duration::ZERO, ..options(dir, seed, 0) };
     let db = Db::open_on(file_system(seed, n), options).map_err(with_context("open"))?;
-    // Two keys around all others come and go. Behind the first merge everything is in the last level; the second rewrites it.
+    // Two keys around all others come and go. Behind the first merge everything is in the last level; the
+    // second rewrites it.
     for comes in [true, false] {
         let mut batch = WriteBatch::new();
         for (cf, key) in [(CfId::DEFAULT, b"!"), (CfId(FAMILIES - 1), b"~")] {

@@ -1,11 +1,12 @@
-//! What each thread of a workload does: step `n` of thread `t` is a pure function of the seed, so that the process that
-//! checks knows what the process that died had written without being told.
+//! What each thread of a workload does: step `n` of thread `t` is a pure function of the seed, so that the
+//! process that checks knows what the process that died had written without being told.
 //!
 //! There are three kinds of keys:
-//! - *shared* ones, which every thread writes, only in batches whose last operation is the thread's own marker. The
-//!   marker says whether the batch is there, and which seq it has; the seqs say who came last.
+//! - *shared* ones, which every thread writes, only in batches whose last operation is the thread's own
+//!   marker. The marker says whether the batch is there, and which seq it has; the seqs say who came last.
 //! - *private* ones, written by one thread with single calls. Their order is the thread's.
-//! - *unlogged* ones, written by one more thread without a log record. What is there of them is a prefix of its steps.
+//! - *unlogged* ones, written by one more thread without a log record. What is there of them is a prefix of
+//!   its steps.
 
 use nokv_db::{CfId, WriteBatch};
 use nokv_testkit::Rng;

@@ -193,7 +193,8 @@ impl Question<'_> {
         Ok(resolved)
     }
 
-    /// The private keys of a thread with a pending call on one of them: before it or after it. `Some` for after.
+    /// The private keys of a thread with a pending call on one of them: before it or after it. `Some` for
+    /// after.
     fn check_single(&self, found: &Content, thread: u64) -> Verdict<Option<u64>> {
         let mut errors = Vec::new();
         for after in [true, false] {

@@ -236,7 +236,8 @@ impl<'a> Authority<'a> {
         Ok(self.directory.history(name)?.iter().any(is_revoked))
     }
 
-    /// Replaces the revocation list in the CA's file by one that also has `certificates`. Call it at most once.
+    /// Replaces the revocation list in the CA's file by one that also has `certificates`. Call it at most
+    /// once.
     pub fn revoke(&self, certificates: &[&Certificate]) -> Result<()> {
         let time = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
         let now = from_now(Duration::ZERO);
@@ -275,8 +276,8 @@ impl<'a> Authority<'a> {
         self.directory.write_certificate(self.name, &format!("{list}{}", rest.trim_start()))
     }
 
-    /// Makes sure that the pair `name` exists, is valid and, for a node, includes `hosts`. With `renew`, a valid
-    /// certificate is reissued too. A certificate never outlasts its CA.
+    /// Makes sure that the pair `name` exists, is valid and, for a node, includes `hosts`. With `renew`, a
+    /// valid certificate is reissued too. A certificate never outlasts its CA.
     pub fn provide(
         &self,
         name: &str,

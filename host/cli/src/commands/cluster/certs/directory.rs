@@ -3,7 +3,8 @@
 //! 1. A file appears whole: it is synced under a temporary name, and then renamed.
 //! 2. The directory is locked while it is open, so concurrent runs agree on one CA.
 //! 3. A key is never replaced, and only its owner can read it.
-//! 4. `NAME.old` collects the certificates that were replaced or revoked. They stay valid unless they are revoked.
+//! 4. `NAME.old` collects the certificates that were replaced or revoked. They stay valid unless they are
+//!    revoked.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -160,7 +161,8 @@ fn text_of(path: &Path) -> Result<String> {
     Ok(String::from_utf8_lossy(&read(path)?.unwrap_or_default()).into_owned())
 }
 
-/// Reads a file; `None` if it does not exist. A dangling symbolic link is an error, so that it is not replaced.
+/// Reads a file; `None` if it does not exist. A dangling symbolic link is an error, so that it is not
+/// replaced.
 fn read(path: &Path) -> Result<Option<Vec<u8>>> {
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {

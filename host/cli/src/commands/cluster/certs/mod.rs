@@ -1,6 +1,7 @@
 //! The arguments of `nokv cluster certs`, which creates a certificate authority (CA) and certificates.
 //!
-//! The command needs the feature `tls` but not `cluster`, because a standalone Redis server uses its certificates too.
+//! The command needs the feature `tls` but not `cluster`, because a standalone Redis server uses its
+//! certificates too.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,15 +46,18 @@ pub struct CertsArgs {
     #[arg(long, value_name = "TIME", default_value = "5y", value_parser = lifetime)]
     pub valid: Duration,
 
-    /// Reissue certificates with the same keys and hosts: those of --node, --client and --app, or else all in DIR
+    /// Reissue certificates with the same keys and hosts: those of --node, --client and --app, or else all in
+    /// DIR
     #[arg(long)]
     pub renew: bool,
 
-    /// Issue NAME.pem for an application from redis-ca.pem, so that it opens only the Redis port; can be repeated
+    /// Issue NAME.pem for an application from redis-ca.pem, so that it opens only the Redis port; can be
+    /// repeated
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub(crate) app: Vec<String>,
 
-    /// Revoke all certificates ever issued as NAME, or those in FILE, by a list in their CA's file; can be repeated
+    /// Revoke all certificates ever issued as NAME, or those in FILE, by a list in their CA's file; can be
+    /// repeated
     #[arg(long, value_name = "NAME|FILE", conflicts_with_all = ["hosts", "node", "client", "app", "renew"])]
     pub(crate) revoke: Vec<String>,
 }
@@ -66,7 +70,8 @@ pub(crate) const fn requested(command: &Command) -> Option<&CertsArgs> {
     }
 }
 
-/// Parses a host into the form in which certificates are compared. A port is dropped, so node addresses can be passed.
+/// Parses a host into the form in which certificates are compared. A port is dropped, so node addresses can
+/// be passed.
 fn host(text: &str) -> Result<String, &'static str> {
     let ip = |text: &str| text.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>().ok();
     let host = text.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());

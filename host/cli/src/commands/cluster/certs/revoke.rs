@@ -1,6 +1,7 @@
 //! Selects the certificates that `--revoke` names, and has their CAs revoke them.
 //!
-//! What leaks is a key, and a renewal keeps the key. So every known certificate for the same key is revoked too.
+//! What leaks is a key, and a renewal keeps the key. So every known certificate for the same key is revoked
+//! too.
 
 use std::path::Path;
 

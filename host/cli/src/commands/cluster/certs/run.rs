@@ -75,7 +75,8 @@ fn defaults() -> [(String, Role); 2] {
     [Role::Node, Role::Client].map(|role| (role.name().to_owned(), role))
 }
 
-/// Returns the certificates that the flags name. `--app` alone adds to the defaults of a new directory, or for HOSTs.
+/// Returns the certificates that the flags name. `--app` alone adds to the defaults of a new directory, or
+/// for HOSTs.
 fn named(args: &CertsArgs, is_new: bool) -> Vec<(String, Role)> {
     let mut all = Vec::new();
     if !args.app.is_empty()

@@ -1,5 +1,5 @@
-//! Plain writes from the command line to keys that may hold Redis data. Such a write also removes the old value's
-//! collection elements and expiry rows.
+//! Plain writes from the command line to keys that may hold Redis data. Such a write also removes the old
+//! value's collection elements and expiry rows.
 //!
 //! | step | state after an interruption following this step |
 //! |---|---|
@@ -7,8 +7,8 @@
 //! | b. delete the elements, one page at a time | as after a |
 //! | c. delete the record | nothing is left over |
 //!
-//! Step a conflicts with any concurrent change of its keys, so a collection that is renamed in the meantime keeps its
-//! elements.
+//! Step a conflicts with any concurrent change of its keys, so a collection that is renamed in the meantime
+//! keeps its elements.
 
 use nokv_client::space::front::SYSTEM;
 use nokv_client::{
@@ -20,7 +20,8 @@ use nokv_redis_cluster::rows::{Expiry, elements_of, name_of};
 
 /// The maximum number of retries after a transaction conflict.
 const RETRIES_MAX: usize = 100;
-/// The number of keys in the first batch read. Batches grow while their values total less than [`READ_BYTES`].
+/// The number of keys in the first batch read. Batches grow while their values total less than
+/// [`READ_BYTES`].
 const FIRST_READ_KEYS: usize = 16;
 const READ_BYTES: usize = 1 << 20;
 
@@ -104,7 +105,8 @@ async fn remove<N: Net>(cluster: &Cluster<N>, record: Bytes, spans: [Span; 2]) -
     cluster.write(vec![delete(record)]).await.map(drop)
 }
 
-/// Applies `mutations` atomically, like [`Cluster::write`], and removes the Redis rows of the overwritten values.
+/// Applies `mutations` atomically, like [`Cluster::write`], and removes the Redis rows of the overwritten
+/// values.
 pub async fn write<N: Net>(cluster: &Cluster<N>, mutations: Vec<Mutation>) -> Result<()> {
     let mut retries = 0;
     let (start, collections) = loop {
@@ -112,7 +114,8 @@ pub async fn write<N: Net>(cluster: &Cluster<N>, mutations: Vec<Mutation>) -> Re
         let start = txn.start();
         match replace(txn, cluster, &mutations).await {
             Err(error) if error.next_step() == NextStep::BeginAgain && retries < RETRIES_MAX => retries += 1,
-            // A token limited to a key range cannot access the auxiliary Redis rows, but may still write its own keys.
+            // A token limited to a key range cannot access the auxiliary Redis rows, but may still write its
+            // own keys.
             Err(ClusterError::Denied { .. }) => return cluster.write(mutations).await.map(drop),
             result => break (start, result?),
         }

@@ -10,7 +10,8 @@ use super::store::next_step;
 use crate::args::moment::{Moment, date};
 use crate::store::{Failure, Result};
 
-/// A time this far in the future is waited for, because the user's clock may be slightly ahead of the cluster's.
+/// A time this far in the future is waited for, because the user's clock may be slightly ahead of the
+/// cluster's.
 const AHEAD_MS_MAX: u64 = 2000;
 
 /// A past state of a cluster, protected from garbage collection until this is dropped.

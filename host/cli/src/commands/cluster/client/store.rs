@@ -1,4 +1,5 @@
-//! Implements [`Backend`] and [`Store`] on a cluster, so that commands accept `--cluster` in place of `--workdir`.
+//! Implements [`Backend`] and [`Store`] on a cluster, so that commands accept `--cluster` in place of
+//! `--workdir`.
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -128,7 +129,8 @@ pub(crate) fn next_step(error: &ClusterError) -> &'static str {
 }
 
 impl Clusters {
-    /// A one-off command fails soon if there is no cluster. A server (`is_server`) waits, because it may start first.
+    /// A one-off command fails soon if there is no cluster. A server (`is_server`) waits, because it may
+    /// start first.
     pub(crate) const fn new(is_server: bool) -> Self {
         Self { refused_for: REFUSED_TIMEOUT, deadline_ms: DEADLINE_MS, is_server, at: None, purpose: None }
     }
@@ -142,8 +144,9 @@ impl Clusters {
         Self { at, ..self }
     }
 
-    /// Applies `max_retries` of a topology file. Each retry stands for 6 s of deadline, because a leader election can
-    /// outlast any number of quick retries. Without it, a Redis command has the client's usual deadline.
+    /// Applies `max_retries` of a topology file. Each retry stands for 6 s of deadline, because a leader
+    /// election can outlast any number of quick retries. Without it, a Redis command has the client's usual
+    /// deadline.
     #[cfg(feature = "redis")]
     pub(crate) fn with_tries(self, tries: i64) -> Self {
         const TRY_MS: u64 = 6000;
@@ -241,7 +244,8 @@ impl ClusterStore {
         self.client.wait(operation).map_err(|error| self.fail(error))
     }
 
-    /// Waits until the cluster issues timestamps. After a power failure, its nodes may start long after this process.
+    /// Waits until the cluster issues timestamps. After a power failure, its nodes may start long after this
+    /// process.
     fn wait_until_served(&self) -> Result<()> {
         let _slow = self.waiting.begin();
         loop {
@@ -379,8 +383,8 @@ impl Store for ClusterStore {
     }
 
     fn export_note(&self) -> Result<Option<String>> {
-        // Look for any key beyond the default column family, or for the fence key, which is written before the first
-        // co-located row.
+        // Look for any key beyond the default column family, or for the fence key, which is written before
+        // the first co-located row.
         let start = space::cluster_key(CfId(1), b"").map_err(|error| self.fail(error))?;
         let mut rest = Some(Span { start, keys_only: true, ..Span::default() });
         while let Some(span) = rest {

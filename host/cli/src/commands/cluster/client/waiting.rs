@@ -1,7 +1,7 @@
 //! Prints a note to standard error when a command has been waiting for its cluster for a while.
 //!
-//! The waiting thread calls [`Waiting::begin`]. A background thread checks the elapsed time and prints the note; it
-//! exits when the [`Waiting`] is dropped.
+//! The waiting thread calls [`Waiting::begin`]. A background thread checks the elapsed time and prints the
+//! note; it exits when the [`Waiting`] is dropped.
 
 use std::io::Write;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Metrics sources for cluster processes: a node's own statistics, and the cluster state collected from the nodes.
+//! Metrics sources for cluster processes: a node's own statistics, and the cluster state collected from the
+//! nodes.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -52,7 +53,8 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Call it periodically. `gateway`: whether the node's Redis gateway is serving, if it is configured with one.
+    /// Call it periodically. `gateway`: whether the node's Redis gateway is serving, if it is configured with
+    /// one.
     pub(crate) fn update(&self, node: &Node, gateway: Option<bool>) {
         self.has_gateway.store(gateway == Some(true), Ordering::Relaxed);
         self.lacks_gateway.store(gateway == Some(false), Ordering::Relaxed);
@@ -129,8 +131,8 @@ impl NodeSource {
         why
     }
 
-    /// Returns a condition that ends a survey once the store is ready if `may_end`, and otherwise never. Either way the
-    /// survey shows whether the store has finished starting.
+    /// Returns a condition that ends a survey once the store is ready if `may_end`, and otherwise never.
+    /// Either way the survey shows whether the store has finished starting.
     fn ends_when_ready(&self, may_end: bool) -> impl Fn(&Survey) -> bool + Send {
         move |survey| self.why_unready_in(survey).is_none() && may_end
     }
@@ -159,8 +161,8 @@ impl Source for NodeSource {
 
     fn conditions(&self) -> Vec<Condition> {
         let unready = |name, cause: String, action| Condition::new(name, Severity::Unready, cause, action);
-        // Established connections outlast the node certificate, so a gateway keeps working. All nodes usually expire at
-        // once, and must not take their gateways out of service.
+        // Established connections outlast the node certificate, so a gateway keeps working. All nodes usually
+        // expire at once, and must not take their gateways out of service.
         let has_gateway = self.progress.has_gateway.load(Ordering::Relaxed);
         let expired = nokv_net::expiry::seconds_left()
             .into_iter()

@@ -1,9 +1,9 @@
-//! Chooses the address that a node advertises if it listens on all interfaces, so that all machines can use the same
-//! configuration. The first of these is taken:
+//! Chooses the address that a node advertises if it listens on all interfaces, so that all machines can use
+//! the same configuration. The first of these is taken:
 //!
 //! 1. The one seed (`--join` or `--peer`) that has the node's port and belongs to this machine.
-//! 2. The address stored in the node's directory, unless it now belongs to another machine. This covers a restart
-//!    while DNS is down.
+//! 2. The address stored in the node's directory, unless it now belongs to another machine. This covers a
+//!    restart while DNS is down.
 //! 3. The source address of the route to a seed on another machine.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -47,8 +47,8 @@ impl Network for System {
     }
 }
 
-/// Sets the advertised address of a node that listens on all interfaces and has none. Fails if the node is to join
-/// other machines, which could not reach it.
+/// Sets the advertised address of a node that listens on all interfaces and has none. Fails if the node is to
+/// join other machines, which could not reach it.
 pub(crate) fn complete(options: &mut NodeOptions) -> Result<()> {
     let listen = options.listen;
     if !listen.ip().is_unspecified() || listen.port() == 0 || !options.address.is_empty() {

@@ -3,11 +3,12 @@
 //! Runs on a node with a new directory. One topology never produces two clusters:
 //!
 //! 1. Exactly one store bootstraps: the one with the lowest id among the peers of the first region.
-//! 2. It bootstraps only after PD and every listed store have confirmed their ids and reported that they are empty.
-//! 3. If any of them already belongs to a cluster, it does not bootstrap. It joins that cluster, or is rejected as a
-//!    member that has lost its disk.
-//! 4. Afterwards it transfers leadership to the stores that the topology names. This is best effort: after an error or
-//!    a crash, other stores may lead.
+//! 2. It bootstraps only after PD and every listed store have confirmed their ids and reported that they are
+//!    empty.
+//! 3. If any of them already belongs to a cluster, it does not bootstrap. It joins that cluster, or is
+//!    rejected as a member that has lost its disk.
+//! 4. Afterwards it transfers leadership to the stores that the topology names. This is best effort: after an
+//!    error or a crash, other stores may lead.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -63,8 +64,8 @@ impl Bootstrapper {
         }
     }
 
-    /// Bootstraps the cluster if all nodes respond. Leader transfers then run in the background until `self` is
-    /// dropped.
+    /// Bootstraps the cluster if all nodes respond. Leader transfers then run in the background until `self`
+    /// is dropped.
     pub(crate) fn step(&mut self) -> Result<(), ClusterError> {
         if self.is_done || self.polled_at.elapsed() < POLL_INTERVAL {
             return Ok(());

@@ -1,8 +1,8 @@
-//! The Redis gateway inside `nokv serve`: a client of the cluster, with the node's credentials, on its own thread. Its
-//! requests to the node's own store bypass the network.
+//! The Redis gateway inside `nokv serve`: a client of the cluster, with the node's credentials, on its own
+//! thread. Its requests to the node's own store bypass the network.
 //!
-//! 1. It listens before the node starts, so that a wrong setting leaves no files behind. Clients wait until the cluster
-//!    is available.
+//! 1. It listens before the node starts, so that a wrong setting leaves no files behind. Clients wait until
+//!    the cluster is available.
 //! 2. It never stops the node. After an error, or a client's `SHUTDOWN`, it starts again.
 //! 3. It stops before the node, which its last commands may need.
 
@@ -41,7 +41,8 @@ const STACK_BYTES: usize = 8 << 20;
 /// The server's storage backend, once the cluster is available.
 type Backend = Arc<OnceLock<Weak<nokv_redis_cluster::Gateway>>>;
 
-/// Combines the flags with the table `[redis]` of the node's file. Returns `None` if neither asks for a gateway.
+/// Combines the flags with the table `[redis]` of the node's file. Returns `None` if neither asks for a
+/// gateway.
 pub(crate) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOptions) -> Result<Option<Config>> {
     if file.is_none() && args.redis_addr.is_none() && !args.redis_tls && args.redis_password_file.is_none() {
         return Ok(None);
@@ -205,7 +206,8 @@ impl Gateway {
         })
     }
 
-    /// Starts the gateway if it is not running, and adds its counters to the node's statistics. Call it periodically.
+    /// Starts the gateway if it is not running, and adds its counters to the node's statistics. Call it
+    /// periodically.
     pub(crate) fn step(&mut self, node: &Node) {
         if let Some(ended) = self.running.take_if(|running| running.thread.is_finished()) {
             match ended.finish() {
@@ -256,7 +258,8 @@ impl Gateway {
         Ok(Running { stop, thread, backend, has_metrics: false })
     }
 
-    /// Whether the gateway answers clients. It does not before it has reached the cluster, or if it cannot start.
+    /// Whether the gateway answers clients. It does not before it has reached the cluster, or if it cannot
+    /// start.
     pub(crate) fn is_serving(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.backend.get().is_some())
     }

@@ -1,5 +1,5 @@
-//! Resolves a node's startup configuration. Precedence, highest first: flags, topology file, the node's directory,
-//! defaults.
+//! Resolves a node's startup configuration. Precedence, highest first: flags, topology file, the node's
+//! directory, defaults.
 //!
 //! Used by [`super::serve`]. Only reads files, and contacts no other node.
 
@@ -86,8 +86,8 @@ impl StoredState {
     }
 }
 
-/// Returns the store id for `nokv serve` and, if the id comes from the directory, the node's last address. The id is 0
-/// if it is yet to be assigned.
+/// Returns the store id for `nokv serve` and, if the id comes from the directory, the node's last address.
+/// The id is 0 if it is yet to be assigned.
 pub(crate) fn identity(dir: Option<&Path>, args: &ServeArgs) -> Result<(u64, Option<String>)> {
     if args.store_id != 0 {
         return Ok((args.store_id, None));
@@ -135,7 +135,8 @@ fn given(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Maps the id in `--peer` to a store id. NoKV 0.7 treats it as a peer id, although its help calls it a store id.
+/// Maps the id in `--peer` to a store id. NoKV 0.7 treats it as a peer id, although its help calls it a store
+/// id.
 fn store_of(id: u64, seeds: &[RegionMeta]) -> Option<u64> {
     let peers = || seeds.iter().flat_map(|region| &region.peers);
     let peer = peers().find(|peer| peer.peer_id == id).or_else(|| peers().find(|peer| peer.store_id == id));

@@ -64,7 +64,8 @@ fn node_failure(dir: &Path, error: &NodeError) -> Failure {
     }
 }
 
-/// Fails if `dir` holds something other than a database. The engine would create its lock file before it refuses.
+/// Fails if `dir` holds something other than a database. The engine would create its lock file before it
+/// refuses.
 fn refuse_other_contents(dir: &Path) -> Result<()> {
     let name = dir.to_string_lossy();
     if !matches!(probe(&StdFs::new(), &name), Err(Error::Corrupt { .. })) {
@@ -90,10 +91,11 @@ fn end_of_input() -> Arc<AtomicBool> {
     ended
 }
 
-/// Starts a node. With `may_follow_another`, waits for the directory lock: the node of a previous parent process may
-/// still be shutting down.
+/// Starts a node. With `may_follow_another`, waits for the directory lock: the node of a previous parent
+/// process may still be shutting down.
 ///
-/// On a full disk, waits for free space, as a running node does. Returns `None` if `must_stop` becomes true meanwhile.
+/// On a full disk, waits for free space, as a running node does. Returns `None` if `must_stop` becomes true
+/// meanwhile.
 fn start(
     options: NodeOptions,
     memory: RaftMemory,
@@ -128,7 +130,8 @@ fn client(address: &str, launch: &Launch) -> std::result::Result<Client, Cluster
     Client::new(&[address], ClusterOptions { deadline_ms: ms, try_ms: ms, ..ClusterOptions::default() })
 }
 
-/// Adds PD to the node's known peers. Only a new node contacts PD; a member uses the address just to find moved nodes.
+/// Adds PD to the node's known peers. Only a new node contacts PD; a member uses the address just to find
+/// moved nodes.
 fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), ClusterError> {
     if !launch.is_new {
         launch.options.join.push(address.to_owned());
@@ -241,7 +244,8 @@ impl<B: Backend> Session<'_, B> {
         let at = node.address();
         let others = &launch.options.others;
         crate::process::log::set_node(id);
-        // Record the address in the lock file, so that commands that find the directory locked can suggest `--pd-addr`.
+        // Record the address in the lock file, so that commands that find the directory locked can suggest
+        // `--pd-addr`.
         crate::store::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
         let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
         let progress = Arc::<page::Progress>::default();

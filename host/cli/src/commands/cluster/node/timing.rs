@@ -1,7 +1,7 @@
 //! Converts the Raft flags of `nokv serve` into `RaftOptions`.
 //!
-//! A store always ticks at a fixed rate, because its heartbeats and housekeeping count the same ticks. The flags are
-//! therefore converted to durations, and those to store ticks.
+//! A store always ticks at a fixed rate, because its heartbeats and housekeeping count the same ticks. The
+//! flags are therefore converted to durations, and those to store ticks.
 
 use std::time::Duration;
 

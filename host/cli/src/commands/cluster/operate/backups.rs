@@ -136,7 +136,8 @@ fn json_of_period(period: &Period) -> Json {
     })
 }
 
-/// Returns whether a follower should outlast this error: an outage of the cluster or the storage, or a full disk.
+/// Returns whether a follower should outlast this error: an outage of the cluster or the storage, or a full
+/// disk.
 fn is_transient(error: &BackupError) -> bool {
     match error {
         BackupError::Cluster(error) => error.next_step() == NextStep::TryAgain,

@@ -18,8 +18,8 @@ use crate::records::{push_hex, tsv};
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
 
-/// An idle feed prints its resolved position at this interval, so that a saved position stays ahead of the GC safe
-/// point.
+/// An idle feed prints its resolved position at this interval, so that a saved position stays ahead of the GC
+/// safe point.
 const RESOLVED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Adds `bytes` to the JSON object as `nokv export` does: under `name` if UTF-8, otherwise hex-encoded under

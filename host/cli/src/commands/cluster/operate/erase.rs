@@ -1,5 +1,5 @@
-//! `nokv cluster erase`: waits for garbage collection in all regions, and then has one store after another rewrite its
-//! files.
+//! `nokv cluster erase`: waits for garbage collection in all regions, and then has one store after another
+//! rewrite its files.
 
 use std::time::Instant;
 
@@ -66,7 +66,8 @@ impl Admin {
         }
     }
 
-    /// A gateway deletes the elements of a large collection after its key. Waits for those of earlier commands.
+    /// A gateway deletes the elements of a large collection after its key. Waits for those of earlier
+    /// commands.
     fn await_sweeps(&self) -> Result<()> {
         let cluster = self.client.cluster();
         let began = self.wait(cluster.timestamps(1))?;
@@ -84,7 +85,8 @@ impl Admin {
         Ok(())
     }
 
-    /// A cursor's position is the name of a key or element. A scan whose position is gone searches for it, or starts over.
+    /// A cursor's position is the name of a key or element. A scan whose position is gone searches for it, or
+    /// starts over.
     fn remove_cursors(&self) -> Result<()> {
         let cluster = self.client.cluster();
         let mut rest = Some(Span { keys_only: true, with_expired: true, ..NOTES.span(&[], &[], None) });

@@ -31,7 +31,8 @@ impl Reports {
         Self { id, lag_ms_max: interval_ms.saturating_mul(2).saturating_add(SLACK_MS), sent: None }
     }
 
-    /// Call it when all changes up to timestamp `at` are stored. After the last call, the warning begins at once.
+    /// Call it when all changes up to timestamp `at` are stored. After the last call, the warning begins at
+    /// once.
     pub(super) fn stored(&mut self, client: &Client, at: u64, is_last: bool) {
         if !is_last && self.sent.is_some_and(|sent| sent.elapsed() < REPORT_INTERVAL) {
             return;

@@ -1,7 +1,7 @@
 //! The `nokv cluster` subcommands that administer a running cluster.
 //!
-//! The client retries a change until it completes or the deadline passes. A change that timed out may still take
-//! effect.
+//! The client retries a change until it completes or the deadline passes. A change that timed out may still
+//! take effect.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,8 @@ pub(crate) mod ttl_keys;
 
 /// How often a waiting command polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Time for a membership change to reach all peers of a region. Until then, some may still depend on the removed store.
+/// Time for a membership change to reach all peers of a region. Until then, some may still depend on the
+/// removed store.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 /// Minimum interval between progress notes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +50,8 @@ struct Admin {
 }
 
 impl Admin {
-    /// The cluster cannot distinguish an unknown region from one that is merged or has not reported yet, so check here.
+    /// The cluster cannot distinguish an unknown region from one that is merged or has not reported yet, so
+    /// check here.
     fn require_region(&self, region: u64) -> Result<()> {
         let overview = self.overview()?;
         if region != nokv_raftstore::group::control::REGION
@@ -74,7 +76,8 @@ impl Admin {
         Ok(Self { client, addresses: addresses.to_vec(), waiting, until, timeout })
     }
 
-    /// Like [`Admin::new`], but fails at once if no node is bootstrapped, instead of retrying until the deadline.
+    /// Like [`Admin::new`], but fails at once if no node is bootstrapped, instead of retrying until the
+    /// deadline.
     fn of_cluster(addresses: &[String], deadline: DeadlineArgs) -> Result<Self> {
         let admin = Self::new(addresses, deadline)?;
         let status = |address: &String| admin.client.wait(admin.client.cluster().status(address)).ok();

@@ -93,7 +93,8 @@ struct Row {
     value: Option<u64>,
     /// `set`, `init`, `flag` or `default`.
     source: &'static str,
-    /// The stores that were started with each value. Empty if the setting has no flag, or they were not asked.
+    /// The stores that were started with each value. Empty if the setting has no flag, or they were not
+    /// asked.
     by_flag: BTreeMap<u64, Vec<u64>>,
 }
 

@@ -1,5 +1,5 @@
-//! `nokv cluster status`, `stores` and `regions`, and `nokv top` on a cluster. They ask every node, and so also work
-//! without a majority: they then print what they have found, and fail with the next step.
+//! `nokv cluster status`, `stores` and `regions`, and `nokv top` on a cluster. They ask every node, and so
+//! also work without a majority: they then print what they have found, and fail with the next step.
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -69,8 +69,8 @@ impl Admin {
         }
     }
 
-    /// Reports the cluster once it is healthy, or at the deadline. It also waits for nodes that belong to no cluster
-    /// yet: those of a topology bootstrap automatically.
+    /// Reports the cluster once it is healthy, or at the deadline. It also waits for nodes that belong to no
+    /// cluster yet: those of a topology bootstrap automatically.
     fn healthy_report(&self) -> Result<Report> {
         let surveyor = self.surveyor();
         let mut was_healthy = false;

@@ -3,8 +3,9 @@
 //! ```text
 //! TTL key := "!redis:ttl!" key      its value: Unix seconds u64, big-endian; 0 = never
 //! ```
-//! Used by the command line. One transaction sets the expiry of a key and deletes its TTL key. An interruption
-//! therefore leaves each key either converted or untouched, and a second run finds only the untouched keys.
+//! Used by the command line. One transaction sets the expiry of a key and deletes its TTL key. An
+//! interruption therefore leaves each key either converted or untouched, and a second run finds only the
+//! untouched keys.
 
 use futures_util::future::try_join_all;
 use nokv_client::space::{cluster_key, family_span, user_key};
@@ -26,10 +27,11 @@ pub struct Report {
     pub converted: u64,
     /// TTL keys whose time had passed. Their data keys were deleted.
     pub expired: u64,
-    /// TTL keys that were deleted without effect: the data key is missing, is not a string or already has an expiry, or
-    /// the time is 0.
+    /// TTL keys that were deleted without effect: the data key is missing, is not a string or already has an
+    /// expiry, or the time is 0.
     pub unused: u64,
-    /// TTL keys that were kept because their value is not a valid time. The NoKV 0.7 gateway ignores them too.
+    /// TTL keys that were kept because their value is not a valid time. The NoKV 0.7 gateway ignores them
+    /// too.
     pub malformed: u64,
 }
 
@@ -78,7 +80,8 @@ async fn convert_one(client: &Client, ttl_key: &Bytes) -> Result<Outcome> {
     }
 }
 
-/// Converts all TTL keys. `progress` receives the number processed so far. After an error, call this function again.
+/// Converts all TTL keys. `progress` receives the number processed so far. After an error, call this function
+/// again.
 pub fn convert(client: &Client, progress: &mut dyn FnMut(u64)) -> Result<Report> {
     let mut report = Report::default();
     let mut done = 0;

@@ -15,24 +15,26 @@ use crate::commands::monitor::top::interval;
 pub enum DataCommand {
     /// Back up a running cluster to a directory or to S3
     ///
-    /// The backup is a consistent snapshot at one timestamp and does not block writes. The first backup in a directory
-    /// is full; later ones are incremental. If the command is interrupted, run it again: it keeps what it has stored.
+    /// The backup is a consistent snapshot at one timestamp and does not block writes. The first backup in a
+    /// directory is full; later ones are incremental. If the command is interrupted, run it again: it keeps
+    /// what it has stored.
     ///
-    /// With tokens, a backup needs read for all keys, and a restore needs write. With --json, both print number,
-    /// timestamp (a string), unix_ms, date, full, keys (stored rows), changes and bytes.
+    /// With tokens, a backup needs read for all keys, and a restore needs write. With --json, both print
+    /// number, timestamp (a string), unix_ms, date, full, keys (stored rows), changes and bytes.
     ///
-    /// S3 credentials come from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or from the role that
-    /// EKS or ECS sets. The files in ~/.aws are not read, and the EC2 metadata service only with
-    /// AWS_EC2_METADATA_DISABLED=false. AWS_REGION defaults to us-east-1. AWS_ENDPOINT_URL selects another server.
-    /// AWS_CA_BUNDLE replaces the system's CA certificates; the server's own must not have CA:TRUE.
-    /// AWS_CONDITIONAL_PUT=disabled suits a server that refuses conditional writes; never run two commands on one
-    /// prefix then. Uploads carry a SHA-256 checksum, unless AWS_REQUEST_CHECKSUM_CALCULATION=when_required.
+    /// S3 credentials come from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or from the
+    /// role that EKS or ECS sets. The files in ~/.aws are not read, and the EC2 metadata service only with
+    /// AWS_EC2_METADATA_DISABLED=false. AWS_REGION defaults to us-east-1. AWS_ENDPOINT_URL selects another
+    /// server. AWS_CA_BUNDLE replaces the system's CA certificates; the server's own must not have CA:TRUE.
+    /// AWS_CONDITIONAL_PUT=disabled suits a server that refuses conditional writes; never run two commands on
+    /// one prefix then. Uploads carry a SHA-256 checksum, unless
+    /// AWS_REQUEST_CHECKSUM_CALCULATION=when_required.
     /// Transient errors are retried for three minutes, up to AWS_MAX_ATTEMPTS (16) times.
     ///
-    /// On S3, an incremental backup downloads the backups that it depends on, and a restore downloads everything twice.
-    /// --follow writes one uncompressed file per --interval, and down to one a minute while nothing changes.
-    /// During a storage outage it holds back garbage collection,
-    /// and stopping it can take minutes; a second signal ends it at once.
+    /// On S3, an incremental backup downloads the backups that it depends on, and a restore downloads
+    /// everything twice. --follow writes one uncompressed file per --interval, and down to one a minute while
+    /// nothing changes. During a storage outage it holds back garbage collection, and stopping it can take
+    /// minutes; a second signal ends it at once.
     #[command(after_help = "\
 Examples:
   nokv cluster backup /backups/orders --cluster 10.0.0.1:20160
@@ -43,7 +45,8 @@ Examples:
     ///
     /// Does not need a running cluster.
     ///
-    /// With --json, prints backups, periods and verified. The exit code is 2 if a file is found to be missing or corrupt.
+    /// With --json, prints backups, periods and verified. The exit code is 2 if a file is found to be missing
+    /// or corrupt.
     Backups {
         /// Backup directory, or s3://BUCKET/PREFIX
         dir: String,
@@ -62,8 +65,9 @@ Examples:
     ///
     /// The cluster may have any number of nodes. If the command is interrupted, run it again.
     ///
-    /// Until the restore completes, Redis clients get LOADING, /ready and `nokv cluster status` fail, and backups are
-    /// refused. Afterwards, only nodes with a replica of the last region reject reads at earlier timestamps.
+    /// Until the restore completes, Redis clients get LOADING, /ready and `nokv cluster status` fail, and
+    /// backups are refused. Afterwards, only nodes with a replica of the last region reject reads at earlier
+    /// timestamps.
     Restore {
         /// Backup directory, or s3://BUCKET/PREFIX
         #[arg(required_unless_present = "abandon")]
@@ -76,8 +80,8 @@ Examples:
         number: Option<u64>,
         /// Restore the state at this time, from the changes that `backup --follow` stored
         ///
-        /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", a
-        /// timestamp that nokv printed, or "latest" for everything that is stored.
+        /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m
+        /// ago", a timestamp that nokv printed, or "latest" for everything that is stored.
         #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
         #[arg(conflicts_with = "number")]
         at: Option<Moment>,
@@ -88,21 +92,23 @@ Examples:
 
     /// Turn the stopped nodes that survived a lost majority into a backup
     ///
-    /// Use it when a majority of a region's disks is gone for good. Stop all remaining nodes and pass all their
-    /// directories, which stay unchanged. The report lists what the backup is known to lack. Then restore the backup
-    /// into a new cluster.
+    /// Use it when a majority of a region's disks is gone for good. Stop all remaining nodes and pass all
+    /// their directories, which stay unchanged. The report lists what the backup is known to lack. Then
+    /// restore the backup into a new cluster.
     ///
-    /// With --json, the lists are missing_ranges, locks, partial, unchecked_ranges and unchecked_transactions. Each is
-    /// cut at 32 MiB; locks_omitted and partial_omitted count the rest. In locks, value is null for a delete, and
-    /// committed says that another key shows a commit. was_restoring is true if a restore into the lost cluster was
-    /// unfinished.
+    /// With --json, the lists are missing_ranges, locks, partial, unchecked_ranges and
+    /// unchecked_transactions. Each is cut at 32 MiB; locks_omitted and partial_omitted count the rest. In
+    /// locks, value is null for a delete, and committed says that another key shows a commit. was_restoring
+    /// is true if a restore into the lost cluster was unfinished.
     ///
-    /// A range is unchecked if its copy is older than the GC lifetime or a split, or if the cluster version is below 5.
-    /// A transaction is unchecked if one key of each of its regions exceeds 96 KiB in all. Redis data is named by its
-    /// key, with the database number before any SWAPDB; elements of a renamed collection may have its former name.
-    /// Without a replica of the control region, expiry times are not corrected for past steps of the wall clocks.
+    /// A range is unchecked if its copy is older than the GC lifetime or a split, or if the cluster version
+    /// is below 5. A transaction is unchecked if one key of each of its regions exceeds 96 KiB in all. Redis
+    /// data is named by its key, with the database number before any SWAPDB; elements of a renamed collection
+    /// may have its former name. Without a replica of the control region, expiry times are not corrected for
+    /// past steps of the wall clocks.
     ///
-    /// The command needs scratch space in TMPDIR, about the size of the directories' wal and snapshots folders.
+    /// The command needs scratch space in TMPDIR, about the size of the directories' wal and snapshots
+    /// folders.
     #[command(after_help = "\
 Example:
   nokv cluster recover /var/lib/nokv --backup /backups/recovered")]
@@ -123,8 +129,8 @@ Example:
     /// Each line starts with a position. To resume the change feed, pass the last position to --since.
     ///
     /// With --json, each object has position and op. Changes add commit and key, and puts add value, meta and
-    /// expires_at. Binary data appears as key_hex or value_hex. A bare timestamp does not identify its cluster, so it
-    /// is rejected only if it is too old or predates a restore.
+    /// expires_at. Binary data appears as key_hex or value_hex. A bare timestamp does not identify its
+    /// cluster, so it is rejected only if it is too old or predates a restore.
     #[command(after_help = "\
 Example:
   nokv cluster changes --prefix user: --follow --json --cluster 10.0.0.1:20160")]
@@ -132,12 +138,12 @@ Example:
 
     /// Copy a cluster, a key range or a region into a new embedded database
     ///
-    /// The copy is a consistent snapshot at one timestamp. Without a range, it includes all column families and all
-    /// Redis data.
+    /// The copy is a consistent snapshot at one timestamp. Without a range, it includes all column families
+    /// and all Redis data.
     ///
-    /// A Redis collection is included whole if its key is in the range. With tokens, even a partial export needs read
-    /// for all keys. Column families from 3 on are named family-N. The directory is created by a rename, so it cannot
-    /// be a mount point.
+    /// A Redis collection is included whole if its key is in the range. With tokens, even a partial export
+    /// needs read for all keys. Column families from 3 on are named family-N. The directory is created by a
+    /// rename, so it cannot be a mount point.
     Export {
         /// Directory of the new database; must be empty or not exist
         dir: PathBuf,
@@ -146,8 +152,8 @@ Example:
         region: Option<u64>,
         /// Export the state at this time, within the GC lifetime
         ///
-        /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", or a
-        /// timestamp that nokv printed.
+        /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m
+        /// ago", or a timestamp that nokv printed.
         #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
         at: Option<Moment>,
         /// The key range.
@@ -157,8 +163,8 @@ Example:
 
     /// Convert the embedded database in --workdir into node 1 of a new cluster
     ///
-    /// The database must be closed, and the disk needs free space for a second copy. The old database is kept in the
-    /// subdirectory nokv-embedded. If the command is interrupted, run it again.
+    /// The database must be closed, and the disk needs free space for a second copy. The old database is kept
+    /// in the subdirectory nokv-embedded. If the command is interrupted, run it again.
     #[command(after_help = "\
 Example:
   nokv cluster promote --workdir data
@@ -167,11 +173,11 @@ Example:
 
     /// Convert the !redis:ttl! keys of NoKV 0.7's Redis gateway into expiry times
     ///
-    /// Stop the old gateway first. Each key gets the expiry time stored in its TTL key, and the TTL key is deleted.
-    /// Keys that have already expired are deleted too. If the command is interrupted, run it again.
+    /// Stop the old gateway first. Each key gets the expiry time stored in its TTL key, and the TTL key is
+    /// deleted. Keys that have already expired are deleted too. If the command is interrupted, run it again.
     ///
-    /// TTL keys are counted as converted, expired (both keys are deleted), unused (deleted without effect) or malformed
-    /// (kept).
+    /// TTL keys are counted as converted, expired (both keys are deleted), unused (deleted without effect) or
+    /// malformed (kept).
     ConvertTtl,
 }
 
@@ -187,15 +193,15 @@ pub struct BackupArgs {
 
     /// Back up the state at this time, within the GC lifetime
     ///
-    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", or a
-    /// timestamp that nokv printed.
+    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago",
+    /// or a timestamp that nokv printed.
     #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
     pub at: Option<Moment>,
 
     /// Keep storing all changes until Ctrl-C or SIGTERM, for `restore --at`
     ///
-    /// The first run begins with a backup. A restart within the GC lifetime leaves no gap, and takes a backup only with
-    /// --full. Other backups can be taken into the directory meanwhile.
+    /// The first run begins with a backup. A restart within the GC lifetime leaves no gap, and takes a backup
+    /// only with --full. Other backups can be taken into the directory meanwhile.
     #[arg(long, conflicts_with = "at")]
     pub follow: bool,
 

@@ -16,17 +16,18 @@ pub mod data;
 pub enum ClusterCommand {
     /// Show the health of a running cluster and list its problems
     ///
-    /// Like the other subcommands, queries the cluster at --cluster or, without that flag, the local cluster that `nokv
-    /// cluster` runs in --workdir. Asks every node, and says how many more nodes may fail and which may be stopped
-    /// now. The exit code is 1 if the cluster is degraded, and 2 if the control region has no leader.
+    /// Like the other subcommands, queries the cluster at --cluster or, without that flag, the local cluster
+    /// that `nokv cluster` runs in --workdir. Asks every node, and says how many more nodes may fail and
+    /// which may be stopped now. The exit code is 1 if the cluster is degraded, and 2 if the control region
+    /// has no leader.
     ///
-    /// A node is down if it does not answer within two seconds. A voter has caught up if, within about a second, it
-    /// applies all that its leader had committed. Sizes lack up to one memtable of recent writes.
+    /// A node is down if it does not answer within two seconds. A voter has caught up if, within about a
+    /// second, it applies all that its leader had committed. Sizes lack up to one memtable of recent writes.
     ///
-    /// The keys of --json are stable: well (overall health), troubles, warnings, notes, wrong_clocks, available (every
-    /// key can be written), tolerated_failures, stores, regions, replicas (the target), voters (the minimum over all
-    /// regions), bytes, free_bytes_min, and the lists of node ids may_stop (any one of them), down, behind, sick and
-    /// no_data.
+    /// The keys of --json are stable: well (overall health), troubles, warnings, notes, wrong_clocks,
+    /// available (every key can be written), tolerated_failures, stores, regions, replicas (the target),
+    /// voters (the minimum over all regions), bytes, free_bytes_min, and the lists of node ids may_stop (any
+    /// one of them), down, behind, sick and no_data.
     #[command(after_help = "\
 Examples:
   nokv cluster status --cluster 10.0.0.1:20160
@@ -37,28 +38,30 @@ Examples:
     ///
     /// STORE is the node id. Every node is asked, so the list also works without a majority.
     ///
-    /// The keys of --json are stable: id, address, zone, state, up, why_down, stopping, may_stop, replicas, leads,
-    /// behind (replicas), lag (log entries), commands_per_second, bytes, silent_ms, free_bytes, sick (the degraded
-    /// state, or null), no_data, and recent (window_ms, latency, events).
+    /// The keys of --json are stable: id, address, zone, state, up, why_down, stopping, may_stop, replicas,
+    /// leads, behind (replicas), lag (log entries), commands_per_second, bytes, silent_ms, free_bytes, sick
+    /// (the degraded state, or null), no_data, and recent (window_ms, latency, events).
     Stores(DeadlineArgs),
 
     /// List the regions of a running cluster with their key ranges, leaders and nodes
     ///
-    /// A region covers the keys from START (inclusive) to END (exclusive). Keys are escaped as in `nokv scan`. STORES
-    /// lists the leader first. CMD/S is the region's load, and LAG the log entries that its slowest replica lacks.
+    /// A region covers the keys from START (inclusive) to END (exclusive). Keys are escaped as in
+    /// `nokv scan`. STORES lists the leader first. CMD/S is the region's load, and LAG the log entries that
+    /// its slowest replica lacks.
     ///
-    /// The keys of --json are stable: id, start, end (null for the last region), bytes, leader (null if there is none),
-    /// commands_per_second, lag, and the lists of node ids stores, down, behind and, if there are any, learners.
-    /// Boundaries start with "family N: " in other column families, and with "redis: " in the Redis server's own
-    /// tables.
+    /// The keys of --json are stable: id, start, end (null for the last region), bytes, leader (null if there
+    /// is none), commands_per_second, lag, and the lists of node ids stores, down, behind and, if there are
+    /// any, learners. Boundaries start with "family N: " in other column families, and with "redis: " in the
+    /// Redis server's own tables.
     Regions(DeadlineArgs),
 
     /// Bootstrap a cluster from new nodes
     ///
-    /// The cluster consists of the nodes at --cluster and the nodes that those name in `nokv serve --peer` or --join. A
-    /// majority must be running; the others join when they start. Running the command repeatedly or concurrently is
-    /// safe: nodes that name each other form exactly one cluster, one run succeeds, and the others report that the
-    /// cluster exists. A local cluster started by `nokv cluster` is bootstrapped automatically.
+    /// The cluster consists of the nodes at --cluster and the nodes that those name in `nokv serve --peer` or
+    /// --join. A majority must be running; the others join when they start. Running the command repeatedly or
+    /// concurrently is safe: nodes that name each other form exactly one cluster, one run succeeds, and the
+    /// others report that the cluster exists. A local cluster started by `nokv cluster` is bootstrapped
+    /// automatically.
     #[command(after_help = "\
 Example:
   nokv cluster init --cluster 10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160")]
@@ -66,32 +69,33 @@ Example:
 
     /// Create a certificate authority and TLS certificates for nodes and clients
     ///
-    /// Writes ca.pem, node.pem and client.pem to DIR, each with its private key in a .key file. The node certificate
-    /// works on every node of a cluster, and for a Redis server on one of the HOSTs. Does not need a running cluster.
+    /// Writes ca.pem, node.pem and client.pem to DIR, each with its private key in a .key file. The node
+    /// certificate works on every node of a cluster, and for a Redis server on one of the HOSTs. Does not
+    /// need a running cluster.
     ///
-    /// Without tokens, client.pem administers the cluster. An application gets its certificate from --app, which uses a
-    /// second CA, redis-ca.pem: name that in the Redis setting tls-ca-cert-file.
+    /// Without tokens, client.pem administers the cluster. An application gets its certificate from --app,
+    /// which uses a second CA, redis-ca.pem: name that in the Redis setting tls-ca-cert-file.
     ///
-    /// Running the command again is safe. It never replaces the certificate authority (CA) or a key. It reissues a
-    /// certificate only if that has expired, lacks a HOST or has lost its key, or with --renew.
+    /// Running the command again is safe. It never replaces the certificate authority (CA) or a key. It
+    /// reissues a certificate only if that has expired, lacks a HOST or has lost its key, or with --renew.
     ///
-    /// Files from other tools may hold P-256, P-384, Ed25519 or RSA keys of 2048 to 4096 bits (a peer's or CA's up to
-    /// 8192), as PKCS#8, PKCS#1 or SEC1, in PEM or DER. Signatures may use SHA-256 or SHA-384, and with RSA also
-    /// SHA-512 and PSS. A chain may be in any order, and one self-signed certificate may be CA, server and client at
-    /// once. A certificate with CA:TRUE or of X.509 version 1 (not for a node) must be signed directly by a trusted CA
-    /// without name constraints. Refused are P-521, Ed448, keys restricted to RSA-PSS, SHA-1, MD5, passphrases, PKCS#7,
-    /// PKCS#12, and a key usage without digitalSignature.
+    /// Files from other tools may hold P-256, P-384, Ed25519 or RSA keys of 2048 to 4096 bits (a peer's or
+    /// CA's up to 8192), as PKCS#8, PKCS#1 or SEC1, in PEM or DER. Signatures may use SHA-256 or SHA-384, and
+    /// with RSA also SHA-512 and PSS. A chain may be in any order, and one self-signed certificate may be CA,
+    /// server and client at once. A certificate with CA:TRUE or of X.509 version 1 (not for a node) must be
+    /// signed directly by a trusted CA without name constraints. Refused are P-521, Ed448, keys restricted to
+    /// RSA-PSS, SHA-1, MD5, passphrases, PKCS#7, PKCS#12, and a key usage without digitalSignature.
     ///
-    /// --revoke NAME includes the certificates that renewals replaced, which the directory keeps in NAME.old. --revoke
-    /// FILE takes those in a file, and all known ones with the same key. A revoked key gets no new certificate. Delete
-    /// the .key file to reuse the name.
+    /// --revoke NAME includes the certificates that renewals replaced, which the directory keeps in NAME.old.
+    /// --revoke FILE takes those in a file, and all known ones with the same key. A revoked key gets no new
+    /// certificate. Delete the .key file to reuse the name.
     ///
-    /// A revocation list from another tool goes into the CA file, in PEM, and a CA in that file must have signed it.
-    /// Put it first, so that a truncated copy trusts nobody: `cat list.crl ca.crt > new && mv new ca.pem`. A list stays
-    /// in force after its next update is due.
+    /// A revocation list from another tool goes into the CA file, in PEM, and a CA in that file must have
+    /// signed it. Put it first, so that a truncated copy trusts nobody:
+    /// `cat list.crl ca.crt > new && mv new ca.pem`. A list stays in force after its next update is due.
     ///
-    /// A node certificate from another tool needs the subject alternative name DNS:nokv-store and, if it has an
-    /// extended key usage, both serverAuth and clientAuth.
+    /// A node certificate from another tool needs the subject alternative name DNS:nokv-store and, if it has
+    /// an extended key usage, both serverAuth and clientAuth.
     #[command(after_help = "\
 Examples:
   nokv cluster certs certs db1.example.com 10.0.0.1 10.0.0.2 10.0.0.3
@@ -117,14 +121,14 @@ Examples:
 
     /// Transfer the leadership of a region to another node
     ///
-    /// The node must have a replica of the region. The scheduler may transfer leadership again later, to keep leaders
-    /// together or to balance the load.
+    /// The node must have a replica of the region. The scheduler may transfer leadership again later, to keep
+    /// leaders together or to balance the load.
     Lead(LeadArgs),
 
     /// Move all replicas off a node before you decommission it
     ///
-    /// Each region needs at least as many other nodes as it has replicas: to shrink a cluster below that, first lower
-    /// the count with `nokv cluster set replicas`. `nokv cluster add` undoes the drain.
+    /// Each region needs at least as many other nodes as it has replicas: to shrink a cluster below that,
+    /// first lower the count with `nokv cluster set replicas`. `nokv cluster add` undoes the drain.
     #[command(after_help = "\
 Example:
   nokv cluster drain 2 --wait --timeout 30m")]
@@ -132,9 +136,9 @@ Example:
 
     /// Declare a node permanently lost, and re-replicate its regions on other nodes
     ///
-    /// The scheduler does this automatically once the node has been down for `replace-after`. For a node that still works,
-    /// use `nokv cluster drain`. If no other node can take the replicas, the regions continue with the next lower odd
-    /// number of voters.
+    /// The scheduler does this automatically once the node has been down for `replace-after`. For a node that
+    /// still works, use `nokv cluster drain`. If no other node can take the replicas, the regions continue
+    /// with the next lower odd number of voters.
     Remove(LeaveArgs),
 
     /// Return a drained or removed node to service
@@ -144,8 +148,8 @@ Example:
 
     /// Change a setting of a running cluster
     ///
-    /// The value is stored in the cluster and overrides the flags of all nodes, including those that are down or join
-    /// later. The value `default` removes it again.
+    /// The value is stored in the cluster and overrides the flags of all nodes, including those that are down
+    /// or join later. The value `default` removes it again.
     #[command(after_help = "\
 Settings:
   replicas       Replicas per region: 1, 3 or 5
@@ -163,15 +167,15 @@ Examples:
 
     /// List the settings of a running cluster, and where each value comes from
     ///
-    /// With --json, each entry has name, value (milliseconds for a time, bytes for a size), text and source (set, init,
-    /// flag or default).
+    /// With --json, each entry has name, value (milliseconds for a time, bytes for a size), text and source
+    /// (set, init, flag or default).
     Settings(DeadlineArgs),
 
     /// Remove deleted and overwritten data from the files of all nodes
     ///
-    /// Covers all that was deleted before the command, also in logs. It drops old versions up to that moment, except for
-    /// open snapshots, for which it waits. One node at a time then rewrites its files, and rests half of the time. The
-    /// cluster keeps serving. Every node must be up. Backups and dumps are not changed.
+    /// Covers all that was deleted before the command, also in logs. It drops old versions up to that moment,
+    /// except for open snapshots, for which it waits. One node at a time then rewrites its files, and rests
+    /// half of the time. The cluster keeps serving. Every node must be up. Backups and dumps are not changed.
     Erase(EraseArgs),
 
     /// Backups, the change feed, export and promotion.
@@ -214,8 +218,9 @@ pub struct StatusArgs {
 pub struct InitArgs {
     /// Replicas per region: 1, 3 or 5 [default: 3; 5 with five or more nodes]
     ///
-    /// A cluster with fewer nodes adds the missing replicas as nodes join. The number of voters is always odd: a second
-    /// or fourth replica stays a learner until another node joins. `nokv cluster set replicas` changes the count later.
+    /// A cluster with fewer nodes adds the missing replicas as nodes join. The number of voters is always
+    /// odd: a second or fourth replica stays a learner until another node joins. `nokv cluster set replicas`
+    /// changes the count later.
     #[arg(long, value_name = "N", value_parser = replicas)]
     pub replicas: Option<u32>,
 

@@ -88,7 +88,8 @@ fn first<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     texts.into_iter().map(str::trim).find(|text| !text.is_empty()).unwrap_or_default().to_owned()
 }
 
-/// Decodes a key: plain text, or `hex:` followed by hex digits. `-` is the empty key. Returns `None` for invalid hex.
+/// Decodes a key: plain text, or `hex:` followed by hex digits. `-` is the empty key. Returns `None` for
+/// invalid hex.
 pub fn key(text: &str) -> Option<Vec<u8>> {
     let Some(digits) = text.strip_prefix("hex:") else {
         return Some(if text == "-" { Vec::new() } else { text.as_bytes().to_vec() });
@@ -103,7 +104,8 @@ fn in_scope(scope: Scope, docker: &str, host: &str) -> String {
     first([if scope == Scope::Docker { docker } else { "" }, host])
 }
 
-/// Normalizes JSON the way Go decodes it: field names are case-insensitive, and `null` fields count as absent.
+/// Normalizes JSON the way Go decodes it: field names are case-insensitive, and `null` fields count as
+/// absent.
 fn relax(value: Json) -> Json {
     match value {
         Json::Object(fields) => {
@@ -185,7 +187,8 @@ impl Topology {
     pub fn parse(text: &str) -> Result<Self, String> {
         let topology: Self =
             serde_json::from_str(text).map(relax).and_then(serde_json::from_value).map_err(|error| {
-                // Parse the original text again, because errors from the normalized value have no line number.
+                // Parse the original text again, because errors from the normalized value have no line
+                // number.
                 let with_line = serde_json::from_str::<Self>(text).err().map(|error| error.to_string());
                 with_line
                     .filter(|message| message.starts_with(&error.to_string()))

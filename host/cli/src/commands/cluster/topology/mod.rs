@@ -23,15 +23,15 @@ const FILE: &str = "raft_config.example.json";
 pub enum ConfigCommand {
     /// Print the nodes, one per line
     ///
-    /// Columns: node id, listen address, advertised address, the same two for containers, directory, directory for
-    /// containers. A missing value is printed as `-`.
+    /// Columns: node id, listen address, advertised address, the same two for containers, directory,
+    /// directory for containers. A missing value is printed as `-`.
     Stores(FormatArgs),
 
     /// Print the regions, one per line
     ///
-    /// Columns: region id, start key, end key, epoch version, epoch conf version, NODE:PEER of each replica, leader
-    /// node. A missing value is printed as `-`. Keys that are not printable ASCII without spaces are hex-encoded, with
-    /// the prefix `hex:`.
+    /// Columns: region id, start key, end key, epoch version, epoch conf version, NODE:PEER of each replica,
+    /// leader node. A missing value is printed as `-`. Keys that are not printable ASCII without spaces are
+    /// hex-encoded, with the prefix `hex:`.
     Regions(FormatArgs),
 
     /// Print the address or the directory of PD
@@ -39,8 +39,8 @@ pub enum ConfigCommand {
 
     /// Record an initial region in the directory of a new node
     ///
-    /// Creates --workdir if it does not exist. Record every region on every node: `nokv serve --pd-addr` bootstraps
-    /// the cluster from them. Has no effect on a cluster that is already bootstrapped.
+    /// Creates --workdir if it does not exist. Record every region on every node: `nokv serve --pd-addr`
+    /// bootstraps the cluster from them. Has no effect on a cluster that is already bootstrapped.
     Manifest(manifest::ManifestArgs),
 }
 

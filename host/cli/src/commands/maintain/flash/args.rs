@@ -11,8 +11,8 @@ use crate::commands::data::args::{Key, Listing};
 pub enum Flash {
     /// Build an image with the records of the database in --workdir
     ///
-    /// Copies what `nokv export` prints: the default column family, without expiry times. IMAGE must not exist. The
-    /// sizes must be those of the firmware and its driver.
+    /// Copies what `nokv export` prints: the default column family, without expiry times. IMAGE must not
+    /// exist. The sizes must be those of the firmware and its driver.
     Build(Build),
 
     /// Show the geometry, free space, wear and files of an image
@@ -24,8 +24,8 @@ pub enum Flash {
 
     /// Check an image for corruption
     ///
-    /// Verifies the checksums of the database and of the file system's journal. The exit code is 1 if there is corruption,
-    /// also for a flipped bit that reads can correct.
+    /// Verifies the checksums of the database and of the file system's journal. The exit code is 1 if there
+    /// is corruption, also for a flipped bit that reads can correct.
     Check(Source),
 
     /// Print the value of a key in an image
@@ -50,8 +50,8 @@ pub enum Flash {
 
     /// Copy the database of an image to --workdir
     ///
-    /// The directory must be empty or not exist. It becomes an ordinary database. The files of flash format 1 are not
-    /// verified, so that `nokv repair` can work on a copy of damaged ones.
+    /// The directory must be empty or not exist. It becomes an ordinary database. The files of flash format 1
+    /// are not verified, so that `nokv repair` can work on a copy of damaged ones.
     Extract(Source),
 }
 

@@ -1,4 +1,5 @@
-//! Reads and writes image files, and copies a database out of one. Names and lengths in an image are untrusted.
+//! Reads and writes image files, and copies a database out of one. Names and lengths in an image are
+//! untrusted.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

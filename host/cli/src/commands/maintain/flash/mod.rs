@@ -1,7 +1,8 @@
 //! `nokv flash`: builds, reads and checks images of a microcontroller's flash.
 //!
-//! No command changes an image. Those that read the database copy it to a temporary directory and run the ordinary command
-//! there, so they have the same flags and output. Flash format 1 has the engine's files; format 2 is converted to them.
+//! No command changes an image. Those that read the database copy it to a temporary directory and run the
+//! ordinary command there, so they have the same flags and output. Flash format 1 has the engine's files;
+//! format 2 is converted to them.
 
 use std::path::Path;
 

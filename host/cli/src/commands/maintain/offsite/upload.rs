@@ -52,8 +52,8 @@ fn list_files(fs: &impl Vfs, root: &str) -> Result<Manifest> {
     Ok(manifest)
 }
 
-/// The target must show a file only once it is whole, as an object store does. `progress` receives the bytes done and
-/// their total. Returns the number of bytes that had to be sent.
+/// The target must show a file only once it is whole, as an object store does. `progress` receives the bytes
+/// done and their total. Returns the number of bytes that had to be sent.
 pub(super) fn upload(
     (source, from): (&impl Vfs, &str),
     (target, to): (&impl Vfs, &str),

@@ -1,7 +1,7 @@
 //! `nokv top`: a periodically refreshed screen with the statistics of a running process.
 //!
-//! Rates are the differences between two samples of a counter, timed with the local clock. If the process does not
-//! respond, the last values stay on screen and the status line shows the error.
+//! Rates are the differences between two samples of a counter, timed with the local clock. If the process
+//! does not respond, the last values stay on screen and the status line shows the error.
 
 mod model;
 mod terminal;

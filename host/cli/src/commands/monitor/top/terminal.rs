@@ -1,5 +1,5 @@
-//! Puts the terminal into raw mode on the alternate screen for `nokv top`. Dropping the guard restores it, also after a
-//! panic.
+//! Puts the terminal into raw mode on the alternate screen for `nokv top`. Dropping the guard restores it,
+//! also after a panic.
 
 use std::io::{self, BufWriter, Stdout, Write, stdout};
 

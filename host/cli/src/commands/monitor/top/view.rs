@@ -121,8 +121,8 @@ fn pressure(stats: &StatsSnapshot, now: u64) -> Vec<String> {
     ]
 }
 
-/// Formats the latencies of the operations that have samples. Returns `None` if there are none, as with offline
-/// statistics.
+/// Formats the latencies of the operations that have samples. Returns `None` if there are none, as with
+/// offline statistics.
 fn latency(stats: &StatsSnapshot) -> Option<String> {
     let known = OPERATIONS.iter().filter_map(|name| Some((*name, stats.engine.latency.get(*name)?)));
     let title = "p50/p99";

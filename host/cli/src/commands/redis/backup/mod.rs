@@ -1,7 +1,7 @@
 //! The continuous backup of a standalone server: its settings and its two threads.
 //!
-//! A mistake in the settings fails the start. A destination that is slow or absent is tried again for ever. Only a new
-//! database waits for it.
+//! A mistake in the settings fails the start. A destination that is slow or absent is tried again for ever.
+//! Only a new database waits for it.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,8 @@ mod worker;
 
 const ADDRESS: &str = "nokv-backup";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the start waits for a refusal: at a new destination, and at one that has had a base of this database.
+/// How long the start waits for a refusal: at a new destination, and at one that has had a base of this
+/// database.
 const START_WAITS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(100));
 const STOP_WAIT: Duration = Duration::from_secs(8);
 
@@ -62,7 +63,8 @@ const fn kind_of(error: &Error) -> Option<IoErrorKind> {
     if let Error::Io { source, .. } = error { Some(source.kind) } else { None }
 }
 
-/// Expands `~/`, which no shell does in a configuration file. A backup that is already in a directory named `~` stays.
+/// Expands `~/`, which no shell does in a configuration file. A backup that is already in a directory named
+/// `~` stays.
 fn expand_home(path: String) -> String {
     match path.strip_prefix("~/").zip(std::env::home_dir()) {
         Some((rest, home)) if !Path::new(&path).exists() => home.join(rest).display().to_string(),

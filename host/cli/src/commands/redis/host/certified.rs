@@ -1,4 +1,5 @@
-//! Finds a name for a gateway whose certificate does not cover its address. Clients verify the host that they are sent to.
+//! Finds a name for a gateway whose certificate does not cover its address. Clients verify the host that they
+//! are sent to.
 //!
 //! The first of these that the certificate covers is taken:
 //!

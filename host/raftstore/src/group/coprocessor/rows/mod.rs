@@ -2,7 +2,8 @@
 //!
 //! 1. A request may read and write only unlocked rows of its region.
 //! 2. Every read and write is charged to a byte budget, because the request blocks the store's thread.
-//! 3. A request consists of *units*, such as commands or scripts. Each has the whole budget, whatever ran before it.
+//! 3. A request consists of *units*, such as commands or scripts. Each has the whole budget, whatever ran
+//!    before it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,8 +28,8 @@ use crate::refusal::lock_of;
 
 mod ranges;
 
-/// The budget of one unit, in bytes of keys and values. A request starts no further unit once it has spent half of
-/// this, so it spends at most one and a half budgets.
+/// The budget of one unit, in bytes of keys and values. A request starts no further unit once it has spent
+/// half of this, so it spends at most one and a half budgets.
 const BUDGET_BYTES: usize = 2 << 20;
 /// Bytes charged for each row, on top of its size. This limits a unit to 4,096 rows.
 pub(super) const ROW_BYTES: usize = 512;
@@ -37,8 +38,8 @@ const KNOWN_ROW_BYTES: usize = 128;
 /// What one request may spend on building range indexes, in addition to its budget.
 pub(super) const BUILD_BYTES: usize = 2 << 20;
 
-/// The command cannot run in the coprocessor: a row is in another region, locked or unreadable, or the budget is spent.
-/// The caller falls back to a transaction, which also reports any read error.
+/// The command cannot run in the coprocessor: a row is in another region, locked or unreadable, or the budget
+/// is spent. The caller falls back to a transaction, which also reports any read error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NeedsTransaction;
 
@@ -48,8 +49,8 @@ impl From<nokv_db::Error> for NeedsTransaction {
     }
 }
 
-/// A reason for a failed coprocessor access ([`NeedsTransaction`]) that falling back to a write transaction would not
-/// avoid.
+/// A reason for a failed coprocessor access ([`NeedsTransaction`]) that falling back to a write transaction
+/// would not avoid.
 #[derive(Debug)]
 pub enum Obstacle {
     /// A row is locked by another transaction.
@@ -85,7 +86,8 @@ pub(super) struct Effects {
 struct Write {
     /// Its key has moved to the map of writes.
     mutation: Mutation,
-    /// The key's rank in its range index, and whether it has a row there. `None` until a lookup by rank needs it.
+    /// The key's rank in its range index, and whether it has a row there. `None` until a lookup by rank needs
+    /// it.
     indexed: Option<(u64, bool)>,
 }
 
@@ -168,7 +170,8 @@ impl CoprocessorRows {
         }
     }
 
-    /// Counts the writes. A unit that writes a key at its limit falls back to a transaction, so that the others go on.
+    /// Counts the writes. A unit that writes a key at its limit falls back to a transaction, so that the
+    /// others go on.
     pub(super) fn counted_by(mut self, hot_keys: Option<ClientKeys>) -> Self {
         self.hot_keys = hot_keys;
         self
@@ -216,28 +219,29 @@ impl CoprocessorRows {
         self.spent_max = self.spent.min(BUDGET_BYTES / 2) + BUDGET_BYTES;
     }
 
-    /// Whether the running unit failed only because a range index is incomplete. Every request advances that index, so
-    /// the unit should be sent again instead of falling back to a transaction.
+    /// Whether the running unit failed only because a range index is incomplete. Every request advances that
+    /// index, so the unit should be sent again instead of falling back to a transaction.
     #[doc(hidden)]
     pub const fn is_postponed(&self) -> bool {
         self.unit.is_postponed
     }
 
-    /// Returns and clears the obstacle (a lock or full disks) that made a row access fail since the last call, if any.
+    /// Returns and clears the obstacle (a lock or full disks) that made a row access fail since the last
+    /// call, if any.
     pub const fn take_obstacle(&mut self) -> Option<Obstacle> {
         self.obstacle.take()
     }
 
     fn touch(&mut self, key: &[u8]) {
-        // The accessed key range feeds load-based region splitting. Leave expiry index entries out of it, because a
-        // split that separates them from the request's other keys does not slow the request.
+        // The accessed key range feeds load-based region splitting. Leave expiry index entries out of it,
+        // because a split that separates them from the request's other keys does not slow the request.
         if !attached::is_hint(key) {
             self.touched.add(key);
         }
     }
 
-    /// The cluster time, in milliseconds, against which this request checks key expiry. It comes from the newest
-    /// timestamp that the leader has seen.
+    /// The cluster time, in milliseconds, against which this request checks key expiry. It comes from the
+    /// newest timestamp that the leader has seen.
     pub const fn unix_ms(&self) -> u64 {
         unix_ms(self.timestamp)
     }
@@ -262,7 +266,8 @@ impl CoprocessorRows {
         }
     }
 
-    /// Whether the request may start another unit. If not, the caller should put further units into another request.
+    /// Whether the request may start another unit. If not, the caller should put further units into another
+    /// request.
     pub const fn has_budget(&self) -> bool {
         self.spent <= BUDGET_BYTES / 2
     }
@@ -317,7 +322,8 @@ impl CoprocessorRows {
     /// Reads the value of a key. An expired value is returned too.
     ///
     /// # Errors
-    /// Returns [`NeedsTransaction`] if the key is outside the region, locked or unreadable, or the budget is spent.
+    /// Returns [`NeedsTransaction`] if the key is outside the region, locked or unreadable, or the budget is
+    /// spent.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, NeedsTransaction> {
         self.get_owned(Bytes::copy_from_slice(key))
     }
@@ -370,8 +376,8 @@ impl CoprocessorRows {
     /// Adds puts and deletes to the request's writes: all of them or none.
     ///
     /// # Errors
-    /// Returns [`NeedsTransaction`] if a key is outside the region or locked, the budget is spent, or the writes add
-    /// data while the disks are full.
+    /// Returns [`NeedsTransaction`] if a key is outside the region or locked, the budget is spent, or the
+    /// writes add data while the disks are full.
     pub fn write(&mut self, writes: Vec<Mutation>) -> Result<(), NeedsTransaction> {
         self.add_writes(writes, false)
     }
@@ -379,7 +385,8 @@ impl CoprocessorRows {
     /// Like [`CoprocessorRows::write`], but also on full disks. For commands that add no lasting data.
     ///
     /// # Errors
-    /// As for [`CoprocessorRows::write`], but writes that add data are refused only once the disks are exhausted.
+    /// As for [`CoprocessorRows::write`], but writes that add data are refused only once the disks are
+    /// exhausted.
     #[doc(hidden)]
     pub fn write_on_reserve(&mut self, writes: Vec<Mutation>) -> Result<(), NeedsTransaction> {
         self.add_writes(writes, true)

@@ -42,8 +42,8 @@ impl CoprocessorRows {
             let first = locked.range::<[u8], _>(bounds(range)).next().cloned();
             return first.map_or(Ok(()), |key| self.check_lock(&key));
         }
-        // Reading a limited number of locks cannot miss one: a range with more locks exceeds the unit's byte budget,
-        // and the check fails anyway.
+        // Reading a limited number of locks cannot miss one: a range with more locks exceeds the unit's byte
+        // budget, and the check fails anyway.
         for key in self.applied.locked(range, BUDGET_BYTES / ROW_BYTES)? {
             self.spend(key.len())?;
             self.check_lock(&key)?;
@@ -52,12 +52,13 @@ impl CoprocessorRows {
         overlay.keys(range.0, range.1).try_for_each(|key| self.spend(0).and_then(|()| self.check_lock(key)))
     }
 
-    /// Scans about `limit` rows from the start of `start..end`, or from its end if `reverse`. Tombstones count as rows,
-    /// unless the range has an index. Rows from an index may show a version that is newer than their own.
+    /// Scans about `limit` rows from the start of `start..end`, or from its end if `reverse`. Tombstones
+    /// count as rows, unless the range has an index. Rows from an index may show a version that is newer than
+    /// their own.
     ///
     /// # Errors
-    /// Returns [`NeedsTransaction`] if the range leaves the region, a row is locked or unreadable, or the budget is
-    /// spent.
+    /// Returns [`NeedsTransaction`] if the range leaves the region, a row is locked or unreadable, or the
+    /// budget is spent.
     pub fn scan(
         &mut self,
         (mut start, mut end): (Bytes, Bytes),
@@ -96,8 +97,8 @@ impl CoprocessorRows {
             })?;
         }
         let is_indexed = index.is_some();
-        // If the scan stopped early, end this page at the last row read, and return the rest of the range for the next
-        // page.
+        // If the scan stopped early, end this page at the last row read, and return the rest of the range for
+        // the next page.
         let rest = last.map(|last| {
             if reverse {
                 (std::mem::replace(&mut start, last.clone()), last)
@@ -123,8 +124,8 @@ impl CoprocessorRows {
         Ok(Page { rows, rest })
     }
 
-    /// Asks the leader to keep an index of the live rows in `start..end`, and builds it as far as one request may.
-    /// Returns whether it is complete. Ranges with an index must not overlap.
+    /// Asks the leader to keep an index of the live rows in `start..end`, and builds it as far as one request
+    /// may. Returns whether it is complete. Ranges with an index must not overlap.
     ///
     /// # Errors
     /// Returns [`NeedsTransaction`] if a row is unreadable.
@@ -174,10 +175,12 @@ impl CoprocessorRows {
         })
     }
 
-    /// Counts the live rows of `range` that are below `key`. Returns `None` if the range cannot have an index.
+    /// Counts the live rows of `range` that are below `key`. Returns `None` if the range cannot have an
+    /// index.
     ///
     /// # Errors
-    /// As [`CoprocessorRows::scan`]. Also fails while the index is incomplete: see [`CoprocessorRows::is_postponed`].
+    /// As [`CoprocessorRows::scan`]. Also fails while the index is incomplete: see
+    /// [`CoprocessorRows::is_postponed`].
     #[doc(hidden)]
     pub fn rank(&mut self, range: (&[u8], &[u8]), key: &[u8]) -> Result<Option<u64>, NeedsTransaction> {
         if !self.admit_ranks(range)? {
@@ -189,8 +192,8 @@ impl CoprocessorRows {
         Ok(indexed.checked_add_signed(own.sum()))
     }
 
-    /// Finds the live row of `range` that has `rank` such rows below it. Returns `None` if there are too few rows, or
-    /// the range cannot have an index.
+    /// Finds the live row of `range` that has `rank` such rows below it. Returns `None` if there are too few
+    /// rows, or the range cannot have an index.
     ///
     /// # Errors
     /// As [`CoprocessorRows::rank`].
@@ -214,7 +217,8 @@ impl CoprocessorRows {
     }
 }
 
-/// Lays `newer` versions over `rows`, which are in scan order. Of two versions of a key in `newer`, the later one wins.
+/// Lays `newer` versions over `rows`, which are in scan order. Of two versions of a key in `newer`, the later
+/// one wins.
 fn merge(
     rows: Vec<(Bytes, Value)>,
     newer: impl Iterator<Item = (Bytes, Value)>,

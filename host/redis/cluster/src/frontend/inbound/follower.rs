@@ -137,7 +137,8 @@ impl Follower {
         }
     }
 
-    /// Follows the master until that fails, and gives up the lease. Returns the pause before this gateway's next try.
+    /// Follows the master until that fails, and gives up the lease. Returns the pause before this gateway's
+    /// next try.
     async fn hold(&self, lease: Lease, mut rows: Rows, pause: &mut Pause) -> Duration {
         rows.status.link = LinkState::Connecting;
         self.show(&rows, Some(&lease));

@@ -26,11 +26,12 @@ const LOG_TARGET: &str = "nokv_redis::cluster::inbound::import";
 /// An import fails if the cluster stores nothing for this long.
 const OUTAGE_MS: u64 = 300_000;
 
-/// Stores the keys of `input` that have not expired at `now`. `reopen` gives another reader of the same bytes.
+/// Stores the keys of `input` that have not expired at `now`. `reopen` gives another reader of the same
+/// bytes.
 ///
 /// # Errors
-/// The cluster has a master, another import or an older gateway; the dump is damaged; the cluster fails. `loaded` says
-/// what was stored.
+/// The cluster has a master, another import or an older gateway; the dump is damaged; the cluster fails.
+/// `loaded` says what was stored.
 pub(crate) fn import<R: Read>(
     cluster: &Arc<dyn Router>,
     input: impl Read,

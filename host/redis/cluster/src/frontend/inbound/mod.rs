@@ -9,8 +9,9 @@
 //! stream     decodes the master's commands, and applies many in one transaction
 //! import     `nokv import --format rdb`
 //! ```
-//! The whole cluster is the replica. One *writer* at a time holds a lease, and each of its commits depends on the lease
-//! row. So the lease's timing only decides when another one takes over, never whether a write is safe.
+//! The whole cluster is the replica. One *writer* at a time holds a lease, and each of its commits depends on
+//! the lease row. So the lease's timing only decides when another one takes over, never whether a write is
+//! safe.
 //!
 //! | step | if the gateway dies after it |
 //! |---|---|
@@ -24,8 +25,9 @@
 //! | h. a batch with a flush, which takes many commits, does d in its first commit and f after its last | As d |
 //! | i. `REPLICAOF NO ONE` deletes role, lease and position | The cluster takes writes; the writer is fenced |
 //!
-//! While the cluster is unavailable, the writer repeats its current step. Steps d to f are idempotent, and e resumes at its
-//! last acknowledged batch. After an unknown outcome of g or h, the stored position tells whether the batch was applied.
+//! While the cluster is unavailable, the writer repeats its current step. Steps d to f are idempotent, and e
+//! resumes at its last acknowledged batch. After an unknown outcome of g or h, the stored position tells
+//! whether the batch was applied.
 //!
 //! An import takes the lease as in b, and deletes nothing. It replaces each key of its dump atomically.
 

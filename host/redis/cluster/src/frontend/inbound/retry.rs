@@ -53,7 +53,8 @@ impl Retry {
         })
     }
 
-    /// Runs `step` until it succeeds or fails for good. It must be safe to repeat after an unknown outcome. Blocks.
+    /// Runs `step` until it succeeds or fails for good. It must be safe to repeat after an unknown outcome.
+    /// Blocks.
     pub(super) fn run<T>(&self, mut step: impl FnMut() -> Answer<T>) -> Answer<T> {
         loop {
             self.check()?;

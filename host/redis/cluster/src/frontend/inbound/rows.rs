@@ -1,5 +1,5 @@
-//! The rows of [`Table::System`] that describe a move into the cluster, and the transactions on them. All calls block,
-//! unless their transaction does not.
+//! The rows of [`Table::System`] that describe a move into the cluster, and the transactions on them. All
+//! calls block, unless their transaction does not.
 //!
 //! ```text
 //! shared/master         is_partial:u8 port:u16be host    the role; part of the state that gateways share
@@ -220,7 +220,8 @@ pub(super) fn claim(backend: Arc<dyn Backend>, seen: &Rows, lease: &Lease) -> An
     Ok(claimed?.0)
 }
 
-/// Renews a lease. Returns false if it is lost. This commit is not fenced, so that it does not delay the writer's.
+/// Renews a lease. Returns false if it is lost. This commit is not fenced, so that it does not delay the
+/// writer's.
 pub(super) fn renew(backend: Arc<dyn Backend>, lease: &Lease, status: &Status) -> Answer<bool> {
     let renewed = transact(backend, |txn, rows| {
         let is_held = rows.lease.as_ref() == Some(lease);
@@ -232,7 +233,8 @@ pub(super) fn renew(backend: Arc<dyn Backend>, lease: &Lease, status: &Status) -
     Ok(renewed?.0)
 }
 
-/// Gives up a lease. With `needs_full_sync`, the next writer cannot continue the stream. Returns false if it was lost.
+/// Gives up a lease. With `needs_full_sync`, the next writer cannot continue the stream. Returns false if it
+/// was lost.
 pub(super) fn release(
     backend: Arc<dyn Backend>,
     lease: &Lease,
@@ -264,8 +266,8 @@ pub(super) fn announce_position(loader: &Arc<dyn Loader>, position: Option<&Foll
     Ok(loader.announce(version)?)
 }
 
-/// Writes the position again, so that no earlier commit that depends on it can still take effect. Returns the position
-/// and the commit timestamp.
+/// Writes the position again, so that no earlier commit that depends on it can still take effect. Returns the
+/// position and the commit timestamp.
 pub(super) fn settle_position(backend: Arc<dyn Backend>) -> Answer<(Option<Followed>, u64)> {
     transact(backend, |txn, rows| {
         rows.set_position(txn, rows.position.as_ref());

@@ -27,8 +27,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 const AHEAD_KEYS: usize = 2048;
 const AHEAD_BYTES: u64 = 1 << 20;
 
-/// Creates a file without a name in `dir`, or else among the system's temporary files. However the sync ends, the
-/// system frees it.
+/// Creates a file without a name in `dir`, or else among the system's temporary files. However the sync ends,
+/// the system frees it.
 pub(super) fn unnamed_file(dir: &Path) -> io::Result<File> {
     let create = nokv_redis::replication::dump::unnamed_file;
     match dir.as_os_str().is_empty() {
@@ -95,7 +95,8 @@ pub(super) fn check_sizes(input: impl Read, backend: &dyn Backend) -> Outcome<()
     Ok(())
 }
 
-/// A second reader of a dump. It fetches the keys of each batch in one round, which the load would read one by one.
+/// A second reader of a dump. It fetches the keys of each batch in one round, which the load would read one
+/// by one.
 struct ReadAhead<R> {
     reader: Option<FileReader<R>>,
     /// The end offset, the database and the name of the next keys.
@@ -177,7 +178,8 @@ fn flush(loader: &Arc<dyn Loader>) -> Answer<()> {
     committed(keys.commit()).map(drop)
 }
 
-/// Replaces all keys and functions by those of a master's dump, which is at `position`. Returns the stored position.
+/// Replaces all keys and functions by those of a master's dump, which is at `position`. Returns the stored
+/// position.
 pub(super) fn replace_all(
     loader: &Arc<dyn Loader>,
     file: &File,

@@ -197,7 +197,8 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
             let (stored, settled) = retry.run(|| settle_position(loader.clone()))?;
             let is_applied = stored.as_ref() != Some(&context.from);
             if is_applied && is_flush {
-                // The flush may be unfinished. Its changes can be repeated, unlike the commands that made them.
+                // The flush may be unfinished. Its changes can be repeated, unlike the commands that made
+                // them.
                 retry.run(|| {
                     transaction.catch_up();
                     committed(transaction.commit(keys.txn_ref().changes(), &Conditions::NONE))
@@ -214,7 +215,8 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
     Ok(Applied { units: units.len(), position, effects, commit: commit? })
 }
 
-/// A server of its own for one batch, because a master also sends server commands, such as `SWAPDB` and `FUNCTION`.
+/// A server of its own for one batch, because a master also sends server commands, such as `SWAPDB` and
+/// `FUNCTION`.
 struct Runner<'c> {
     state: State,
     client: ClientRef,

@@ -38,7 +38,8 @@ pub(super) use self::victims::coldness;
 
 /// The evictor sends a signal at least this often.
 const HEARTBEAT_MS: u64 = 500;
-/// Without a signal for this long it counts as dead. Without a newer size for this long, commands do not wait for one.
+/// Without a signal for this long it counts as dead. Without a newer size for this long, commands do not wait
+/// for one.
 const SILENT_MS: u64 = 3000;
 /// How long a command waits for a current size, or for eviction.
 const WAIT_MS: u64 = 2000;
@@ -230,7 +231,8 @@ impl Task {
         self.cluster_memory().as_deref_mut().map(work).unwrap_or_default()
     }
 
-    /// Waits at most `wait_ms` for a size that includes all writes acknowledged so far, unless none is to be expected.
+    /// Waits at most `wait_ms` for a size that includes all writes acknowledged so far, unless none is to be
+    /// expected.
     pub(super) async fn update_size(&self, wait_ms: u64) {
         if self.with_memory(|memory| self.router.now_ms() < memory.progress_ms + SILENT_MS) {
             self.router.within(wait_ms, self.current_size()).await;

@@ -1,5 +1,5 @@
-//! Before `WATCH` replies, the other gateways deliver the invalidations that they owe for its keys. Otherwise a program
-//! could compute a new value from a stale cache, and `EXEC` would accept it.
+//! Before `WATCH` replies, the other gateways deliver the invalidations that they owe for its keys. Otherwise
+//! a program could compute a new value from a stale cache, and `EXEC` would accept it.
 //!
 //! ```text
 //! query := "tracking" (1 | 0)                     whether clients of the sender track
@@ -7,8 +7,8 @@
 //! ```
 //! 1. A gateway announces that it tracks. Until all peers have answered, its clients cannot cache.
 //! 2. A peer counts as tracking if one of its requests was lost.
-//! 3. A change that is older than [`OWED_MS_MAX`] needs no query. By then each gateway has either delivered it, or has
-//!    flushed the caches of its clients.
+//! 3. A change that is older than [`OWED_MS_MAX`] needs no query. By then each gateway has either delivered
+//!    it, or has flushed the caches of its clients.
 //! 4. If a peer that tracks does not answer, `EXEC` fails.
 
 use nokv_client::unix_ms;
@@ -21,8 +21,8 @@ use crate::frontend::{Frontend, Task};
 
 const TRACKING: &[u8] = b"tracking";
 const WATCHED: &[u8] = b"watched";
-/// A gateway that leaves the member list may be frozen, and then flushes no caches. It counts as silent for as long as
-/// the changes before its departure are owed.
+/// A gateway that leaves the member list may be frozen, and then flushes no caches. It counts as silent for
+/// as long as the changes before its departure are owed.
 pub(super) const DEPARTURE_MS: u64 = OWED_MS_MAX;
 
 /// What a gateway knows of tracking beyond its own clients.
@@ -97,8 +97,8 @@ impl Frontend {
 }
 
 impl Task {
-    /// Has the peers deliver these versions of keys, which were read at the timestamp `at`. Returns false if one of their
-    /// clients may still cache an older version.
+    /// Has the peers deliver these versions of keys, which were read at the timestamp `at`. Returns false if
+    /// one of their clients may still cache an older version.
     pub(in crate::frontend) async fn deliver_at_peers(&self, versions: &[(u64, SpaceKey)], at: u64) -> bool {
         let is_owed = |version: u64| version != 0 && unix_ms(at.saturating_sub(version)) <= OWED_MS_MAX;
         let swapped = Some(self.peers.borrow().caches.swapped).filter(|swapped| is_owed(*swapped));

@@ -1,11 +1,13 @@
-//! The subscribers and clients of the other gateways. Subscriber counts are replicated; clients are queried on demand.
+//! The subscribers and clients of the other gateways. Subscriber counts are replicated; clients are queried
+//! on demand.
 //!
-//! 1. A gateway broadcasts numbered requests, and each peer answers them in order. A command that has sent one replies
-//!    after the answers, so its effect then holds at all gateways.
+//! 1. A gateway broadcasts numbered requests, and each peer answers them in order. A command that has sent
+//!    one replies after the answers, so its effect then holds at all gateways.
 //! 2. A peer that misses [`PEER_WAIT_MS`] is not waited for until it has caught up.
-//! 3. The bus may lose messages. A sender probes peers that owe answers, so they notice any gap in the numbers, and ask
-//!    for all counts again.
-//! 4. A gateway without peers sends nothing. Gateways of earlier releases have no number, and are no peers here.
+//! 3. The bus may lose messages. A sender probes peers that owe answers, so they notice any gap in the
+//!    numbers, and ask for all counts again.
+//! 4. A gateway without peers sends nothing. Gateways of earlier releases have no number, and are no peers
+//!    here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -8,8 +8,8 @@ use super::PEER_WAIT_MS;
 use crate::frontend::Task;
 use crate::frontend::route::FRESH_WAIT_MS;
 
-/// A client id is its gateway's number modulo this prime, then 32 bits of a counter. So it has at most 14 digits, which
-/// is as many as Lua prints.
+/// A client id is its gateway's number modulo this prime, then 32 bits of a counter. So it has at most 14
+/// digits, which is as many as Lua prints.
 const ID_RANGES: u64 = 23_279;
 const _: () = assert!(ID_RANGES << 32 < 10_u64.pow(14));
 /// The modulus of releases up to 0.3.0, whose gateways may be peers.
@@ -23,8 +23,8 @@ const fn shares_ids(own: u64, peer: u64) -> bool {
 }
 
 impl Task {
-    /// Takes a timestamp as this gateway's number, and exchanges subscriber counts with the others. Call it before
-    /// serving clients, and before another task receives from the bus.
+    /// Takes a timestamp as this gateway's number, and exchanges subscriber counts with the others. Call it
+    /// before serving clients, and before another task receives from the bus.
     pub(in crate::frontend) async fn meet_peers(&self) {
         {
             let state = &mut self.server().state;

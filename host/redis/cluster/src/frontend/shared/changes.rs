@@ -1,8 +1,8 @@
 //! How commands change users and settings on a cluster.
 //!
-//! A command writes rows in its transaction. It also *stages* the change in the server's state, so that later commands
-//! of the same `MULTI` see it. [`SharedState::unstage`] takes that back at the end of every attempt, before other
-//! clients run. The change takes effect when the committed rows are loaded.
+//! A command writes rows in its transaction. It also *stages* the change in the server's state, so that later
+//! commands of the same `MULTI` see it. [`SharedState::unstage`] takes that back at the end of every attempt,
+//! before other clients run. The change takes effect when the committed rows are loaded.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -53,8 +53,8 @@ impl SharedState {
         }
     }
 
-    /// What `CONFIG REWRITE` writes on a gateway: the users that its files own, and its own values of shared settings.
-    /// Copies of the cluster's values would override later changes.
+    /// What `CONFIG REWRITE` writes on a gateway: the users that its files own, and its own values of shared
+    /// settings. Copies of the cluster's values would override later changes.
     pub(crate) fn own_configuration(&self, state: &State) -> (Config, Vec<Rc<User>>) {
         let own = &self.own;
         // Beside an `aclfile`, the line of the password is the definition that the cluster's row replaces.
@@ -75,8 +75,8 @@ impl SharedState {
         }
     }
 
-    /// Before a change: shows the users and settings of the transaction's snapshot, and makes the transaction conflict
-    /// with any other change.
+    /// Before a change: shows the users and settings of the transaction's snapshot, and makes the transaction
+    /// conflict with any other change.
     pub(crate) fn stage(&mut self, call: &mut Call<'_>) -> Answer<()> {
         if self.staged.is_some() {
             return Ok(());
@@ -176,7 +176,8 @@ impl SharedState {
         }
     }
 
-    /// Stores the value that a shared setting has in the server's configuration. It replaces the gateway's own one.
+    /// Stores the value that a shared setting has in the server's configuration. It replaces the gateway's
+    /// own one.
     pub(crate) fn store_setting(&mut self, call: &mut Call<'_>, setting: &Setting) {
         let key = rows::setting_key(setting.name);
         let value = setting.get(&call.state.config);

@@ -1,7 +1,8 @@
-//! What the shared state means for connections: who a new client is, refusals from a stale cache, and changed users.
+//! What the shared state means for connections: who a new client is, refusals from a stale cache, and changed
+//! users.
 //!
-//! A gateway synchronizes for all waiting clients at once, with one timestamp. So clients cannot make it send more than
-//! one such request at a time, whether they are authenticated or not.
+//! A gateway synchronizes for all waiting clients at once, with one timestamp. So clients cannot make it send
+//! more than one such request at a time, whether they are authenticated or not.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,8 +18,8 @@ use crate::frontend::Frontend;
 use crate::frontend::route::FRESH_WAIT_MS;
 
 impl Frontend {
-    /// Holds back a client's requests until the shared state is current, or the cluster is known to be slow. A new
-    /// client is then logged in if the default user needs no password.
+    /// Holds back a client's requests until the shared state is current, or the cluster is known to be slow.
+    /// A new client is then logged in if the default user needs no password.
     pub(crate) fn synchronize_for(&self, client: &ClientRef, is_new: bool) {
         if is_new {
             client.borrow_mut().user = None;
@@ -51,8 +52,9 @@ impl Frontend {
         }
     }
 
-    /// Gives clients the new rules of their users. Disconnects those whose user was deleted, even if `recreated`, and
-    /// subscribers that have lost a channel. `was_open`: the default user needed no password before.
+    /// Gives clients the new rules of their users. Disconnects those whose user was deleted, even if
+    /// `recreated`, and subscribers that have lost a channel. `was_open`: the default user needed no password
+    /// before.
     pub(super) fn update_clients(&self, state: &mut State, recreated: &BTreeSet<String>, was_open: bool) {
         let is_closed_now = was_open && state.acl.at_start().is_none();
         let unverified_from = if is_closed_now { self.shared.borrow().unverified_from } else { None };

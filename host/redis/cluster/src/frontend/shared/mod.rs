@@ -8,10 +8,10 @@
 //! clients   new connections, refusals, and clients whose user has changed
 //! scripts   the script cache
 //! ```
-//! It is stored in rows of [`Table::System`]. Every change also writes the row [`GUARD`], whose commit timestamp is the
-//! *version* of the state. The control region keeps the newest announced version and returns it with every timestamp. A
-//! unit carries the version that it was admitted under, and fails without effect if that is outdated. The gateway then
-//! loads the rows again and repeats the unit.
+//! It is stored in rows of [`Table::System`]. Every change also writes the row [`GUARD`], whose commit
+//! timestamp is the *version* of the state. The control region keeps the newest announced version and returns
+//! it with every timestamp. A unit carries the version that it was admitted under, and fails without effect
+//! if that is outdated. The gateway then loads the rows again and repeats the unit.
 //!
 //! | step of a change | if the gateway dies after it |
 //! |---|---|
@@ -19,8 +19,9 @@
 //! | b. announce the version, and notify idle gateways on the message bus | Every later unit sees the change |
 //! | c. reply | |
 //!
-//! Gateways of earlier releases write no guard, and their nodes keep no version. So a gateway with requests also reads
-//! the guard and the mapping once a second. An idle gateway does that only while it has no message bus.
+//! Gateways of earlier releases write no guard, and their nodes keep no version. So a gateway with requests
+//! also reads the guard and the mapping once a second. An idle gateway does that only while it has no message
+//! bus.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -85,7 +86,8 @@ pub(crate) struct SharedState {
     unverified_from: Option<u64>,
     notes: Notes,
 
-    /// This gateway's own `notify-keyspace-events` does not apply, so other gateways need not be told the value.
+    /// This gateway's own `notify-keyspace-events` does not apply, so other gateways need not be told the
+    /// value.
     pub(super) follows_events: bool,
 }
 
@@ -248,8 +250,8 @@ impl Task {
         Ok(())
     }
 
-    /// At the start, after the first load: records that this gateway's files own the stored users that they define too.
-    /// Otherwise deleting such a user from the files would bring the stored one back.
+    /// At the start, after the first load: records that this gateway's files own the stored users that they
+    /// define too. Otherwise deleting such a user from the files would bring the stored one back.
     pub(super) async fn claim_users(&self) -> Answer<()> {
         let deadline_ms = self.deadline();
         while self.with_shared_state(|shared| shared.own.unclaimed(&shared.rows).next().is_some()) {
@@ -376,8 +378,8 @@ impl Frontend {
     }
 }
 
-/// Admits the units of a client again if the shared state has changed since. Returns false if the first one was
-/// refused, which gives it its reply, or if the change has disconnected the client.
+/// Admits the units of a client again if the shared state has changed since. Returns false if the first one
+/// was refused, which gives it its reply, or if the change has disconnected the client.
 pub(super) fn renew(server: &mut Server, client: &ClientRef, units: &mut Vec<Pending>) -> bool {
     if client.borrow().close.is_some() {
         return false;

@@ -1,13 +1,13 @@
 //! Who owns a user: the files of gateways, or the cluster.
 //!
-//! 1. A user that a gateway's files define belongs to those files, and exists only where they define it. Any other user
-//!    belongs to the cluster.
+//! 1. A user that a gateway's files define belongs to those files, and exists only where they define it. Any
+//!    other user belongs to the cluster.
 //! 2. A command changes a user of files at every gateway with the same definition, until that is edited.
 //! 3. Removal and `off` win: what a file or a command takes away, only a later command gives back.
 //!
-//! `ACL LOAD`, `ACL SAVE` and `CONFIG REWRITE` hand users to the files. Gateways that are already running have not read
-//! those, so they use the stored definitions until they restart. Timestamps tell which gateways these are. A gateway
-//! that starts hands over the users of the cluster that its files define too.
+//! `ACL LOAD`, `ACL SAVE` and `CONFIG REWRITE` hand users to the files. Gateways that are already running
+//! have not read those, so they use the stored definitions until they restart. Timestamps tell which gateways
+//! these are. A gateway that starts hands over the users of the cluster that its files define too.
 //!
 //! ```text
 //! shared/owner/NAME := visible_until:u64 enabled_at:u64 status:u8 count:u8 (HASH until:u64){count} revoked*
@@ -41,7 +41,8 @@ pub(super) struct Ownership {
     /// When a command last switched it on. That overrides `off` in the files of gateways that were running.
     enabled_at: u64,
     status: Status,
-    /// The definitions in files that the stored one replaces, each at the gateways that started up to a timestamp.
+    /// The definitions in files that the stored one replaces, each at the gateways that started up to a
+    /// timestamp.
     replaced: Vec<(Hash, u64)>,
     revoked: Vec<Hash>,
 }
@@ -90,7 +91,8 @@ impl Ownership {
         Some(Self { visible_until, enabled_at, status, replaced, revoked: revoked.to_vec() })
     }
 
-    /// Whether the stored definition replaces this one at a gateway that has `started`; `None` if it is not listed.
+    /// Whether the stored definition replaces this one at a gateway that has `started`; `None` if it is not
+    /// listed.
     pub(super) fn replaces(&self, definition: &Hash, started: u64) -> Option<bool> {
         self.replaced.iter().find(|(known, _)| known == definition).map(|(_, until)| started <= *until)
     }
@@ -113,7 +115,8 @@ impl Ownership {
         (self.status != Status::Deleted).then_some(user)
     }
 
-    /// Lets the stored definition replace another one. Returns the definition that is dropped to make room, if any.
+    /// Lets the stored definition replace another one. Returns the definition that is dropped to make room,
+    /// if any.
     pub(super) fn replace(&mut self, definition: Hash, until: u64) -> Option<Hash> {
         self.replaced.retain(|(known, _)| *known != definition);
         self.replaced.push((definition, until));
@@ -133,7 +136,8 @@ impl Ownership {
         }
     }
 
-    /// Records that a command has changed the user from `old` to `new`. `in_file` is its definition in the gateway's files.
+    /// Records that a command has changed the user from `old` to `new`. `in_file` is its definition in the
+    /// gateway's files.
     pub(super) fn note_change(
         &mut self,
         in_file: Option<&User>,

@@ -10,12 +10,14 @@
 //! shared/loaded         timestamp:u64be twice  the last ACL LOAD, and the last one that defined the default user
 //! shared/scripts        timestamp:u64be        the epoch of the script cache: the last SCRIPT FLUSH
 //! ```
-//! 1. A setting that a gateway's own configuration defines applies there, until a change through that gateway makes the
-//!    cluster *adopt* that value. The cluster's row then applies at all gateways with the same own value.
-//! 2. `owners.rs` has the rule for users. Release 0.3.0 adopted them like settings. Its rows hold for the definitions
-//!    that no owner row lists, and are still written for its gateways.
+//! 1. A setting that a gateway's own configuration defines applies there, until a change through that gateway
+//!    makes the cluster *adopt* that value. The cluster's row then applies at all gateways with the same own
+//!    value.
+//! 2. `owners.rs` has the rule for users. Release 0.3.0 adopted them like settings. Its rows hold for the
+//!    definitions that no owner row lists, and are still written for its gateways.
 //! 3. No row lets clients in without a password where the gateway's own configuration requires one. The last
-//!    password that the cluster stored applies there instead, because the one in the file may have been revoked.
+//!    password that the cluster stored applies there instead, because the one in the file may have been
+//!    revoked.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

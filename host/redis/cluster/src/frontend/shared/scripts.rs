@@ -8,7 +8,8 @@
 //! 1. Adding a script does not change the version of the shared state.
 //! 2. `SCRIPT FLUSH` deletes the rows and starts a new epoch, which hides all notes and empties the cache of
 //!    every gateway.
-//! 3. A unit waits at most [`NOTE_WAIT_MS`] for the note of its script, and not at all while notes are slow or fail.
+//! 3. A unit waits at most [`NOTE_WAIT_MS`] for the note of its script, and not at all while notes are slow
+//!    or fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -117,7 +118,8 @@ fn read_scripts(
 }
 
 impl Frontend {
-    /// Returns whether a script command depends on nothing that is shared: it brings its text, which needs no note.
+    /// Returns whether a script command depends on nothing that is shared: it brings its text, which needs no
+    /// note.
     pub(crate) fn is_self_contained(&self, entry: &Entry, args: &[&[u8]]) -> bool {
         Source::of(entry.command.name) == Source::Text
             && !self.shared.borrow().notes.is_wanted(&name_of(args[1]), args[1])

@@ -239,7 +239,8 @@ fn change(
     })
 }
 
-/// Saves a hash after the expiry of `fields` was set to `time`, replicates the change and emits its keyspace event.
+/// Saves a hash after the expiry of `fields` was set to `time`, replicates the change and emits its keyspace
+/// event.
 fn finish(call: &mut Call<'_>, of: &mut Collection<'_>, fields: Words<'_>, time: u64) -> Answer<()> {
     if fields.is_empty() {
         return Ok(());

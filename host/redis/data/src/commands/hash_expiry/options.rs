@@ -1,5 +1,5 @@
-//! Argument parsing for the hash field expiry commands. Errors match Redis 8. Valkey's additional options are accepted:
-//! `XX` together with `GT` or `LT`, and `NX` or `XX` in `HSETEX`.
+//! Argument parsing for the hash field expiry commands. Errors match Redis 8. Valkey's additional options are
+//! accepted: `XX` together with `GT` or `LT`, and `NX` or `XX` in `HSETEX`.
 
 use crate::commands::args::{check_name, integer, is, parse_integer};
 use crate::commands::{Answer, Call, Fail};
@@ -64,8 +64,8 @@ fn split_fields(words: Words<'_>, count: usize, width: usize) -> Answer<(Words<'
 /// `key FIELDS numfields field [field ...]`.
 pub(super) fn only_fields<'c>(call: &Call<'c>) -> Answer<Words<'c>> {
     let args = call.args;
-    // Valkey does not check the `FIELDS` keyword and replicates the command as given, so any word is accepted from
-    // a master.
+    // Valkey does not check the `FIELDS` keyword and replicates the command as given, so any word is accepted
+    // from a master.
     if !is(args[2], "fields") && !call.session.is_master {
         return Err(Fail::of("ERR Mandatory argument FIELDS is missing or not at the right position"));
     }

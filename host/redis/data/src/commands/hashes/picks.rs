@@ -1,7 +1,7 @@
 //! Random fields of a hash that may still store expired ones.
 //!
-//! Picks that hit an expired field are dropped, and the next round draws more. So the cost depends on the share of
-//! expired fields, and not on the size of the hash.
+//! Picks that hit an expired field are dropped, and the next round draws more. So the cost depends on the
+//! share of expired fields, and not on the size of the hash.
 
 use nokv_core::read::point::Value;
 

@@ -31,7 +31,8 @@ impl Host for Bare {
     }
 }
 
-/// Runs a command in the open transaction; gives its reply in RESP2 with blanks for line ends, and its session.
+/// Runs a command in the open transaction; gives its reply in RESP2 with blanks for line ends, and its
+/// session.
 fn run(keys: &mut Keyspace, line: &str, in_exec: bool) -> (String, Session) {
     run_on(&Bare, keys, line, in_exec)
 }

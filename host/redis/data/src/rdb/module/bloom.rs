@@ -1,5 +1,5 @@
-//! Bloom filters in RedisBloom's RDB encoding. Stored filters use the module's hashes and bit positions, so the bits
-//! are copied unchanged.
+//! Bloom filters in RedisBloom's RDB encoding. Stored filters use the module's hashes and bit positions, so
+//! the bits are copied unchanged.
 //!
 //! ```text
 //! filter := items, layers, options, growth (from version 4), layers x layer

@@ -1,4 +1,5 @@
-//! JSON documents in the RDB encoding of RedisJSON and valkey-json. The writer emits version 3, which both read.
+//! JSON documents in the RDB encoding of RedisJSON and valkey-json. The writer emits version 3, which both
+//! read.
 //!
 //! ```text
 //! version 4   string: CBOR

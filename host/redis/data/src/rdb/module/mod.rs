@@ -36,7 +36,8 @@ const BLOOM: u64 = 0x3016_e5a2_89be_f800;
 pub type Sink<'s> = &'s mut dyn FnMut(&[u8]) -> Answer<()>;
 type Taker<'t> = &'t mut dyn FnMut(Element<'_>) -> Answer<()>;
 
-/// A payload or a file, positioned within a module's value. Each method fails if the input is damaged or ends.
+/// A payload or a file, positioned within a module's value. Each method fails if the input is damaged or
+/// ends.
 pub trait Input {
     /// Reads a length.
     fn length(&mut self) -> Answer<u64>;
@@ -74,8 +75,8 @@ pub fn kind_of(id: u64) -> Option<Kind> {
     }
 }
 
-/// Reads what follows the id. A document is one [`Element::Single`], its text. A filter is an [`Element::Pair`]
-/// for each of its stored elements.
+/// Reads what follows the id. A document is one [`Element::Single`], its text. A filter is an
+/// [`Element::Pair`] for each of its stored elements.
 ///
 /// # Errors
 /// The value is damaged or exceeds a limit; the errors of `input` and `take`.

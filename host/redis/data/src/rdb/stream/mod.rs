@@ -18,8 +18,8 @@
 //! ```
 //! A deleted entry also has flag 1. Times are little-endian Unix milliseconds.
 //!
-//! 1. Parts come in the order of the payload, as they are stored: entries, the state, then each group with its
-//!    consumers and their pending entries. Numbers of groups and consumers count from 0.
+//! 1. Parts come in the order of the payload, as they are stored: entries, the state, then each group with
+//!    its consumers and their pending entries. Numbers of groups and consumers count from 0.
 //! 2. Ids ascend, names are unique, and each pending entry of a group belongs to one of its consumers.
 
 use std::borrow::Cow;
@@ -43,8 +43,8 @@ pub const DELETED: i64 = 1;
 /// Entry flag: the entry uses the node's master field names.
 pub const SAME_FIELDS: i64 = 2;
 
-/// Decoded bytes allowed per payload byte, above the base limit. Entries expand because a node stores field names
-/// once.
+/// Decoded bytes allowed per payload byte, above the base limit. Entries expand because a node stores field
+/// names once.
 const BYTES_PER_BYTE: usize = 64;
 const TOO_LARGE: Fail =
     Fail::of("ERR Bad data format: a stream expands to more than 512 MiB plus 64 times its size");
@@ -55,7 +55,8 @@ const NAMES_BYTES_MAX: usize = 64 << 20;
 const TOO_WIDE: Fail =
     Fail::of("ERR Bad data format: a stream entry has more than 1048576 fields, or 64 MiB of field names");
 
-/// Returns whether this row key suffix belongs to idempotent producer state, which `Part::decode` does not handle.
+/// Returns whether this row key suffix belongs to idempotent producer state, which `Part::decode` does not
+/// handle.
 pub fn is_of_producers(part: &[u8]) -> bool {
     producers::is_part(part)
 }
@@ -72,7 +73,8 @@ pub fn read(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) 
     pieces.producers(reader, take)
 }
 
-/// An incremental stream decoder. It reads the nodes, then the metadata up to the group count, then each group.
+/// An incremental stream decoder. It reads the nodes, then the metadata up to the group count, then each
+/// group.
 pub struct Pieces {
     of: u8,
     first: Id,

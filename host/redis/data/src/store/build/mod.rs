@@ -12,8 +12,8 @@
 //! crash from a to c  record and elements but no head: Keyspace::open removes both
 //! crash after c      complete collection, no record
 //! ```
-//! A command that fails or conflicts leaves the same state as a crash before c. So does dropping the builder and
-//! committing the rest of the transaction. `Builds::sweep` cleans up when the next transaction begins:
+//! A command that fails or conflicts leaves the same state as a crash before c. So does dropping the builder
+//! and committing the rest of the transaction. `Builds::sweep` cleans up when the next transaction begins:
 //!
 //! ```text
 //! d. delete elements and record   one batch of range deletes; skipped if the record is gone, since c committed
@@ -21,11 +21,12 @@
 //! crash before d     same as between a and c
 //! crash after d      nothing is left
 //! ```
-//! On a backend without range deletes, d takes many batches and the last one deletes the record. Such a backend
-//! also deletes large collections this way, by writing a record for them.
+//! On a backend without range deletes, d takes many batches and the last one deletes the record. Such a
+//! backend also deletes large collections this way, by writing a record for them.
 //!
 //! 1. A collection that fits in one piece is written entirely by the command's commit.
-//! 2. Nothing is written ahead into a range that the transaction deletes, because the commit would delete it too.
+//! 2. Nothing is written ahead into a range that the transaction deletes, because the commit would delete it
+//!    too.
 //! 3. Another server treats every record as abandoned when it starts. It rewrites the record before deleting
 //!    anything, and c commits only if the record is unchanged.
 
@@ -178,11 +179,12 @@ pub(super) fn record_name(collection: u64) -> Vec<u8> {
     [redis::SYSTEM_BUILDING, &collection.to_be_bytes()].concat()
 }
 
-/// A collection builder. [`Build::finish`] stores the result under its key. If the builder is dropped instead,
-/// its elements are cleaned up.
+/// A collection builder. [`Build::finish`] stores the result under its key. If the builder is dropped
+/// instead, its elements are cleaned up.
 #[derive(Debug)]
 pub struct Build<'k> {
-    /// The collection. The caller sets its expiry, flags and ends; the builder tracks element count and lengths.
+    /// The collection. The caller sets its expiry, flags and ends; the builder tracks element count and
+    /// lengths.
     pub collection: Collection<'k>,
     pending: Changes,
     /// Upper bound on the batch size of `pending`.
@@ -281,7 +283,8 @@ impl Build<'_> {
         value: Vec<u8>,
     ) -> Result<()> {
         if !keys.txn().backend().fits(key) {
-            // The row key is too long here. The commit will move the collection to a number under which it fits.
+            // The row key is too long here. The commit will move the collection to a number under which it
+            // fits.
             keys.txn().set(table, key, value);
             return Ok(());
         }
@@ -294,7 +297,8 @@ impl Build<'_> {
     }
 
     fn write_ahead(&mut self, keys: &mut Keyspace, key: &[u8]) -> Result<()> {
-        // A non-blocking attempt may be a rehearsal, which must store nothing. A cluster's backend decides by itself.
+        // A non-blocking attempt may be a rehearsal, which must store nothing. A cluster's backend decides by
+        // itself.
         if !keys.is_blocking() && !keys.is_shared() {
             return Err(nokv_core::Error::WouldBlock);
         }
@@ -335,8 +339,8 @@ impl<'k> Build<'k> {
         Self { collection, pending: Changes::default(), pending_bytes: 0, ahead: None }
     }
 
-    /// Stores the collection under its key, in the transaction. The key's old value must already be removed. An
-    /// empty collection creates no key.
+    /// Stores the collection under its key, in the transaction. The key's old value must already be removed.
+    /// An empty collection creates no key.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -347,8 +351,8 @@ impl<'k> Build<'k> {
         Ok(self.collection)
     }
 
-    /// Adds the remaining elements and the deletion of the `building` record to the transaction. The caller writes the
-    /// head.
+    /// Adds the remaining elements and the deletion of the `building` record to the transaction. The caller
+    /// writes the head.
     pub(super) fn end(&mut self, keys: &mut Keyspace) {
         self.move_to(keys);
         if let Some(since) = self.ahead {

@@ -2,7 +2,8 @@
 //!
 //! These cases are legal:
 //! 1. A string of space 0 has no row, or a row there has no key: other programs write such keys.
-//! 2. A row has no key because the engine has dropped the expired key, or because a cluster is still flushing.
+//! 2. A row has no key because the engine has dropped the expired key, or because a cluster is still
+//!    flushing.
 
 use nokv_core::Result;
 use nokv_core::formats::redis::counters::Totals;
@@ -74,7 +75,8 @@ impl Index {
         Ok(())
     }
 
-    /// Converts the totals of a space's keys to those of an embedded database, which counts an expiring key by its row.
+    /// Converts the totals of a space's keys to those of an embedded database, which counts an expiring key
+    /// by its row.
     pub(super) fn as_counted(&self, space: u8, keys: Totals, counters: &Totals) -> Totals {
         let rows = self.totals[usize::from(space)];
         // The size of a dropped key is lost.

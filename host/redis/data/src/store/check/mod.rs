@@ -1,4 +1,5 @@
-//! The checker of Redis data. It reads one snapshot of an embedded database or a cluster through a [`Source`].
+//! The checker of Redis data. It reads one snapshot of an embedded database or a cluster through a
+//! [`Source`].
 //!
 //! ```text
 //! rows       each head agrees with its rows; `streams` for those of a stream
@@ -6,11 +7,11 @@
 //! numbers    each collection number has one owner
 //! mod        drives them, and compares the counters with the keys
 //! ```
-//! Memory is bounded. Sets that must be equal are compared by sums of hashes in a fixed number of buckets, and only the
-//! members of differing buckets are looked up. So sound data is read once.
+//! Memory is bounded. Sets that must be equal are compared by sums of hashes in a fixed number of buckets,
+//! and only the members of differing buckets are looked up. So sound data is read once.
 //!
-//! A missing chunk of a string is legal, and reads as zeros. Only a repair, which knows the losses, can tell it from
-//! a lost one.
+//! A missing chunk of a string is legal, and reads as zeros. Only a repair, which knows the losses, can tell
+//! it from a lost one.
 
 use nokv_core::Result;
 use nokv_core::formats::redis::counters::Totals;
@@ -61,8 +62,8 @@ pub fn check(source: &dyn Source, report: Report<'_>) -> Result<Summary> {
     check_after(source, &Losses::default(), report)
 }
 
-/// For tests: checks an embedded backend that only a Redis server has written to, and that is idle. Returns its faults
-/// and leaks as text.
+/// For tests: checks an embedded backend that only a Redis server has written to, and that is idle. Returns
+/// its faults and leaks as text.
 ///
 /// # Errors
 /// A read failed.

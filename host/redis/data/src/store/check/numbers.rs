@@ -1,8 +1,8 @@
 //! Checks that each collection number has one owner, and is never handed out again.
 //!
-//! Rows belong to a head. Until they are deleted, they may instead belong to a `building` record or to the expiry row of
-//! a dropped key. A cluster also leaves rows without an owner while it flushes, and so does another
-//! program that overwrites a head in space 0.
+//! Rows belong to a head. Until they are deleted, they may instead belong to a `building` record or to the
+//! expiry row of a dropped key. A cluster also leaves rows without an owner while it flushes, and so does
+//! another program that overwrites a head in space 0.
 
 use std::collections::BTreeMap;
 
@@ -170,7 +170,8 @@ impl Claims {
         if source.is_cluster() { Ok(()) } else { self.check_next(source, findings) }
     }
 
-    /// The owners of the lowest doubtful numbers from `first` on, and the first number that is left for another pass.
+    /// The owners of the lowest doubtful numbers from `first` on, and the first number that is left for
+    /// another pass.
     fn window(
         &self,
         source: &dyn Source,

@@ -38,14 +38,15 @@ pub type Rows<'s> = Box<dyn Iterator<Item = Result<Row>> + 's>;
 
 /// One snapshot of the Redis tables, including expired keys. All methods return the store's read errors.
 pub trait Source {
-    /// A cluster deletes rows after their keys, counts every stored key, and numbers collections by timestamps.
+    /// A cluster deletes rows after their keys, counts every stored key, and numbers collections by
+    /// timestamps.
     fn is_cluster(&self) -> bool;
 
     /// The engine may have dropped keys that expired up to this time.
     fn now_ms(&self) -> u64;
 
-    /// All rows of a table, in any order that keeps those of a collection together. Elements and scores come without
-    /// values.
+    /// All rows of a table, in any order that keeps those of a collection together. Elements and scores come
+    /// without values.
     fn scan(&self, table: Table) -> Result<Rows<'_>>;
 
     /// The rows that `head` owns in a table, in order. Their keys are the parts.
@@ -57,7 +58,8 @@ pub trait Source {
     /// The stored counters, if they are valid for this snapshot.
     fn counters(&self) -> Option<Counters>;
 
-    /// Returns whether expired keys that the counters of `space` include may have vanished from the snapshot since.
+    /// Returns whether expired keys that the counters of `space` include may have vanished from the snapshot
+    /// since.
     fn may_have_lost_expired(&self, _space: u8) -> Result<bool> {
         Ok(false)
     }

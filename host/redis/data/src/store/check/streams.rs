@@ -6,7 +6,8 @@ use super::Rows;
 use super::buckets::Balance;
 use super::rows::{Verdict, require, require_count};
 
-/// The first byte of the rows of idempotent producers. They follow all others, and the head does not count them.
+/// The first byte of the rows of idempotent producers. They follow all others, and the head does not count
+/// them.
 const PRODUCERS: u8 = 3;
 
 pub(super) fn check(rows: Rows<'_>, count: u64, state: &State, has_stale_rows: bool) -> Verdict {

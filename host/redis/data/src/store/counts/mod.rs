@@ -1,11 +1,12 @@
 //! The exact counters of a single-writer backend: keys, expiries and data size by space.
 //!
-//! An embedded database commits them with the data (`../embedded/ledger.rs`). If another program has written to it, a
-//! background thread counts the keys as of startup, while later changes accumulate here.
+//! An embedded database commits them with the data (`../embedded/ledger.rs`). If another program has written
+//! to it, a background thread counts the keys as of startup, while later changes accumulate here.
 //!
-//! A key without an expiry is counted by its entry, and any other key by its row in `redis.expiries`. A compaction
-//! that began before the engine was told to retain an expired entry may drop it, even after a recount has seen it. The row
-//! then shows that the key has not yet been subtracted, but its size is lost, so finding such a row causes a recount.
+//! A key without an expiry is counted by its entry, and any other key by its row in `redis.expiries`. A
+//! compaction that began before the engine was told to retain an expired entry may drop it, even after a
+//! recount has seen it. The row then shows that the key has not yet been subtracted, but its size is lost, so
+//! finding such a row causes a recount.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -35,8 +36,8 @@ pub trait CounterStore {
     /// The stored counters, if they account for every write to the database.
     fn load(&self) -> nokv_core::Result<Option<[Totals; SPACES]>>;
 
-    /// Calls `open` between two commits, to take the state that will be counted. Returns a ticket for the result, unless
-    /// the backend is read-only.
+    /// Calls `open` between two commits, to take the state that will be counted. Returns a ticket for the
+    /// result, unless the backend is read-only.
     fn begin_recount(&self, open: &mut dyn FnMut()) -> Option<u64>;
 
     /// Stores the result, unless a later recount has begun.
@@ -87,7 +88,8 @@ impl Counts {
         if let Some(totals) = txn.backend().counter_store().map(CounterStore::load).transpose()?.flatten() {
             return Ok(Self { totals, known: Known::All, ..Self::unknown(None) });
         }
-        // Earlier releases, and other backends, store the sizes and the counts as the last writes of a clean shutdown.
+        // Earlier releases, and other backends, store the sizes and the counts as the last writes of a clean
+        // shutdown.
         let mut counts = Self::unknown(None);
         let last = txn.backend().seq();
         let mut stored = |name, later_writes| -> Answer<Option<[i64; SPACES]>> {
@@ -123,7 +125,8 @@ impl Counts {
         Self::unknown(Some(Fail::of("ERR the keys of a shared store are not counted here")))
     }
 
-    /// Starts a background count. The totals must include all commits so far; those that are known stay available.
+    /// Starts a background count. The totals must include all commits so far; those that are known stay
+    /// available.
     pub(super) fn recount(&mut self, backend: &Arc<dyn Backend>) -> Answer<()> {
         self.is_inexact = false;
         let mut recount = None;
@@ -172,8 +175,8 @@ impl Counts {
         Ok(Recount::open(backend)?.run()?.totals)
     }
 
-    /// Copies the counts for a forked keyspace. If the background count is still running, the copy never gets its
-    /// result.
+    /// Copies the counts for a forked keyspace. If the background count is still running, the copy never gets
+    /// its result.
     pub(super) fn copy(&mut self) -> Self {
         self.poll();
         Self { counting: None, failed: self.failed.clone(), ..*self }
@@ -272,8 +275,8 @@ impl Counts {
         }
     }
 
-    /// Encodes the counts for a clean shutdown. Returns `None`, forcing a recount, if they are unknown or another
-    /// program wrote keys with an expiry.
+    /// Encodes the counts for a clean shutdown. Returns `None`, forcing a recount, if they are unknown or
+    /// another program wrote keys with an expiry.
     pub fn to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
         if self.may_have_strays() || self.known == Known::Nothing {
             return None;

@@ -1,4 +1,5 @@
-//! Computes the counters by a scan of all keys, on a background thread. It reads no string from the value log.
+//! Computes the counters by a scan of all keys, on a background thread. It reads no string from the value
+//! log.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::mpsc::{Receiver, channel};
@@ -46,8 +47,8 @@ impl Recount {
         Ok(Self { keys, expiries: scan(Table::Expiries)?, backend: Arc::downgrade(backend) })
     }
 
-    /// Counts on a new thread. With the `ticket` of the backend's [`CounterStore`](super::CounterStore), also stores the
-    /// result.
+    /// Counts on a new thread. With the `ticket` of the backend's [`CounterStore`](super::CounterStore), also
+    /// stores the result.
     pub(super) fn spawn(self, ticket: Option<u64>) -> Answer<Receiver<Answer<Counted>>> {
         let (sender, receiver) = channel();
         let count = move || {

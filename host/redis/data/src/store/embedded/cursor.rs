@@ -41,7 +41,8 @@ pub(super) struct Walk<V: Vfs, I: MemIndex> {
     iter: Iter<V, I>,
     reverse: bool,
     is_fresh: bool,
-    /// The error of a failed step. It leaves the iterator invalid, which must not pass for the end of the range.
+    /// The error of a failed step. It leaves the iterator invalid, which must not pass for the end of the
+    /// range.
     failure: Option<Error>,
     /// Length of the table prefix to strip from each stored key.
     skip: usize,

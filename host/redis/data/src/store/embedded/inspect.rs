@@ -44,8 +44,8 @@ pub(super) fn has_head_in<V: Vfs, I: MemIndex>(
     Ok(false)
 }
 
-/// Returns whether the database has Redis data without the family that says which collection numbers are taken. A
-/// crash during the first start leaves only empty families.
+/// Returns whether the database has Redis data without the family that says which collection numbers are
+/// taken. A crash during the first start leaves only empty families.
 pub(super) fn lacks_system_family<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<bool> {
     if db.cf(FAMILY_SYSTEM).is_some() {
         return Ok(false);

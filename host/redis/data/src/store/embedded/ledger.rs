@@ -1,14 +1,17 @@
 //! Commits the [counters](crate::store::counts) in the same batch as the data.
 //!
-//! Each commit appends a row of a few bytes, which also holds the number of writes that were committed with that row so
-//! far. Every write to a database takes one sequence number. So the counters are valid exactly if the rows add up to the
-//! last sequence number: a write of any other program, at any time, leaves a gap that only a recount closes.
+//! Each commit appends a row of a few bytes, which also holds the number of writes that were committed with
+//! that row so far. Every write to a database takes one sequence number. So the counters are valid exactly if
+//! the rows add up to the last sequence number: a write of any other program, at any time, leaves a gap that
+//! only a recount closes.
 //!
-//! 1. A commit that changes totals writes the rows of their spaces, and holds `spaces` until it is done. A server makes
-//!    such commits one at a time anyway.
-//! 2. Any other commit borrows a *lane*: a row without totals that nobody else is writing. So it waits for no other commit.
+//! 1. A commit that changes totals writes the rows of their spaces, and holds `spaces` until it is done. A
+//!    server makes such commits one at a time anyway.
+//! 2. Any other commit borrows a *lane*: a row without totals that nobody else is writing. So it waits for no
+//!    other commit.
 //! 3. A crash keeps a prefix of the commits, and the rows add up after each of them.
-//! 4. A recount closes the gap that existed when it began, in one batch. A crash before that batch repeats the recount.
+//! 4. A recount closes the gap that existed when it began, in one batch. A crash before that batch repeats
+//!    the recount.
 //!
 //! Lock order: `gate`, then `spaces` or `lanes`.
 
@@ -143,8 +146,8 @@ impl Spaces {
 }
 
 impl<V: Vfs, I: MemIndex> Embedded<V, I> {
-    /// The number of changes that the rows do not account for. Dropping a column family takes no sequence number, but
-    /// its successor has a higher id.
+    /// The number of changes that the rows do not account for. Dropping a column family takes no sequence
+    /// number, but its successor has a higher id.
     fn gap(&self) -> u64 {
         (self.db.published_seq().0 + self.places.sum_of_ids()).wrapping_sub(self.ledger.writes())
     }

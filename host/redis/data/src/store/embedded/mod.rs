@@ -1,7 +1,7 @@
 //! The embedded database as a [`Backend`].
 //!
-//! Space 0 maps directly to the `default` column family. Values that other programs store there appear as Redis
-//! strings, and vice versa.
+//! Space 0 maps directly to the `default` column family. Values that other programs store there appear as
+//! Redis strings, and vice versa.
 
 use std::sync::Arc;
 
@@ -40,8 +40,8 @@ pub use {inspect::check, inspect::faults, repair::repair};
 
 /// A write batch buffer larger than this is not kept for reuse.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// Limits on the rows and value bytes that the non-blocking backend reads between two calls of [`Backend::begin`].
-/// Reading either amount from memory takes under a millisecond.
+/// Limits on the rows and value bytes that the non-blocking backend reads between two calls of
+/// [`Backend::begin`]. Reading either amount from memory takes under a millisecond.
 pub(crate) const NONBLOCKING_ROWS_MAX: u64 = 2000;
 const NONBLOCKING_VALUE_BYTES_MAX: u64 = 1 << 20;
 const UNSYNCED: WriteOptions = WriteOptions { sync: Some(false), disable_wal: false, deadline: None };
@@ -77,11 +77,12 @@ pub fn on_files(db: Db) -> Result<Arc<dyn Backend>> {
 }
 
 impl<V: Vfs, I: MemIndex> Embedded<V, I> {
-    /// Wraps `db` and creates any missing column families. After a repair of the engine, it first deletes and logs the
-    /// keys that have lost rows.
+    /// Wraps `db` and creates any missing column families. After a repair of the engine, it first deletes and
+    /// logs the keys that have lost rows.
     ///
     /// # Errors
-    /// A column family could not be created. [`Error::Corrupt`] if there is Redis data without its system family.
+    /// A column family could not be created. [`Error::Corrupt`] if there is Redis data without its system
+    /// family.
     pub fn new(db: Db<V, I>) -> Result<Self> {
         if db.engine().repair_losses()?.is_some() {
             if db.options().read_only {
@@ -99,7 +100,8 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
             return Err(Error::corrupt(db.engine().dir(), 0, inspect::NO_SYSTEM_FAMILY));
         }
         let places = ColumnFamilies::open(&db)?;
-        // Only strings: collections are read in ranges. A user who raises the threshold wants values in tables.
+        // Only strings: collections are read in ranges. A user who raises the threshold wants values in
+        // tables.
         if (1..=nokv_db::Options::default().value_threshold_bytes)
             .contains(&db.options().value_threshold_bytes)
         {
@@ -235,8 +237,8 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {
-        // A key missing from a snapshot may have been written since. For an element, the precondition on its head
-        // detects that.
+        // A key missing from a snapshot may have been written since. For an element, the precondition on its
+        // head detects that.
         let is_element = matches!(table, Table::Elements | Table::Scores);
         (is_element || !matches!(self.reads, Reads::At(_))) && matches!(self.expiry_of(table, key), Ok(None))
     }

@@ -1,6 +1,7 @@
 //! Repairs the Redis data of an embedded database that no server is using. It follows a repair of the engine.
 //!
-//! A key that has lost rows is deleted, because no reply could say which part is missing. Its other rows are saved first.
+//! A key that has lost rows is deleted, because no reply could say which part is missing. Its other rows are
+//! saved first.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -8,7 +9,8 @@
 //! | b. one batch for each finding, until a check has none; durable | fewer findings |
 //! | c. the engine's file of lost ranges is removed | nothing to do |
 //!
-//! Until c, a server repeats the repair before it starts. The writes bypass the counters, so it then counts the keys.
+//! Until c, a server repeats the repair before it starts. The writes bypass the counters, so it then counts
+//! the keys.
 
 use nokv_core::formats::redis::counters::PREFIX;
 use nokv_core::formats::redis::packed::encode_spaces;
@@ -25,13 +27,14 @@ use super::layout::ColumnFamilies;
 use crate::store::backend::Table;
 use crate::store::check::{Finding, Remedy, Report, Row, Severity, Source};
 
-/// Deleting a key leaves its expiry row to the second round, and deleting that row leaves others to the third.
+/// Deleting a key leaves its expiry row to the second round, and deleting that row leaves others to the
+/// third.
 const ROUNDS_MAX: usize = 5;
 const SAVED_NAME: &str = "redis-rows.damaged";
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Repairs the Redis data of `db`, and reports each finding except garbage that the server would delete. Returns the path of the file with the
-/// findings and the deleted rows, if there were any.
+/// Repairs the Redis data of `db`, and reports each finding except garbage that the server would delete.
+/// Returns the path of the file with the findings and the deleted rows, if there were any.
 ///
 /// # Errors
 /// A read, a write or `report` failed. The repair can be run again.
@@ -128,8 +131,8 @@ impl<V: Vfs, I: MemIndex> Inspection<V, I> {
     }
 }
 
-/// The text file of step a: each finding on a line that starts with `#`, then the name and value of each row that is
-/// deleted for it, escaped and separated by a tab.
+/// The text file of step a: each finding on a line that starts with `#`, then the name and value of each row
+/// that is deleted for it, escaped and separated by a tab.
 struct Saved<'s, V: Vfs, I: MemIndex> {
     db: &'s Db<V, I>,
     file: Option<(V::File, String)>,

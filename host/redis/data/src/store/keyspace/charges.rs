@@ -12,8 +12,8 @@ use crate::store::txn::Txn;
 /// Approximate memory usage of an open cursor.
 const CURSOR_BYTES: usize = 4 << 10;
 
-/// How many entries of each list of [`Effects`] have been counted, and their bytes. The lists only grow until the
-/// commit.
+/// How many entries of each list of [`Effects`] have been counted, and their bytes. The lists only grow until
+/// the commit.
 #[derive(Default)]
 pub(super) struct Counted {
     notices: usize,
@@ -67,16 +67,16 @@ impl Keyspace {
         &self.budget
     }
 
-    /// Charges everything buffered until the commit: writes, preconditions, messages, and commands for replicas.
-    /// Scripts and `EXEC` call this after each command.
+    /// Charges everything buffered until the commit: writes, preconditions, messages, and commands for
+    /// replicas. Scripts and `EXEC` call this after each command.
     #[doc(hidden)]
     pub fn charge_pending(&mut self) -> Answer<()> {
         self.budget.note_value(self.txn.changes().largest_value());
         self.budget.set_pending_writes(self.txn.memory() + self.counted.update(&self.effects))
     }
 
-    /// Charges one cursor per collection before a merge scan starts, because a command may name the same collection
-    /// many times.
+    /// Charges one cursor per collection before a merge scan starts, because a command may name the same
+    /// collection many times.
     #[doc(hidden)]
     pub fn charge_walks<'a>(&mut self, all: impl Iterator<Item = &'a Collection<'a>>) -> Answer<()> {
         let mut seen = BTreeSet::new();

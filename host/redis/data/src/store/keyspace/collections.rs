@@ -17,8 +17,9 @@ use crate::store::field_expiry;
 
 /// Collections with up to this many elements are removed by point deletes, and larger ones by a range delete.
 pub(super) const SINGLE_DELETES_MAX: usize = 32;
-/// Without range deletes, a collection that is left for later takes a transaction of its own. So point deletes go on up to
-/// this many elements, while the writes of the transaction and the rows of the collection are each within `STEP_BYTES_MAX`.
+/// Without range deletes, a collection that is left for later takes a transaction of its own. So point
+/// deletes go on up to this many elements, while the writes of the transaction and the rows of the collection
+/// are each within `STEP_BYTES_MAX`.
 const STEP_DELETES_MAX: usize = 1024;
 pub(super) const STEP_BYTES_MAX: usize = 512 << 10;
 
@@ -72,8 +73,8 @@ impl Keyspace {
         }
     }
 
-    /// Creates an empty, unsaved collection. The caller must remove any old value of the key before saving it;
-    /// see [`Keyspace::remove`].
+    /// Creates an empty, unsaved collection. The caller must remove any old value of the key before saving
+    /// it; see [`Keyspace::remove`].
     pub fn new_collection<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Collection<'k> {
         let packed = self.may_pack(kind).then(Packed::default);
         let number = if packed.is_some() { PACKED_NUMBER } else { self.place_new(key) };

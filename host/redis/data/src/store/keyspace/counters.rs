@@ -26,8 +26,8 @@ impl Keyspace {
         self.txn.changes().deltas.expired_fields
     }
 
-    /// Starts a background count if the totals have turned out to be inexact. Every fork that has committed must have
-    /// been absorbed, and reads must be allowed to wait.
+    /// Starts a background count if the totals have turned out to be inexact. Every fork that has committed
+    /// must have been absorbed, and reads must be allowed to wait.
     ///
     /// # Errors
     /// The count could not be started. The next start of the server counts.

@@ -1,11 +1,11 @@
 //! Data size accounting, access tracking and eviction.
 //!
-//! Eviction scans the keys cyclically in key order, or the expiry index for the `volatile-*` policies. It samples
-//! a batch of keys at a time and evicts the coldest, one for every `maxmemory-samples`. This opens few cursors,
-//! needs no in-memory key list, and eventually visits every key.
+//! Eviction scans the keys cyclically in key order, or the expiry index for the `volatile-*` policies. It
+//! samples a batch of keys at a time and evicts the coldest, one for every `maxmemory-samples`. This opens
+//! few cursors, needs no in-memory key list, and eventually visits every key.
 //!
-//! When that needs the disk, a fork deletes the victims and scans the next samples. Only the server's keyspace has the
-//! access statistics, so it ranks the samples in between.
+//! When that needs the disk, a fork deletes the victims and scans the next samples. Only the server's
+//! keyspace has the access statistics, so it ranks the samples in between.
 
 use std::collections::VecDeque;
 
@@ -134,8 +134,8 @@ impl Keyspace {
         Ok(Some(Found { kind, expires_at: measure.expires_at, value, weight }))
     }
 
-    /// Evicts keys in the transaction until the data size is at most `bytes` or `limit` keys are evicted. Returns
-    /// their number. If the data is still too large, 0 means that no key is evictable.
+    /// Evicts keys in the transaction until the data size is at most `bytes` or `limit` keys are evicted.
+    /// Returns their number. If the data is still too large, 0 means that no key is evictable.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -227,7 +227,8 @@ impl Keyspace {
         }
     }
 
-    /// In a fork: evicts the lent victims until `bytes` are free, with their reads overlapped, and scans for the next ones.
+    /// In a fork: evicts the lent victims until `bytes` are free, with their reads overlapped, and scans for
+    /// the next ones.
     ///
     /// # Errors
     /// The store's error.
@@ -266,7 +267,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Evicts those of `keys` that the policy allows, in their order, until `bytes` are free. Returns the freed bytes.
+    /// Evicts those of `keys` that the policy allows, in their order, until `bytes` are free. Returns the
+    /// freed bytes.
     ///
     /// # Errors
     /// The store's error.
@@ -319,8 +321,8 @@ impl Keyspace {
         Ok(seen)
     }
 
-    /// Samples one space until `seen` has `wanted` keys. Returns true if it reached the end and moved to the next
-    /// space.
+    /// Samples one space until `seen` has `wanted` keys. Returns true if it reached the end and moved to the
+    /// next space.
     fn sample_space(
         &mut self,
         policy: Policy,

@@ -1,17 +1,17 @@
 //! Key expiry.
 //!
-//! 1. A key with an expiry has a row in `redis.expiries`. Key and row are written and deleted in the same batch.
-//!    The key count of a space is its entries without an expiry plus its rows, so an expired key counts until it
-//!    is deleted.
+//! 1. A key with an expiry has a row in `redis.expiries`. Key and row are written and deleted in the same
+//!    batch. The key count of a space is its entries without an expiry plus its rows, so an expired key
+//!    counts until it is deleted.
 //! 2. An expired key is deleted lazily, when a write command looks it up, or actively in time order by
 //!    [`Keyspace::expire_due`]. Reads never write: they record the expired keys that they encounter
-//!    ([`Keyspace::take_met`]), and a separate transaction deletes those afterwards. A replica deletes only keys
-//!    whose expiry its own clients set, and leaves the rest to its master.
-//! 3. The engine retains expired entries until they are deleted ([`Backend::keep_expired_from`]). An entry that
-//!    it dropped before the keyspace was opened leaves only its row. If that key is recreated before the row is
-//!    deleted, both are counted, and deleting the row emits no event because the key exists.
-//! 4. A key in database 0 whose expiry another program set has no row. It is not counted and expires without an
-//!    event.
+//!    ([`Keyspace::take_met`]), and a separate transaction deletes those afterwards. A replica deletes only
+//!    keys whose expiry its own clients set, and leaves the rest to its master.
+//! 3. The engine retains expired entries until they are deleted ([`Backend::keep_expired_from`]). An entry
+//!    that it dropped before the keyspace was opened leaves only its row. If that key is recreated before the
+//!    row is deleted, both are counted, and deleting the row emits no event because the key exists.
+//! 4. A key in database 0 whose expiry another program set has no row. It is not counted and expires without
+//!    an event.
 //! 5. A hash with field expiries may have one more row, which does not count as a key; see `fields.rs`.
 //!
 //! [`Backend::keep_expired_from`]: super::super::backend::Backend::keep_expired_from
@@ -30,7 +30,8 @@ use crate::fail::Answer;
 
 /// Maximum number of expired keys that reads record for deletion. Active expiry handles the rest.
 const MET_MAX: usize = 1024;
-/// Maximum number of locally set expiries that a replica tracks. Further keys are hidden on expiry but not deleted.
+/// Maximum number of locally set expiries that a replica tracks. Further keys are hidden on expiry but not
+/// deleted.
 pub(super) const OWN_MAX: usize = 1 << 16;
 
 /// The expiries that a replica's own clients set, as time, space and key.
@@ -121,7 +122,8 @@ impl Due {
         }
     }
 
-    /// Returns the time for `Backend::keep_expired_from`, if the transaction adds an expiry before the retained ones.
+    /// Returns the time for `Backend::keep_expired_from`, if the transaction adds an expiry before the
+    /// retained ones.
     pub(super) fn before_commit(&mut self) -> Option<u64> {
         (self.first < self.kept_from).then(|| {
             self.kept_from = self.first;
@@ -129,7 +131,8 @@ impl Due {
         })
     }
 
-    /// Confirms the positions after a commit. Returns the time for `Backend::keep_expired_from`, if it changed.
+    /// Confirms the positions after a commit. Returns the time for `Backend::keep_expired_from`, if it
+    /// changed.
     pub(super) fn committed(&mut self) -> Option<u64> {
         self.moved_from.clear();
         let before = std::mem::replace(&mut self.kept_from, self.first);
@@ -248,7 +251,8 @@ impl Keyspace {
         }
         drop(cursor);
         let mut loaded = self.load_due(space, &due)?;
-        // ORDER: advance first. Expiring hash fields adds the hash's next row, which may sort before this position.
+        // ORDER: advance first. Expiring hash fields adds the hash's next row, which may sort before this
+        // position.
         self.due.move_to(space, next);
         for (at, (time, key, row)) in due.iter().enumerate() {
             if self.is_step_full() {
@@ -346,8 +350,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Enables or disables tracking of the expiries that a replica's own clients set. The master's commands run
-    /// at time 0, which distinguishes them.
+    /// Enables or disables tracking of the expiries that a replica's own clients set. The master's commands
+    /// run at time 0, which distinguishes them.
     #[inline]
     pub fn note_own(&mut self, is_replica: bool) {
         if is_replica != self.own.is_some() {

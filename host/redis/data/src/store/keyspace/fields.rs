@@ -1,10 +1,11 @@
 //! Hash fields that expire. [`field_expiry`] defines their rows.
 //!
-//! 1. An expired field is hidden at once, as is a hash with only expired fields. Such fields count in the head
-//!    until they are deleted.
-//! 2. They are deleted like expired keys (see `expiry.rs`), but a bounded number at a time. So a write command can see
-//!    expired fields too.
-//! 3. Replicas get `HDEL` or `DEL` for them. A writable replica deletes only fields whose time its own clients set.
+//! 1. An expired field is hidden at once, as is a hash with only expired fields. Such fields count in the
+//!    head until they are deleted.
+//! 2. They are deleted like expired keys (see `expiry.rs`), but a bounded number at a time. So a write
+//!    command can see expired fields too.
+//! 3. Replicas get `HDEL` or `DEL` for them. A writable replica deletes only fields whose time its own
+//!    clients set.
 
 use std::ops::RangeInclusive;
 
@@ -23,7 +24,8 @@ use crate::store::prefetch::with_prefix;
 /// Maximum number of expired fields deleted by a write command's lookup, and by one background step.
 const LOOKUP_FIELDS_MAX: usize = 64;
 const STEP_FIELDS_MAX: usize = 1024;
-/// Maximum bytes of field names per step. A transaction starts no further step once its changes are this large.
+/// Maximum bytes of field names per step. A transaction starts no further step once its changes are this
+/// large.
 const STEP_BYTES: usize = 64 << 10;
 
 const UNSUPPORTED: Fail = Fail::of(
@@ -31,8 +33,8 @@ const UNSUPPORTED: Fail = Fail::of(
 );
 
 impl Keyspace {
-    /// Fails if the backend cannot store field expiries yet. Call it before giving a hash its first one, and before
-    /// changing anything.
+    /// Fails if the backend cannot store field expiries yet. Call it before giving a hash its first one, and
+    /// before changing anything.
     pub(crate) fn allow_field_expiry(&self) -> Answer<()> {
         if self.txn.backend().takes_field_expiry()? { Ok(()) } else { Err(UNSUPPORTED) }
     }
@@ -55,8 +57,8 @@ impl Keyspace {
 
     /// Returns whether a field has expired and is still stored.
     pub(crate) fn is_field_over(&mut self, of: &Collection<'_>, field: &[u8]) -> Answer<bool> {
-        // On a cluster, a write command always reads the field's expiry, because that read makes the transaction commit
-        // before the field expires.
+        // On a cluster, a write command always reads the field's expiry, because that read makes the
+        // transaction commit before the field expires.
         if !(self.has_due_fields(of) || (self.takes_expired && self.is_shared)) {
             return Ok(false);
         }
@@ -211,8 +213,8 @@ impl Keyspace {
         self.stored(db, key)
     }
 
-    /// Deletes some expired fields of a key, unless the transaction is large already. Returns the time of the key's
-    /// index row afterwards.
+    /// Deletes some expired fields of a key, unless the transaction is large already. Returns the time of the
+    /// key's index row afterwards.
     pub(super) fn expire_fields(&mut self, space: u8, key: &[u8]) -> Answer<Option<u64>> {
         let Some(found) = self.hash_with_expiries(space, key)? else { return Ok(None) };
         let of = self.collection_of(self.db_of(space), key, &found)?;
@@ -261,7 +263,8 @@ impl Keyspace {
             .transpose()
     }
 
-    /// Deletes up to `limit` fields that expire within `times`, and saves the hash. Returns whether more are left.
+    /// Deletes up to `limit` fields that expire within `times`, and saves the hash. Returns whether more are
+    /// left.
     fn delete_fields(
         &mut self,
         mut of: Collection<'_>,
@@ -345,7 +348,8 @@ impl Keyspace {
         }
     }
 
-    /// Deletes the index row of an expired key, and returns whether its collection may have rows of field expiries.
+    /// Deletes the index row of an expired key, and returns whether its collection may have rows of field
+    /// expiries.
     pub(super) fn leave_expired_hash(&mut self, space: u8, key: &[u8], time: u64) -> Answer<bool> {
         let stored = self.txn.get(Table::Keys(space), key)?.filter(|stored| stored.expires_at == time);
         // The engine has already dropped the expired head, so assume that rows of field expiries may exist.

@@ -1,4 +1,5 @@
-//! Forks: a fork is a separate [`Keyspace`] that runs one attempt of a command, `MULTI` or script on any thread.
+//! Forks: a fork is a separate [`Keyspace`] that runs one attempt of a command, `MULTI` or script on any
+//! thread.
 //!
 //! The server's keyspace keeps the caches and totals. A fork borrows the parts for its declared keys, and
 //! [`Keyspace::absorb`] merges its updates back. Dropping a fork loses only cached state, and leaves any
@@ -46,8 +47,8 @@ impl Keyspace {
         fork
     }
 
-    /// As [`Keyspace::fork`], for [`Keyspace::expire_due`] and [`Keyspace::sweep`]. At most one such fork may exist at
-    /// a time.
+    /// As [`Keyspace::fork`], for [`Keyspace::expire_due`] and [`Keyspace::sweep`]. At most one such fork may
+    /// exist at a time.
     pub fn fork_for_cleanup(&mut self, snapshot: Arc<dyn Backend>, now: u64) -> Self {
         let mut fork = self.fork(snapshot, Vec::new(), now);
         fork.due = self.due.lend();
@@ -154,7 +155,8 @@ impl Keyspace {
         Ok(true)
     }
 
-    /// The earliest expiry that the transactions of a fork, or of a transient keyspace, have set in each key space.
+    /// The earliest expiry that the transactions of a fork, or of a transient keyspace, have set in each key
+    /// space.
     pub fn new_expiries(&self) -> Vec<(u8, u64)> {
         self.due.times().filter(|(_, time)| *time != u64::MAX).collect()
     }

@@ -154,7 +154,8 @@ impl Collection<'_> {
         value
     }
 
-    /// The key of an element in [`Table::Elements`]. A packed collection has no such rows: use [`crate::types`].
+    /// The key of an element in [`Table::Elements`]. A packed collection has no such rows: use
+    /// [`crate::types`].
     pub fn element(&self, part: &[u8]) -> Vec<u8> {
         [&redis::collection_prefix(self.space, self.head.collection), part].concat()
     }
@@ -165,8 +166,8 @@ impl Collection<'_> {
             .concat()
     }
 
-    /// The half-open key range of the elements in `table`. It excludes the tombstones and stale rows of elements
-    /// popped from the ends.
+    /// The half-open key range of the elements in `table`. It excludes the tombstones and stale rows of
+    /// elements popped from the ends.
     pub fn bounds(&self, table: Table) -> (Vec<u8>, Vec<u8>) {
         let is_by_ends =
             matches!((self.kind, table), (Kind::List, Table::Elements) | (Kind::SortedSet, Table::Scores));
@@ -215,10 +216,11 @@ impl Collection<'_> {
         self.elements.bytes = bytes;
     }
 
-    /// The head to store. Removed and overwritten elements are assumed to have the average size, to avoid reading
-    /// them.
+    /// The head to store. Removed and overwritten elements are assumed to have the average size, to avoid
+    /// reading them.
     pub(in crate::store) fn stored_head(&self) -> Head {
-        // A stream stores its state in place of the byte total, so its size is estimated from its longest entry.
+        // A stream stores its state in place of the byte total, so its size is estimated from its longest
+        // entry.
         if self.kind == Kind::Stream {
             return Head { bytes: None, ..self.head };
         }

@@ -36,7 +36,8 @@ impl Keyspace {
         self.look_up(db, key, true)
     }
 
-    /// As [`Keyspace::slot`], by [`Keyspace::find_metadata`]. Enough to overwrite or delete the key, or to set its expiry.
+    /// As [`Keyspace::slot`], by [`Keyspace::find_metadata`]. Enough to overwrite or delete the key, or to
+    /// set its expiry.
     ///
     /// # Errors
     /// As [`Keyspace::slot`].

@@ -1,7 +1,7 @@
 //! The Redis keyspace on top of a transaction: typed keys, expiry and key counts.
 //!
-//! 1. Every change to a key goes through [`Keyspace::put`], [`Keyspace::save`], [`Keyspace::remove`] or a flush.
-//!    These maintain `redis.expiries`, the counts and the effects.
+//! 1. Every change to a key goes through [`Keyspace::put`], [`Keyspace::save`], [`Keyspace::remove`] or a
+//!    flush. These maintain `redis.expiries`, the counts and the effects.
 //! 2. Every change to a collection must save its head, even if the head is unchanged.
 //! 3. Effects are published after the commit. A failed transaction has none.
 //! 4. A transaction reads at a single time, [`Keyspace::now`]. Keys that expired by then are invisible;
@@ -141,8 +141,8 @@ impl Keyspace {
         Ok(keyspace)
     }
 
-    /// A short-lived keyspace that loads no metadata and builds no caches. [`Keyspace::next_due`] reports only the
-    /// expiries set through this keyspace.
+    /// A short-lived keyspace that loads no metadata and builds no caches. [`Keyspace::next_due`] reports
+    /// only the expiries set through this keyspace.
     #[doc(hidden)]
     pub fn transient(backend: Arc<dyn Backend>, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) -> Self {
         let numbers = Numbers::reserved(numbers);
@@ -151,8 +151,8 @@ impl Keyspace {
         Self { numbers, due, ranks, ..Self::new(Txn::new(backend), spaces) }
     }
 
-    /// Replaces this keyspace with a new [`Keyspace::transient`] one on the same backend. Only the buffers of the
-    /// transaction are kept.
+    /// Replaces this keyspace with a new [`Keyspace::transient`] one on the same backend. Only the buffers of
+    /// the transaction are kept.
     #[doc(hidden)]
     pub fn reset_transient(&mut self, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) {
         let mut new = Self::transient(self.txn.backend().clone(), spaces, numbers);
@@ -195,7 +195,8 @@ impl Keyspace {
         }
     }
 
-    /// Records that a forwarded command accessed a key. `used_at` is the access time, if it counts for LRU/LFU.
+    /// Records that a forwarded command accessed a key. `used_at` is the access time, if it counts for
+    /// LRU/LFU.
     #[doc(hidden)]
     pub fn used_elsewhere(&mut self, space: u8, key: &[u8], used_at: Option<u64>, writes: bool) {
         if let Some(now) = used_at
@@ -208,7 +209,8 @@ impl Keyspace {
         }
     }
 
-    /// The transaction's time in milliseconds on the backend's clock: Unix time, apart from a cluster's clock offset.
+    /// The transaction's time in milliseconds on the backend's clock: Unix time, apart from a cluster's clock
+    /// offset.
     pub const fn now(&self) -> u64 {
         self.now
     }
@@ -253,8 +255,8 @@ impl Keyspace {
         self.spaces
     }
 
-    /// Persists the key counts if the backend does not commit them, and lets the engine drop expired entries unless a
-    /// master controls expiry. Nothing may be written afterwards.
+    /// Persists the key counts if the backend does not commit them, and lets the engine drop expired entries
+    /// unless a master controls expiry. Nothing may be written afterwards.
     ///
     /// # Errors
     /// The commit failed. The next open recounts the keys.
@@ -285,7 +287,8 @@ impl Keyspace {
         self.spaces_now.iter().position(|s| *s == space).unwrap_or(0) as u8
     }
 
-    /// Allocates a collection number. Check that the allocation succeeded before writing under it; see [`Numbers`].
+    /// Allocates a collection number. Check that the allocation succeeded before writing under it; see
+    /// [`Numbers`].
     pub(super) fn take_number(&mut self) -> u64 {
         self.numbers.take(self.txn.backend().as_ref())
     }

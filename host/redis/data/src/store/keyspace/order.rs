@@ -1,8 +1,9 @@
 //! Keeps Redis's order for the hashes and sets in rows that Redis would store compactly.
 //!
-//! 1. A set of integers is sorted when it is read. The others have an [order row](order), which only the addition or
-//!    removal of an element rewrites.
-//! 2. The row is deleted when the collection outgrows Redis's limits, a field gets an expiry, or it is packed.
+//! 1. A set of integers is sorted when it is read. The others have an [order row](order), which only the
+//!    addition or removal of an element rewrites.
+//! 2. The row is deleted when the collection outgrows Redis's limits, a field gets an expiry, or it is
+//!    packed.
 
 use std::cell::{Cell, RefCell};
 
@@ -92,7 +93,8 @@ impl Keyspace {
     }
 }
 
-/// Puts the `rows` of a whole collection into Redis's order, if it has one. `order_row` reads its row of [`Table::Scores`].
+/// Puts the `rows` of a whole collection into Redis's order, if it has one. `order_row` reads its row of
+/// [`Table::Scores`].
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.

@@ -1,12 +1,12 @@
-//! Access to the elements of hashes, sets, sorted sets and lists in both of their forms: packed into the key's row, or
-//! one row each.
+//! Access to the elements of hashes, sets, sorted sets and lists in both of their forms: packed into the
+//! key's row, or one row each.
 //!
-//! 1. A packed collection holds its elements in its [`Collection`], and [`Keyspace::save`] writes them with the head.
-//!    Its cursors present them as the rows that they would be.
-//! 2. It is unpacked when it outgrows [`bytes_max`] or a field gets an expiry. A write command packs a collection
-//!    that is at most half as large. Either conversion is part of the command's commit.
-//! 3. A hash or set keeps Redis's order: that of insertion, or numeric while a set has only integers. The module `order`
-//!    continues that in rows.
+//! 1. A packed collection holds its elements in its [`Collection`], and [`Keyspace::save`] writes them with
+//!    the head. Its cursors present them as the rows that they would be.
+//! 2. It is unpacked when it outgrows [`bytes_max`] or a field gets an expiry. A write command packs a
+//!    collection that is at most half as large. Either conversion is part of the command's commit.
+//! 3. A hash or set keeps Redis's order: that of insertion, or numeric while a set has only integers. The
+//!    module `order` continues that in rows.
 //! 4. Release 0.2.0 packed up to 65 KiB. Such a row is read as it is, and unpacked by its first write.
 
 use nokv_core::formats::Malformed;
@@ -25,8 +25,8 @@ const ARGUMENTS_MAX: usize = 512;
 /// About what the deletes of one element add to a commit.
 const DELETE_BYTES: u64 = 32;
 
-/// Maximum bytes of packed elements. Every write rewrites them all, so the limit is lower for the types that are
-/// mostly written.
+/// Maximum bytes of packed elements. Every write rewrites them all, so the limit is lower for the types that
+/// are mostly written.
 pub(super) const fn bytes_max(kind: Kind) -> usize {
     match kind {
         Kind::Hash | Kind::Set => 2048,
@@ -87,8 +87,8 @@ impl Collection<'_> {
         self.elements.packed.as_ref().is_some_and(|packed| packed.bytes() > bytes_max(self.kind))
     }
 
-    /// Sets a field of a hash that is packed and stays so. Returns whether the field is new, or `None` if nothing was
-    /// set. The caller updates the head.
+    /// Sets a field of a hash that is packed and stays so. Returns whether the field is new, or `None` if
+    /// nothing was set. The caller updates the head.
     pub(crate) fn set_packed_field(&mut self, field: &[u8], value: &[u8]) -> Option<bool> {
         if self.is_outgrown_by(field, value) {
             return None;
@@ -112,8 +112,8 @@ impl Collection<'_> {
 }
 
 impl Keyspace {
-    /// Lets an embedded database store packed collections from now on. Earlier releases then refuse to serve it. Call
-    /// it outside a transaction.
+    /// Lets an embedded database store packed collections from now on. Earlier releases then refuse to serve
+    /// it. Call it outside a transaction.
     ///
     /// # Errors
     /// The commit failed.
@@ -122,7 +122,8 @@ impl Keyspace {
         self.switch_format(&[])
     }
 
-    /// As [`Keyspace::allow_packing`], for a new database. It also splits the large strings of space 0 by default.
+    /// As [`Keyspace::allow_packing`], for a new database. It also splits the large strings of space 0 by
+    /// default.
     ///
     /// # Errors
     /// The commit failed.
@@ -248,15 +249,16 @@ impl Keyspace {
         }
     }
 
-    /// Unpacks a collection in which the command sets `count` elements, if they are too many to search it for each. The
-    /// caller saves it.
+    /// Unpacks a collection in which the command sets `count` elements, if they are too many to search it for
+    /// each. The caller saves it.
     pub(crate) fn expect_elements(&mut self, of: &mut Collection<'_>, count: usize) {
         if count > ARGUMENTS_MAX {
             self.unpack(of);
         }
     }
 
-    /// Charges the copies of packed elements in a collection and its cursor, for a command that holds many of them.
+    /// Charges the copies of packed elements in a collection and its cursor, for a command that holds many of
+    /// them.
     pub(crate) fn charge_packed(&mut self, of: &Collection<'_>) -> Answer<()> {
         let Some(packed) = &of.elements.packed else { return Ok(()) };
         self.budget.work(2 * packed.bytes() + of.head.count as usize * ITEM_BYTES)
@@ -320,8 +322,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Completes a conversion when the collection is saved: deletes the old rows, and updates the order row and
-    /// the expiry index. Refuses a packed collection that could not be read again.
+    /// Completes a conversion when the collection is saved: deletes the old rows, and updates the order row
+    /// and the expiry index. Refuses a packed collection that could not be read again.
     pub(in crate::store) fn save_conversion(&mut self, of: &Collection<'_>) -> Answer<()> {
         if let Some(packed) = &of.elements.packed
             && of.head.count != 0

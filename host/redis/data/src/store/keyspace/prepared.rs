@@ -96,7 +96,8 @@ impl Keyspace {
     }
 }
 
-/// In the command's transaction. An error of the backend counts as a change: the command then meets it by itself.
+/// In the command's transaction. An error of the backend counts as a change: the command then meets it by
+/// itself.
 #[doc(hidden)]
 impl Keyspace {
     /// Returns whether no commit has written one of the keys since they were read.

@@ -1,14 +1,14 @@
 //! Random key selection over an ordered store.
 //!
-//! In a large database the backend draws a key from its indexes. Surveys serve small databases, where they are cheap and
-//! exactly uniform, and those in which the backend's draws find only garbage.
+//! In a large database the backend draws a key from its indexes. Surveys serve small databases, where they
+//! are cheap and exactly uniform, and those in which the backend's draws find only garbage.
 //!
 //! A *survey* walks the keys of a space and keeps every `stride`-th as a fence. A pick draws a fence and an
-//! offset below twice the stride, and draws again if the next fence comes first. So it is uniform while no run
-//! between two fences has more than doubled, however many keys were deleted.
+//! offset below twice the stride, and draws again if the next fence comes first. So it is uniform while no
+//! run between two fences has more than doubled, however many keys were deleted.
 //!
-//! 1. Each pick advances the next survey: by a few keys, by some for each write since the last pick, and by at most
-//!    [`SURVEYED_MAX`]. Writers do nothing for it.
+//! 1. Each pick advances the next survey: by a few keys, by some for each write since the last pick, and by
+//!    at most [`SURVEYED_MAX`]. Writers do nothing for it.
 //! 2. Fences only guide a pick. The key is read in the transaction, so outdated fences cost uniformity, not
 //!    correctness.
 //! 3. Until the first survey is complete, a pick starts at a random name, which favors keys after large gaps.
@@ -143,8 +143,8 @@ impl Keyspace {
         Ok(Some(cursor.key().to_vec()))
     }
 
-    /// A counter that advances with each write. A cluster has no write count, so each millisecond counts as one
-    /// write.
+    /// A counter that advances with each write. A cluster has no write count, so each millisecond counts as
+    /// one write.
     fn write_clock(&self) -> u64 {
         let own: usize = self.txn.changes().tables().map(|(_, writes)| writes.len()).sum();
         own as u64 + if self.is_shared { self.now } else { self.txn.since() }

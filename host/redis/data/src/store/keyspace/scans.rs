@@ -38,8 +38,8 @@ impl Keyspace {
         Ok(Box::new(Live { all, now: self.now }))
     }
 
-    /// As [`Keyspace::all_keys`], but only the keys that start with `prefix`. On a cluster it neither reads the regions
-    /// after them, nor conflicts with writes there.
+    /// As [`Keyspace::all_keys`], but only the keys that start with `prefix`. On a cluster it neither reads
+    /// the regions after them, nor conflicts with writes there.
     /// Unless `needs_values`, the backend may omit the values.
     pub(crate) fn all_keys_with(
         &self,

@@ -1,12 +1,14 @@
-//! Stale rows: elements that were popped from a list or trimmed from a stream, but not deleted yet. A busy queue only
-//! moves its head, and one range delete replaces hundreds of tombstones.
+//! Stale rows: elements that were popped from a list or trimmed from a stream, but not deleted yet. A busy
+//! queue only moves its head, and one range delete replaces hundreds of tombstones.
 //!
-//! 1. Stale rows lie outside the ends of a list, or before the first entry of a stream. No reader looks there.
-//! 2. A collection that has any has [`Head::STALE_ROWS`], and is neither empty nor a list with gaps. So a list's stale
-//!    rows are whole strides from its ends, and a push overwrites the only one that it brings within them.
+//! 1. Stale rows lie outside the ends of a list, or before the first entry of a stream. No reader looks
+//!    there.
+//! 2. A collection that has any has [`Head::STALE_ROWS`], and is neither empty nor a list with gaps. So a
+//!    list's stale rows are whole strides from its ends, and a push overwrites the only one that it brings
+//!    within them.
 //! 3. Only an embedded database's main keyspace leaves them. Forks and clusters write tombstones.
-//! 4. A range delete slows the reads of its memtable. So a collection gets [`TOMBSTONES_FIRST`] tombstones after each
-//!    complete reclaim, before it leaves stale rows again.
+//! 4. A range delete slows the reads of its memtable. So a collection gets [`TOMBSTONES_FIRST`] tombstones
+//!    after each complete reclaim, before it leaves stale rows again.
 //! 5. [`Removals`] only decides when to delete. It may count aborted transactions without harm.
 //!
 //! ```text
@@ -86,7 +88,8 @@ impl Collection<'_> {
 }
 
 impl Keyspace {
-    /// Deletes the rows of elements that were removed from an end, now or later. The head must already exclude them.
+    /// Deletes the rows of elements that were removed from an end, now or later. The head must already
+    /// exclude them.
     pub(crate) fn discard(&mut self, of: &mut Collection<'_>, rows: Vec<Vec<u8>>) {
         let is_busy = self.count_removals(of, rows.len());
         for row in rows {
@@ -230,9 +233,9 @@ impl Keyspace {
         Ok(())
     }
 
-    /// The part of a sweep that needs the disk, for any thread to run. Its commits require unchanged heads and change
-    /// no element, so they need no order among commands. What it leaves stays until the next pop, or the next start.
-    /// Call it while reads may wait.
+    /// The part of a sweep that needs the disk, for any thread to run. Its commits require unchanged heads
+    /// and change no element, so they need no order among commands. What it leaves stays until the next pop,
+    /// or the next start. Call it while reads may wait.
     #[doc(hidden)]
     pub fn take_cold_sweep(&mut self) -> Option<impl FnOnce() -> Answer<()> + Send + use<>> {
         if self.removals.cold.is_empty() {

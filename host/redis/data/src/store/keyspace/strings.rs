@@ -1,8 +1,9 @@
 //! Access to parts of a string in both of its forms: whole in its key's row, or in [chunks](chunked).
 //!
-//! 1. A string that is written whole is stored whole. A large one is split when a part of it changes, or its expiry
-//!    changes again. The split is part of the command's commit.
-//! 2. Strings of space 0 are split only with `nokv-chunk-all-databases`: not all readers of a cluster can join them.
+//! 1. A string that is written whole is stored whole. A large one is split when a part of it changes, or its
+//!    expiry changes again. The split is part of the command's commit.
+//! 2. Strings of space 0 are split only with `nokv-chunk-all-databases`: not all readers of a cluster can
+//!    join them.
 //! 3. [`Keyspace::find`] joins the chunks, so only commands that want to avoid this know of them.
 
 use std::borrow::Cow;
@@ -57,7 +58,8 @@ pub fn join_chunks(head: &Head, chunks: &mut dyn Cursor) -> Answer<Vec<u8>> {
     gather(chunks, 0..length_of(head)?)
 }
 
-/// Appends zeros up to a length. A long run is allocated zeroed and not written, so it takes no memory of its own.
+/// Appends zeros up to a length. A long run is allocated zeroed and not written, so it takes no memory of its
+/// own.
 pub(crate) fn pad(value: &mut Vec<u8>, len: usize) {
     if len / 2 > value.len() {
         let mut padded = vec![0; len];
@@ -136,7 +138,8 @@ impl<'k> Parts<'k> {
         std::mem::replace(&mut self.whole, Value::owned(Vec::new())).into_vec()
     }
 
-    /// Pads the string with zeros to at least `len` bytes. The caller has checked that length, and must save it.
+    /// Pads the string with zeros to at least `len` bytes. The caller has checked that length, and must save
+    /// it.
     pub(crate) fn grow(&mut self, keys: &mut Keyspace, len: usize) -> Answer<()> {
         self.len = self.len.max(len);
         // After a flush, chunks cannot be written ahead, and would count toward the size of the commit.

@@ -7,7 +7,8 @@ use crate::store::backend::{CommitError, Table};
 use crate::store::effects::CountChanges;
 
 impl Keyspace {
-    /// Starts a transaction at `now`, or at the backend's time if it has a clock. Discards uncommitted changes.
+    /// Starts a transaction at `now`, or at the backend's time if it has a clock. Discards uncommitted
+    /// changes.
     pub fn begin(&mut self, now: u64) {
         self.effects.clear();
         self.spaces_now = self.spaces;
@@ -26,7 +27,8 @@ impl Keyspace {
         let _ = self.numbers.check();
     }
 
-    /// Sets the replication position that non-empty commits store along with their writes. `None` stores none.
+    /// Sets the replication position that non-empty commits store along with their writes. `None` stores
+    /// none.
     pub fn follow(&mut self, place: Option<Vec<u8>>) {
         self.followed = place;
     }
@@ -54,7 +56,8 @@ impl Keyspace {
         self.commit_by(Self::commit_rebuilt)
     }
 
-    /// As [`Keyspace::commit`], but fails if the changes exceed one batch. For callers that can split them instead.
+    /// As [`Keyspace::commit`], but fails if the changes exceed one batch. For callers that can split them
+    /// instead.
     ///
     /// # Errors
     /// As [`Keyspace::commit`].
@@ -93,8 +96,8 @@ impl Keyspace {
                 self.effects.counts = CountChanges::default();
                 self.txn.deltas().clear();
                 self.builds.committed();
-                // A fork knows only its own expiries, so only the main keyspace may tell the engine which expired
-                // entries to retain.
+                // A fork knows only its own expiries, so only the main keyspace may tell the engine which
+                // expired entries to retain.
                 if let Some(unix_ms) = self.due.committed()
                     && self.origin.is_none()
                 {

@@ -36,9 +36,9 @@ pub(super) const SIZES: Sizes = Sizes {
 };
 
 impl Sizes {
-    /// The target run length for a collection of this size. A run over twice the target is split when read, and
-    /// two runs totalling under half of it are merged. Short runs shorten scans; runs up to four times longer
-    /// save memory.
+    /// The target run length for a collection of this size. A run over twice the target is split when read,
+    /// and two runs totalling under half of it are merged. Short runs shorten scans; runs up to four times
+    /// longer save memory.
     pub(super) fn run_of(&self, entries: u64) -> u64 {
         (entries / self.runs).clamp(self.run, 4 * self.run)
     }
@@ -209,7 +209,8 @@ fn fence_between(low: &[u8], high: &[u8]) -> Box<[u8]> {
     high[..(same + 1).min(high.len())].into()
 }
 
-/// Divides a cursor's entries into runs, starting at `fence`. Returns `None` if they need more than `bytes_max`.
+/// Divides a cursor's entries into runs, starting at `fence`. Returns `None` if they need more than
+/// `bytes_max`.
 pub(super) fn runs_of(
     cursor: &mut dyn Cursor,
     fence: Box<[u8]>,

@@ -27,7 +27,8 @@ fn count(mut cursor: Box<dyn Cursor>, limit: u64) -> Result<u64> {
 }
 
 impl Ranks {
-    /// Plans a scan to `rank` from a fence before it (after it, if `reverse`). Returns `None` without a usable index.
+    /// Plans a scan to `rank` from a fence before it (after it, if `reverse`). Returns `None` without a
+    /// usable index.
     pub(super) fn walk_to(
         &mut self,
         txn: &Txn,
@@ -40,7 +41,8 @@ impl Ranks {
             return Ok(Some(walk));
         }
         let Some((name, own)) = self.of(txn, table, of)? else { return Ok(None) };
-        // Pick a committed entry that the scan reaches no later than the target, wherever the uncommitted writes are.
+        // Pick a committed entry that the scan reaches no later than the target, wherever the uncommitted
+        // writes are.
         let start = if reverse { rank + own.removed() } else { rank.saturating_sub(own.added()) };
         let find = |fences: &Fences| fences.of_rank(start.min(fences.entries.saturating_sub(1)));
         let Some((at, index)) = self.find_run(txn.backend().as_ref(), &name, find)? else { return Ok(None) };
@@ -71,7 +73,8 @@ impl Keyspace {
         if let Some(rank) = ranks.stored_rank(txn, table, of, &key)? {
             return Ok(rank);
         }
-        // Using an index iterates over all buffered writes. If there are many, scanning to a low rank is cheaper.
+        // Using an index iterates over all buffered writes. If there are many, scanning to a low rank is
+        // cheaper.
         let writes =
             txn.changes().tables().find(|(of, _)| *of == table).map_or(0, |(_, writes)| writes.len() as u64);
         if writes > ranks.sizes.walk_max {
@@ -91,8 +94,8 @@ impl Keyspace {
         Ok(before + count(txn.scan(table, &lower, Some(&key), false)?, u64::MAX)?)
     }
 
-    /// Opens a cursor whose first entry is the one at `rank` (0-based). It continues to the last entry, or to the
-    /// first if `reverse` is set. The cursor is empty if `rank` is out of range.
+    /// Opens a cursor whose first entry is the one at `rank` (0-based). It continues to the last entry, or to
+    /// the first if `reverse` is set. The cursor is empty if `rank` is out of range.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.

@@ -1,5 +1,5 @@
-//! In-memory rank indexes for large collections. They map a key to its rank and back without scanning from one
-//! end. They are only a cache: everything works without them.
+//! In-memory rank indexes for large collections. They map a key to its rank and back without scanning from
+//! one end. They are only a cache: everything works without them.
 //!
 //! An index covers one collection in one table. Fence keys divide it into runs, each with an entry count:
 //!
@@ -9,15 +9,15 @@
 //! ```
 //! Computing a rank takes a sum over blocks, a sum over runs, and a scan within one run.
 //!
-//! 1. An index reflects the store at sequence number `as_of`. Every change to a collection writes its head, so
-//!    the index is valid if the head's key is unchanged since then. It is therefore built only for the key under
-//!    which the head is committed.
+//! 1. An index reflects the store at sequence number `as_of`. Every change to a collection writes its head,
+//!    so the index is valid if the head's key is unchanged since then. It is therefore built only for the key
+//!    under which the head is committed.
 //! 2. Before first changing an entry, a transaction records whether it existed ([`Ranks::note`]). On commit,
 //!    these notes and the writes yield the delta of each run. The commit requires that the head is unchanged
-//!    since `as_of`. An index is dropped if a changed entry has no note, or if its total differs from the head's
-//!    count. An aborted transaction changes no counts.
-//! 3. An index counts committed entries, and a transaction adjusts for its own writes (`own.rs`). It falls back
-//!    to a scan if it has range-deleted part of the collection or changed a large share of it.
+//!    since `as_of`. An index is dropped if a changed entry has no note, or if its total differs from the
+//!    head's count. An aborted transaction changes no counts.
+//! 3. An index counts committed entries, and a transaction adjusts for its own writes (`own.rs`). It falls
+//!    back to a scan if it has range-deleted part of the collection or changed a large share of it.
 //! 4. All indexes together are limited to `Sizes::bytes_max`, with LRU eviction.
 //! 5. If the backend has its own index (`stored.rs`), that is used instead.
 
@@ -100,8 +100,8 @@ impl Ranks {
         !self.by_key.is_empty() && self.by_key.contains_key(&(space, key.to_vec()))
     }
 
-    /// Records whether an entry exists (`stands`) before the transaction first changes it. Later notes for the
-    /// entry are ignored. A missing note is safe: the index is dropped.
+    /// Records whether an entry exists (`stands`) before the transaction first changes it. Later notes for
+    /// the entry are ignored. A missing note is safe: the index is dropped.
     pub fn note(&mut self, table: Table, key: &[u8], stands: bool) {
         if self.covered.is_empty() {
             return;
@@ -216,7 +216,8 @@ impl Ranks {
         Ok(None)
     }
 
-    /// Builds an index in one scan. Returns `None` if it would be too large or the collection changed concurrently.
+    /// Builds an index in one scan. Returns `None` if it would be too large or the collection changed
+    /// concurrently.
     fn make(
         &mut self,
         rows: &dyn Backend,
@@ -243,7 +244,8 @@ impl Ranks {
         Ok(Some(name))
     }
 
-    /// Returns a collection's index and the transaction's adjustments to it. Builds a missing index if worthwhile.
+    /// Returns a collection's index and the transaction's adjustments to it. Builds a missing index if
+    /// worthwhile.
     fn of<'t>(&mut self, txn: &'t Txn, table: Table, of: &Collection<'_>) -> Result<Option<(Name, Own<'t>)>> {
         if of.head.count < self.sizes.entries_min || !of.exists {
             return Ok(None);
@@ -306,7 +308,8 @@ impl Ranks {
 
 /// Returns whether a transaction that changed `changed` entries of a collection may build its index.
 fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
-    // Another server may write during the long scan. The commit would conflict, and every retry would scan again.
+    // Another server may write during the long scan. The commit would conflict, and every retry would scan
+    // again.
     if changed > 0 && txn.backend().is_shared() {
         return Ok(false);
     }
@@ -314,8 +317,8 @@ fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
     if !txn.changes().has_written(heads, of.key) {
         return Ok(true);
     }
-    // The transaction wrote this key, so it may have renamed or created the collection. Check that the committed
-    // head names the same one.
+    // The transaction wrote this key, so it may have renamed or created the collection. Check that the
+    // committed head names the same one.
     let stored = txn.backend().get(heads, of.key)?.filter(|stored| stored.kind == of.kind as u8);
     let head = stored.and_then(|stored| Head::decode(&stored.value).ok());
     Ok(head.is_some_and(|head| head.collection == of.head.collection))

@@ -14,7 +14,8 @@ pub(super) struct Own<'t> {
 }
 
 impl<'t> Own<'t> {
-    /// Collects the changes in `lower..upper`, which no range delete may overlap. Reads the store for missing notes.
+    /// Collects the changes in `lower..upper`, which no range delete may overlap. Reads the store for missing
+    /// notes.
     pub(super) fn of(
         txn: &'t Txn,
         table: Table,

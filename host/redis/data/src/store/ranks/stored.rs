@@ -12,11 +12,12 @@ use crate::store::txn::Txn;
 
 /// Collections with fewer entries are scanned instead.
 const ENTRIES_MIN: u64 = 64;
-/// A transaction that has changed more entries of a collection than this finds ranks by iterating, because each
-/// index lookup must go through all its changes.
+/// A transaction that has changed more entries of a collection than this finds ranks by iterating, because
+/// each index lookup must go through all its changes.
 const CHANGES_MAX: usize = 256;
 
-/// A backend's index of the committed entries of its collections. `prefix` is the key prefix of one collection.
+/// A backend's index of the committed entries of its collections. `prefix` is the key prefix of one
+/// collection.
 pub trait RankIndex {
     /// Counts the collection's entries below `key`. Returns `None` if the collection cannot be indexed.
     ///
@@ -24,7 +25,8 @@ pub trait RankIndex {
     /// Returns the backend's error if it cannot answer now.
     fn rank(&self, table: Table, prefix: &[u8], key: &[u8]) -> Result<Option<u64>>;
 
-    /// Returns the key of the entry with this rank, or `None` if there is none or the collection cannot be indexed.
+    /// Returns the key of the entry with this rank, or `None` if there is none or the collection cannot be
+    /// indexed.
     ///
     /// # Errors
     /// As [`RankIndex::rank`].
@@ -75,8 +77,8 @@ impl Ranks {
     ) -> Result<Option<Walk>> {
         let Some((index, own)) = self.stored(txn, table, of)? else { return Ok(None) };
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
-        // Pick a committed entry that the scan reaches no later than the target, wherever the uncommitted writes
-        // are. If there is none, the target is close to the end at which the scan starts.
+        // Pick a committed entry that the scan reaches no later than the target, wherever the uncommitted
+        // writes are. If there is none, the target is close to the end at which the scan starts.
         let start = if reverse { Some(rank + own.removed()) } else { rank.checked_sub(own.added()) };
         let Some(start) = start else { return Ok(None) };
         let Some(key) = index.key_at(table, &prefix, start)? else { return Ok(None) };

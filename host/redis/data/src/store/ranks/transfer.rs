@@ -1,4 +1,5 @@
-//! Moves rank indexes between the server's keyspace and its forks. An index checks its own validity when it is used.
+//! Moves rank indexes between the server's keyspace and its forks. An index checks its own validity when it
+//! is used.
 
 use nokv_db::internal::within_budget;
 

@@ -1,8 +1,9 @@
 //! Shrinks a commit that the optimized format has made too large.
 //!
-//! A change of one element can put 2 KiB into a commit: a packed row, an order row or a chunk. A conversion adds all
-//! rows. Each such collection gets a number that no committed head has, and its rows are written ahead with the
-//! protocol of [`crate::store::build`]. Its head and the deletion of its `building` record remain in the commit.
+//! A change of one element can put 2 KiB into a commit: a packed row, an order row or a chunk. A conversion
+//! adds all rows. Each such collection gets a number that no committed head has, and its rows are written
+//! ahead with the protocol of [`crate::store::build`]. Its head and the deletion of its `building` record
+//! remain in the commit.
 
 use nokv_core::formats::redis::{self, Head, Kind};
 use nokv_core::read::point::Value;
@@ -43,8 +44,8 @@ impl Keyspace {
             if created.binary_search(&of.head.collection).is_ok() {
                 self.move_rows(&mut piece, of.space, of.head.collection)?;
             } else if self.is_shared() {
-                // A cluster deletes the old rows of a copy one by one, and its chunks are smaller than whole strings. The
-                // order row is only a hint.
+                // A cluster deletes the old rows of a copy one by one, and its chunks are smaller than whole
+                // strings. The order row is only a hint.
                 self.txn().take_writes(Table::Scores, &lower, &[&lower[..], &[0]].concat());
             } else if of.head.has(Head::CHUNKED_STRING) || self.txn().changes().has_put(Table::Scores, &lower)
             {
@@ -62,7 +63,8 @@ impl Keyspace {
         self.write_piece(&mut piece)
     }
 
-    /// Unpacks a collection that the transaction has saved, and returns its number. Its weight stays the same.
+    /// Unpacks a collection that the transaction has saved, and returns its number. Its weight stays the
+    /// same.
     fn unpack_written(&mut self, space: u8, key: &[u8], kind: Kind) -> Answer<u64> {
         let put = self.txn().changes().get(Table::Keys(space), key).flatten().ok_or(Fail::NO_SUCH_KEY)?;
         let value = Value::owned(put.value.clone());

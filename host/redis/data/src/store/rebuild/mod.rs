@@ -1,17 +1,19 @@
 //! Commits transactions that exceed one write batch, such as `SPOP` or `RPUSH` of a million elements.
 //!
 //! The collection with the most changes is copied to a new collection number ahead of the commit
-//! ([`super::build`]). The transaction is left with the new head and a range delete of the old elements, so it
-//! fits and stays atomic.
+//! ([`super::build`]). The transaction is left with the new head and a range delete of the old elements, so
+//! it fits and stays atomic.
 //!
 //! 1. An embedded database rebuilds after a batch is rejected as too large. On a worker it also rebuilds
 //!    collections that are mostly new anyway. Everything else is committed unchanged.
-//! 2. Every change to a collection saves its head, so the heads in a transaction identify the changed collections.
-//! 3. If no collection has many changes, `layouts` removes what the optimized format added. If the batch is still too
-//!    large, the whole transaction fails. Nothing can be written ahead into a database that it flushes.
+//! 2. Every change to a collection saves its head, so the heads in a transaction identify the changed
+//!    collections.
+//! 3. If no collection has many changes, `layouts` removes what the optimized format added. If the batch is
+//!    still too large, the whole transaction fails. Nothing can be written ahead into a database that it
+//!    flushes.
 //!
-//! A cluster uses the same mechanism to co-locate a small collection with its key, and to move a collection away
-//! when an element name is too long for a co-located row.
+//! A cluster uses the same mechanism to co-locate a small collection with its key, and to move a collection
+//! away when an element name is too long for a co-located row.
 
 use std::cmp::Reverse;
 
@@ -28,7 +30,8 @@ mod layouts;
 
 /// Overhead of a write, in addition to its key and value.
 const WRITE_BYTES: usize = 16;
-/// Maximum collections that one commit co-locates with their keys, and the maximum elements and bytes of each.
+/// Maximum collections that one commit co-locates with their keys, and the maximum elements and bytes of
+/// each.
 const MOVED_MAX: usize = 4;
 const MOVED_ELEMENTS_MAX: u64 = 1000;
 const MOVED_BYTES_MAX: u64 = 256 << 10;
@@ -62,7 +65,8 @@ impl Changed {
         rows.map(|(key, put)| measure(key, put.as_ref())).sum()
     }
 
-    /// Returns whether the head shows that the collection is cheap to move. A Bloom filter's head cannot show this.
+    /// Returns whether the head shows that the collection is cheap to move. A Bloom filter's head cannot show
+    /// this.
     fn is_small(&self) -> bool {
         self.kind != Kind::Bloom
             && self.head.count <= MOVED_ELEMENTS_MAX
@@ -94,8 +98,8 @@ impl Keyspace {
         }
     }
 
-    /// Rebuilds large collections of which the transaction changes at least half, so that its commit is short. A commit
-    /// blocks other writers, but rebuilding does not.
+    /// Rebuilds large collections of which the transaction changes at least half, so that its commit is
+    /// short. A commit blocks other writers, but rebuilding does not.
     ///
     /// # Errors
     /// The backend's error. The transaction must not commit then.
@@ -112,8 +116,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// The collection with the most changes, if it has enough to be worth rebuilding and can be written before the
-    /// commit.
+    /// The collection with the most changes, if it has enough to be worth rebuilding and can be written
+    /// before the commit.
     fn most_changed(&mut self) -> Option<Changed> {
         let next = self.next_number();
         let piece_bytes = self.builds().piece_bytes();
@@ -155,7 +159,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Scans the rows to check that a stream is cheap to move. Its head does not count consumers and pending entries.
+    /// Scans the rows to check that a stream is cheap to move. Its head does not count consumers and pending
+    /// entries.
     fn has_few_rows(&self, of: &Changed) -> Result<bool> {
         let (lower, upper) = of.bounds();
         let mut cursor = self.txn_ref().scan(Table::Elements, &lower, Some(&upper), false)?;
@@ -179,8 +184,8 @@ impl Keyspace {
         Ok(number)
     }
 
-    /// Copies a collection, including uncommitted changes, to a new number and points its key at the copy. Returns
-    /// the number as placed.
+    /// Copies a collection, including uncommitted changes, to a new number and points its key at the copy.
+    /// Returns the number as placed.
     fn rebuild(&mut self, old: &Changed, number: u64, near_key: bool) -> Result<u64> {
         let mut head = Head { collection: number, ..old.head };
         if near_key {

@@ -1,8 +1,8 @@
 //! Access recency and frequency of keys, for the `*-lru` and `*-lfu` eviction policies.
 //!
-//! The table is 8-way set-associative. It doubles when half full, up to 32 MiB for four million keys or less under a
-//! small memory budget. Inserting
-//! into a full set replaces its coldest key, so an untracked key counts as colder than any tracked one.
+//! The table is 8-way set-associative. It doubles when half full, up to 32 MiB for four million keys or less
+//! under a small memory budget. Inserting into a full set replaces its coldest key, so an untracked key
+//! counts as colder than any tracked one.
 //!
 //! ```text
 //! slot     := tag (36 bits of a hash), use (28 bits); 0 is free

@@ -1,4 +1,5 @@
-//! A table's buffered point writes in key order: a sorted vector for the few of a typical command, a B-tree for more.
+//! A table's buffered point writes in key order: a sorted vector for the few of a typical command, a B-tree
+//! for more.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -83,7 +84,8 @@ impl Writes {
         None
     }
 
-    /// Adds `newer`, in place of earlier writes of the same keys. Inserts the smaller set into the larger one.
+    /// Adds `newer`, in place of earlier writes of the same keys. Inserts the smaller set into the larger
+    /// one.
     pub(super) fn absorb(&mut self, newer: Self) {
         if newer.len() <= self.len().max(FEW) {
             for (key, put) in newer {

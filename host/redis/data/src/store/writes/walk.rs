@@ -1,8 +1,8 @@
 //! A snapshot iterator (a walk) over a transaction's buffered writes, as they were when a cursor was opened.
 //!
-//! Most cursors read only a few entries, so a copy of the whole range would make a long transaction quadratic. A walk
-//! shares the tree and copies it in growing batches. Before the tree changes, every open walk copies all the
-//! writes that it has not fetched yet.
+//! Most cursors read only a few entries, so a copy of the whole range would make a long transaction
+//! quadratic. A walk shares the tree and copies it in growing batches. Before the tree changes, every open
+//! walk copies all the writes that it has not fetched yet.
 
 use std::collections::VecDeque;
 use std::ops::Bound;

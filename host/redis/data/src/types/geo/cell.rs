@@ -1,5 +1,5 @@
-//! Geohash cells on a grid of 2^step columns and rows, for steps up to 26. A score interleaves the column and row
-//! bits, column first, so a coarse cell is a contiguous score range.
+//! Geohash cells on a grid of 2^step columns and rows, for steps up to 26. A score interleaves the column and
+//! row bits, column first, so a coarse cell is a contiguous score range.
 
 use super::{GeoPoint, LATITUDE_MAX, LONGITUDE_MAX};
 
@@ -74,8 +74,8 @@ impl Cell {
         Self { column: cell.column.min(last), row: cell.row.min(last), step }
     }
 
-    /// This cell and any adjacent overflow cells. Points exactly on the northern or eastern edge are encoded one
-    /// past the last row or column.
+    /// This cell and any adjacent overflow cells. Points exactly on the northern or eastern edge are encoded
+    /// one past the last row or column.
     pub fn with_edges(self) -> impl Iterator<Item = Self> {
         let last = (1 << self.step) - 1;
         let is_north = self.row == last;

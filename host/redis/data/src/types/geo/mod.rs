@@ -1,7 +1,7 @@
 //! Geographic points as sorted set scores, using Redis's 52-bit geohash.
 //!
-//! The grid divides longitudes from -180 to 180 and latitudes from -85.05112878 to 85.05112878 (the Web Mercator
-//! limits) into 2^26 columns and rows.
+//! The grid divides longitudes from -180 to 180 and latitudes from -85.05112878 to 85.05112878 (the Web
+//! Mercator limits) into 2^26 columns and rows.
 
 mod cell;
 mod polygon;

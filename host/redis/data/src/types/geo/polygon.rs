@@ -6,8 +6,8 @@ use super::{Area, EARTH_RADIUS, GeoPoint, Shape};
 pub(crate) struct Polygon(pub(crate) Vec<GeoPoint>);
 
 impl Polygon {
-    /// A circle that contains the polygon. Its middle, from which distances are measured, is the mean direction
-    /// of the vertices.
+    /// A circle that contains the polygon. Its middle, from which distances are measured, is the mean
+    /// direction of the vertices.
     pub(crate) fn enclosing(&self) -> Area {
         let mut x = 0.0;
         let mut y = 0.0;

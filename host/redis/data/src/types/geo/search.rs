@@ -72,8 +72,8 @@ impl Area {
         let angle = match self.shape {
             Shape::Circle(_) if latitude + arc >= FRAC_PI_2 => PI,
             Shape::Circle(_) => (arc.sin() / latitude.cos()).min(1.0).asin(),
-            // The width of a box is measured along great circles, which leave the parallel and, for a wide box,
-            // cross the pole.
+            // The width of a box is measured along great circles, which leave the parallel and, for a wide
+            // box, cross the pole.
             Shape::Box { .. } => {
                 let narrow = (latitude + up / EARTH_RADIUS).min(LATITUDE_MAX.to_radians());
                 2.0 * ((arc.min(PI) / 2.0).sin() / narrow.cos()).min(1.0).asin()
@@ -128,8 +128,8 @@ impl Area {
         if !covers(middle, &frame) && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
         }
-        // Redis uses the cell size chosen so far, and the order of unsorted results depends on it. Use coarser cells
-        // only if these are too narrow, as can happen near a pole.
+        // Redis uses the cell size chosen so far, and the order of unsorted results depends on it. Use
+        // coarser cells only if these are too narrow, as can happen near a pole.
         while !self.fits_around(middle) && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
         }

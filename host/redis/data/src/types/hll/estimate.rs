@@ -1,4 +1,5 @@
-//! The estimate of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches", arXiv:1702.01284.
+//! The estimate of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches",
+//! arXiv:1702.01284.
 
 use super::{REGISTERS, Registers};
 

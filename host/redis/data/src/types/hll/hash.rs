@@ -25,7 +25,8 @@ pub fn murmur(bytes: &[u8], seed: u64) -> u64 {
     hash ^ (hash >> SHIFT)
 }
 
-/// An element's register index, and the 1-based position of the lowest set bit in the rest of its hash (at most 51).
+/// An element's register index, and the 1-based position of the lowest set bit in the rest of its hash (at
+/// most 51).
 pub fn register_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = murmur(element, SEED);
     let rest = (hash >> REGISTERS.ilog2()) | 1 << (64 - REGISTERS.ilog2());

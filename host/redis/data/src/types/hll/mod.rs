@@ -84,8 +84,8 @@ impl Hll {
         &self.0[HEADER_BYTES..]
     }
 
-    /// Adds an element; false if that changes nothing. A sparse string that would be longer than `sparse_max` bytes
-    /// becomes a dense one.
+    /// Adds an element; false if that changes nothing. A sparse string that would be longer than `sparse_max`
+    /// bytes becomes a dense one.
     ///
     /// # Errors
     /// [`DAMAGED`].

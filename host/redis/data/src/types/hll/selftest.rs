@@ -1,4 +1,5 @@
-//! `PFSELFTEST`: checks register access, agreement of the sparse and dense encodings, and the estimation error.
+//! `PFSELFTEST`: checks register access, agreement of the sparse and dense encodings, and the estimation
+//! error.
 
 use super::{DENSE_BYTES, HEADER_BYTES, Hll, REGISTERS, dense_get, dense_set};
 use crate::fail::{Answer, Fail};

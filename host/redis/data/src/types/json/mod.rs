@@ -134,8 +134,8 @@ pub fn at_mut<'v>(root: &'v mut Value, place: &[Step]) -> Option<&'v mut Value> 
     })
 }
 
-/// Removes the values at these locations, none of which may be the root. Returns their number, excluding values
-/// nested in another removed value.
+/// Removes the values at these locations, none of which may be the root. Returns their number, excluding
+/// values nested in another removed value.
 pub fn remove(root: &mut Value, mut places: Vec<NormalizedPath>) -> usize {
     places.sort();
     places.dedup();

@@ -1,5 +1,5 @@
-//! The regular expressions of one command's filters. Matching time is proportional to the text length times the
-//! compiled size, and is charged before matching starts.
+//! The regular expressions of one command's filters. Matching time is proportional to the text length times
+//! the compiled size, and is charged before matching starts.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::fail::{Answer, Fail};
 
 /// Maximum pattern length.
 const PATTERN_BYTES_MAX: usize = 16 << 10;
-/// The library does not report the compiled size, so a pattern is compiled under each of these limits until it fits.
+/// The library does not report the compiled size, so a pattern is compiled under each of these limits until
+/// it fits.
 const SIZES: [usize; 4] = [1 << 10, 4 << 10, 16 << 10, 64 << 10];
 /// Patterns can come from the document, so their number has no bound. This many stay compiled.
 const CACHED_MAX: usize = 16;
@@ -83,7 +84,8 @@ impl Work<'_> {
                 }
                 Err(why) => match Rejection::of(&why) {
                     Rejection::TooLarge => {}
-                    // RedisJSON accepts these patterns, so treating them as matching nothing could give a wrong answer.
+                    // RedisJSON accepts these patterns, so treating them as matching nothing could give a
+                    // wrong answer.
                     Rejection::Unsupported => {
                         return Err(Fail::text(format!("ERR regular expression of a JSON path: {why}")));
                     }

@@ -1,7 +1,7 @@
 //! The number formats in which RedisJSON keeps arrays of floating-point numbers (`FPHA`).
 //!
-//! Documents are stored as text, so such a number is stored as the module prints it: with the fewest digits that
-//! identify it.
+//! Documents are stored as text, so such a number is stored as the module prints it: with the fewest digits
+//! that identify it.
 
 use super::{Number, Value};
 use crate::fail::{Answer, Fail};
@@ -65,7 +65,8 @@ impl Precision {
         Number::from_f64(shortest.unwrap_or(exact))
     }
 
-    /// Rounds to this precision every array within `value` that holds only numbers, at least one of them a float.
+    /// Rounds to this precision every array within `value` that holds only numbers, at least one of them a
+    /// float.
     pub(crate) fn apply(self, value: &mut Value) -> Answer<()> {
         match value {
             Value::Array(items) if items.iter().all(Value::is_number) && items.iter().any(Value::is_f64) => {

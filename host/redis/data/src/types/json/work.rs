@@ -7,7 +7,8 @@ use super::pattern::Patterns;
 use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
 
-/// The base step limit per command and document, and the extra steps per document byte. A step visits one value.
+/// The base step limit per command and document, and the extra steps per document byte. A step visits one
+/// value.
 const STEPS_MAX: usize = 1 << 21;
 const STEPS_PER_BYTE: usize = 32;
 /// The CPU cost of one step; see [`Budget::spend`].

@@ -4,8 +4,10 @@
 //!    [`START`], and each push extends it by one [`STRIDE`].
 //! 2. Unless `Head::HAS_GAPS` is set, neighbours are one stride apart, so a position can be computed from an
 //!    index. Otherwise it takes a rank lookup; see [`crate::store::ranks`].
-//! 3. An insertion takes a position between its neighbours. If none is free, [`super::spread`] renumbers them.
-//! 4. Rows outside the ends may be stale; see `store/keyspace/stale.rs`. They go before the list gets gaps or is empty.
+//! 3. An insertion takes a position between its neighbours. If none is free, [`super::spread`] renumbers
+//!    them.
+//! 4. Rows outside the ends may be stale; see `store/keyspace/stale.rs`. They go before the list gets gaps or
+//!    is empty.
 
 use nokv_core::formats::redis::Head;
 use nokv_core::read::point::Value;
@@ -181,7 +183,8 @@ pub fn push(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, element: &
         Some(_) => match outside(of, side) {
             Some(at) => at,
             None => {
-                // Pushing at one end and popping at the other has moved the list to the edge of the position space.
+                // Pushing at one end and popping at the other has moved the list to the edge of the position
+                // space.
                 spread::recenter(keys, of)?;
                 outside(of, side).ok_or(Fail::of("ERR the list has no room left"))?
             }

@@ -1,8 +1,9 @@
 //! Consumer groups and their pending entries lists (PEL).
 //!
-//! 1. A group's row counts its consumers and pending entries, a consumer's row its own; the caller saves changed rows.
-//! 2. `Group::lowest` is the id of the first pending entry. No scan starts before it, so earlier tombstones are
-//!    never visited. [`save`] advances it if that entry was removed.
+//! 1. A group's row counts its consumers and pending entries, a consumer's row its own; the caller saves
+//!    changed rows.
+//! 2. `Group::lowest` is the id of the first pending entry. No scan starts before it, so earlier tombstones
+//!    are never visited. [`save`] advances it if that entry was removed.
 //! 3. An entry that `XNACK` has released has no owner in Redis. Here it belongs to the hidden consumer
 //!    `RELEASED`, so that earlier releases, dumps and replicas need no new form.
 
@@ -265,7 +266,8 @@ fn decoded(id: Id, value: &[u8]) -> Answer<Pending> {
     Ok(Pending { id, delivered, deliveries, consumer: consumer.to_vec() })
 }
 
-/// Makes an entry pending for consumer `to`. `before` is its current pending state, possibly with another owner.
+/// Makes an entry pending for consumer `to`. `before` is its current pending state, possibly with another
+/// owner.
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.
@@ -438,8 +440,8 @@ fn has_gaps_from(of: &Collection<'_>, id: Id) -> bool {
 
 /// Entries that a group has yet to read, if that is known.
 pub fn lag(of: &Collection<'_>, group: &GroupRow) -> Option<i64> {
-    // The stream is empty, or the group's position and all deletions precede its first entry. The group has yet to
-    // read every entry.
+    // The stream is empty, or the group's position and all deletions precede its first entry. The group has
+    // yet to read every entry.
     if of.head.count == 0 || group.last.max(of.stream.highest_deleted) < of.stream.first {
         return i64::try_from(of.head.count).ok();
     }

@@ -3,8 +3,8 @@
 //! 1. `State::first` is the id of the first entry. No scan starts before it, so earlier tombstones and
 //!    stale rows (`store/keyspace/stale.rs`) are never visited.
 //! 2. `Head::count`, `State::last` and `State::added` are up to date whenever the collection is saved.
-//! 3. An approximate trim stops at a node boundary. Redis packs entries into nodes; here nodes are emulated as
-//!    fixed-size groups, counted from the first entry ever added.
+//! 3. An approximate trim stops at a node boundary. Redis packs entries into nodes; here nodes are emulated
+//!    as fixed-size groups, counted from the first entry ever added.
 
 use nokv_core::formats::redis::stream::{Fields, Part, entry_part, push_field};
 

@@ -1,4 +1,5 @@
-//! Idempotent producers: the entries that `XADD IDMP` has added recently, so that a repeated request adds nothing.
+//! Idempotent producers: the entries that `XADD IDMP` has added recently, so that a repeated request adds
+//! nothing.
 //!
 //! ```text
 //! part in redis.elements                 value: u64s, little-endian
@@ -9,10 +10,10 @@
 //! producer, request := the 128-bit hash of the name; ordinal := u64, big-endian
 //! ```
 //! 1. A producer keeps its last `window` requests. One whose entry ID is older than the duration is ignored.
-//! 2. Adding a producer deletes the expired ones among the next few rows. Rows are in hash order, so these are a
-//!    random sample.
-//! 3. These rows follow all other parts of a stream. Releases that do not know them copy and delete them with the
-//!    stream, and never read them.
+//! 2. Adding a producer deletes the expired ones among the next few rows. Rows are in hash order, so these
+//!    are a random sample.
+//! 3. These rows follow all other parts of a stream. Releases that do not know them copy and delete them with
+//!    the stream, and never read them.
 
 use nokv_core::formats::Malformed;
 use nokv_core::formats::key::{CfId, KeyRef, key_hash};
@@ -32,8 +33,8 @@ const ORDINAL: u8 = 1;
 
 /// Redis's default for both the duration and the window.
 const DEFAULT: u64 = 100;
-/// How many producers are checked for expiry when a new one is added. About one stored producer in this many is expired
-/// but not yet deleted.
+/// How many producers are checked for expiry when a new one is added. About one stored producer in this many
+/// is expired but not yet deleted.
 const SAMPLE: usize = 3;
 
 /// The hash of a producer's or a request's name.
@@ -116,7 +117,8 @@ impl Producers {
         set(keys, &of.element(&SETTINGS), &[self.duration_s, self.window, self.recorded, self.duplicates]);
     }
 
-    /// The row, as key suffix and value, that stores the settings and counters; `None` if they are all defaults.
+    /// The row, as key suffix and value, that stores the settings and counters; `None` if they are all
+    /// defaults.
     pub(crate) fn part(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         let numbers = [self.duration_s, self.window, self.recorded, self.duplicates];
         (numbers != [DEFAULT, DEFAULT, 0, 0]).then(|| (SETTINGS.to_vec(), encode(&numbers)))
@@ -154,8 +156,8 @@ impl Producers {
             let by_ordinal = row_of(of, &producer, ORDINAL, &oldest.to_be_bytes());
             if let Some(stored) = keys.txn().get(Table::Elements, &by_ordinal)? {
                 let by_request = row_of(of, &producer, REQUEST, &stored.value);
-                // The request may have expired and been recorded again under a newer ordinal. Keep its row in that
-                // case.
+                // The request may have expired and been recorded again under a newer ordinal. Keep its row in
+                // that case.
                 if get(keys, &by_request)?.is_some_and(|[_, _, ordinal]| ordinal == oldest) {
                     keys.txn().delete(Table::Elements, &by_request);
                 }

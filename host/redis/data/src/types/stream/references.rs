@@ -89,7 +89,8 @@ impl Removal {
         Ok(existed)
     }
 
-    /// Deletes the oldest entries that the policy allows deleting. As in Redis, such a trim ignores node boundaries.
+    /// Deletes the oldest entries that the policy allows deleting. As in Redis, such a trim ignores node
+    /// boundaries.
     pub(crate) fn trim(&mut self, keys: &mut Keyspace, of: &mut Collection<'_>, how: Trim) -> Answer<()> {
         let (excess, last) = match how.leave {
             Leave::Last(left) => (of.head.count.saturating_sub(left), Id::MAX),

@@ -1,8 +1,8 @@
 //! The script cache: texts by SHA-1, and an interpreter that holds the compiled code of some of them.
 //!
 //! 1. Scripts of `EVAL` and of `SCRIPT LOAD` have separate limits, so neither kind displaces the other.
-//! 2. The least recently used script of `EVAL` is evicted. A loaded script is evicted only on a gateway, which can
-//!    fetch it again; a standalone server refuses further ones.
+//! 2. The least recently used script of `EVAL` is evicted. A loaded script is evicted only on a gateway,
+//!    which can fetch it again; a standalone server refuses further ones.
 //! 3. A script is not evicted while something else holds its text, as a deferred unit does.
 //! 4. Compiled code can be dropped at any time. The next call compiles the text again.
 
@@ -138,7 +138,8 @@ impl Contents {
         evicted
     }
 
-    /// Compiles a script. An interpreter that stays near `heap_bytes_max` after a collection is replaced first.
+    /// Compiles a script. An interpreter that stays near `heap_bytes_max` after a collection is replaced
+    /// first.
     fn compile(&mut self, body: &[u8], heap_bytes_max: usize) -> Answer<(Kept, ScriptFlags)> {
         let (flags, source) = flags::of_script(body)?;
         if self.heap_bytes() > self.collect_at {
@@ -188,9 +189,11 @@ struct Staged {
 #[derive(Debug)]
 pub struct ScriptCache {
     contents: Contents,
-    /// The scripts that the running attempt of a cluster transaction has loaded, and those that it has flushed.
+    /// The scripts that the running attempt of a cluster transaction has loaded, and those that it has
+    /// flushed.
     staged: Staged,
-    /// The limit for the texts of `SCRIPT LOAD`. Compiled code gets another half of it, and the texts of `EVAL` a quarter.
+    /// The limit for the texts of `SCRIPT LOAD`. Compiled code gets another half of it, and the texts of
+    /// `EVAL` a quarter.
     pub(super) bytes_max: usize,
     /// The interpreter's heap size when the script started. This is cached code, and is not charged to the
     /// script.
@@ -309,8 +312,8 @@ impl ScriptCache {
         }
     }
 
-    /// The code and the flags of the script that a command runs; `None` if it is unknown or does not compile. `EVAL`
-    /// adds its script to the cache.
+    /// The code and the flags of the script that a command runs; `None` if it is unknown or does not compile.
+    /// `EVAL` adds its script to the cache.
     pub fn code_of(
         &mut self,
         command: &str,

@@ -77,8 +77,8 @@ impl<D, I> Pipe<D, I> {
         (was_drained, self.pump.take())
     }
 
-    /// Waits until fewer than `bytes` are unsent, and returns their number. Each call has the pump try again, because
-    /// a socket takes more long before it is reported as writable.
+    /// Waits until fewer than `bytes` are unsent, and returns their number. Each call has the pump try again,
+    /// because a socket takes more long before it is reported as writable.
     pub(super) fn poll_unsent(
         &mut self,
         task: &Waker,
@@ -99,7 +99,8 @@ impl<D, I> Pipe<D, I> {
 
 /// The pump's end.
 impl<D, I> Pipe<D, I> {
-    /// Takes the output and the demand, and has `task` woken for more. Returns false once the connection has closed.
+    /// Takes the output and the demand, and has `task` woken for more. Returns false once the connection has
+    /// closed.
     pub(super) fn take_work(&mut self, task: &Waker, output: &mut VecDeque<Vec<u8>>) -> (bool, Option<D>) {
         register(&mut self.pump, task);
         output.append(&mut self.output);

@@ -1,5 +1,5 @@
-//! Thousands of clients send together, with sizes and pipeline lengths around the limits of the request path. All read
-//! their replies, so none may be disconnected.
+//! Thousands of clients send together, with sizes and pipeline lengths around the limits of the request path.
+//! All read their replies, so none may be disconnected.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! One rule cancels, for every cause of a wait, every class of command, and whatever else the connection carries.
+//! One rule cancels, for every cause of a wait, every class of command, and whatever else the connection
+//! carries.
 
 use nokv_db::Options;
 use nokv_vfs_mem::MemFs;

@@ -1,5 +1,6 @@
-//! A seeded model test: fast, slow, stuck and departing clients share a server with a small pool. The test runs the
-//! server's tasks, workers and ticks itself, so a seed repeats. The tasks of I/O threads are among them.
+//! A seeded model test: fast, slow, stuck and departing clients share a server with a small pool. The test
+//! runs the server's tasks, workers and ticks itself, so a seed repeats. The tasks of I/O threads are among
+//! them.
 //!
 //! 1. Every client that keeps reading gets its exact replies, and so the jobs that it has popped.
 //! 2. A client that leaves while its pop is held up gets an error, and the job stays in its list.

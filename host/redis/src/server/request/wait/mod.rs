@@ -1,8 +1,8 @@
 //! The state machine that decides whether a close cancels a request. It is pure: `cancel` looks at the client
 //! and its socket, and reports what it sees as events.
 //!
-//! A client may send requests and close without reading, and those must run. So a close cancels only after two
-//! ticks have found the request held up, while the client was connected and expected a reply.
+//! A client may send requests and close without reading, and those must run. So a close cancels only after
+//! two ticks have found the request held up, while the client was connected and expected a reply.
 
 use crate::commands::{Entry, Flags};
 
@@ -56,7 +56,8 @@ enum Input {
     Finished,
 }
 
-/// What happens to a client's oldest unanswered request. `replies_on` is false after `CLIENT REPLY OFF` or `SKIP`.
+/// What happens to a client's oldest unanswered request. `replies_on` is false after `CLIENT REPLY OFF` or
+/// `SKIP`.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::server) enum WaitEvent {
     /// Its command is known.
@@ -136,7 +137,8 @@ impl WaitState {
             WaitEvent::Backlogged(is_backlogged) => Self { is_backlogged, ..self },
             WaitEvent::EndOfInput if self.input == Input::Open => Self { input: Input::Closed, ..self },
             WaitEvent::EndOfInput => self,
-            // The requests behind it inherit only a long wait, and not that of a client that was still sending.
+            // The requests behind it inherit only a long wait, and not that of a client that was still
+            // sending.
             WaitEvent::Replied if self.wait == Wait::Noticed || self.is_backlogged => {
                 Self { wait: Wait::None, ..self }
             }

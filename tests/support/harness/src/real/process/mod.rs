@@ -21,8 +21,8 @@ const BETWEEN: char = '\x1f';
 
 static TEST: OnceLock<&str> = OnceLock::new();
 
-/// Says that this is a test program, and which of its tests calls [`child_main`](super::child_main). That test is ignored
-/// unless a child runs it. The first call counts.
+/// Says that this is a test program, and which of its tests calls [`child_main`](super::child_main). That
+/// test is ignored unless a child runs it. The first call counts.
 pub fn child_is_test(name: &'static str) {
     let _ = TEST.set(name);
 }

@@ -1,4 +1,5 @@
-//! The stores and regions of a cluster as tables and JSON: `nokv cluster stores`, `nokv cluster regions`, `nokv top`.
+//! The stores and regions of a cluster as tables and JSON: `nokv cluster stores`, `nokv cluster regions`,
+//! `nokv top`.
 
 use std::cmp::Reverse;
 use std::io::{self, Write};

@@ -1,5 +1,5 @@
-//! Prints what a [`Survey`] says about a cluster: as the text and JSON of `nokv cluster status`, and for the web
-//! page. [`lists`] has the tables of stores and regions, and [`activity`] those of latencies and keys.
+//! Prints what a [`Survey`] says about a cluster: as the text and JSON of `nokv cluster status`, and for the
+//! web page. [`lists`] has the tables of stores and regions, and [`activity`] those of latencies and keys.
 
 use std::io::{self, Write};
 

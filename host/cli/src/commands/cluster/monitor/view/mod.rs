@@ -1,8 +1,9 @@
-//! The cluster as a process with a metrics endpoint sees it: for the web page, the health endpoints and the metrics.
+//! The cluster as a process with a metrics endpoint sees it: for the web page, the health endpoints and the
+//! metrics.
 //!
-//! Used by [`super::page`]. The nodes are asked only when an HTTP request needs the data. A node that does not respond
-//! within [`NODE_TIMEOUT_MS`] counts as down. Concurrent requests for one endpoint share a survey. Different endpoints do
-//! not, so that a probe never waits for the longer survey of a scrape.
+//! Used by [`super::page`]. The nodes are asked only when an HTTP request needs the data. A node that does
+//! not respond within [`NODE_TIMEOUT_MS`] counts as down. Concurrent requests for one endpoint share a
+//! survey. Different endpoints do not, so that a probe never waits for the longer survey of a scrape.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +31,12 @@ use shared::Shared;
 /// A node that does not respond within this time counts as down.
 const NODE_TIMEOUT_MS: u64 = 1_000;
 const RESTORE_CHECK_MS: u64 = 300;
-/// The time that a node's `/health` spends on other nodes at most: half of the default timeout of a Kubernetes probe.
+/// The time that a node's `/health` spends on other nodes at most: half of the default timeout of a
+/// Kubernetes probe.
 pub(super) const GLANCE: Duration = Duration::from_millis(500);
 
-/// Lists nodes in the format of `cluster.json`: `addr`, and optionally `id`, `pid`, `workdir` and `metrics`. They are
-/// asked besides those that the cluster names, and the page shows their other keys.
+/// Lists nodes in the format of `cluster.json`: `addr`, and optionally `id`, `pid`, `workdir` and `metrics`.
+/// They are asked besides those that the cluster names, and the page shows their other keys.
 type Members = Box<dyn Fn() -> Vec<Json> + Send + Sync>;
 
 /// A cluster and the result of its last survey.
@@ -112,7 +114,8 @@ impl View {
         report
     }
 
-    /// Takes a new survey, or awaits the one that is running for the same `need`. It ends early once `is_enough` holds.
+    /// Takes a new survey, or awaits the one that is running for the same `need`. It ends early once
+    /// `is_enough` holds.
     pub(crate) async fn refresh_until(&self, need: Need, is_enough: impl Fn(&Survey) -> bool + Send) {
         let report = self.surveys[need as usize].get(async { Arc::new(self.survey(is_enough).await) });
         let (report, ()) = futures_util::future::join(report, self.look_for_restore(need)).await;
@@ -163,7 +166,8 @@ impl View {
         Arc::new(report)
     }
 
-    /// Updates [`View::summary`] within [`GLANCE`], so that a node that hangs cannot fail the health checks of others.
+    /// Updates [`View::summary`] within [`GLANCE`], so that a node that hangs cannot fail the health checks
+    /// of others.
     pub(crate) async fn glance(&self) {
         let summarize = async {
             let report = tokio::time::timeout(GLANCE, self.survey(Survey::is_available)).await;
@@ -176,7 +180,8 @@ impl View {
         *self.summary.lock() = summary;
     }
 
-    /// Whether all keys can be written, and which nodes are down. `null` if the nodes took too long to answer.
+    /// Whether all keys can be written, and which nodes are down. `null` if the nodes took too long to
+    /// answer.
     pub(crate) fn summary(&self) -> Json {
         self.summary.lock().clone()
     }

@@ -1,7 +1,7 @@
 //! The scheduler's view of a cluster, as the commands that drain, remove and merge need it.
 //!
-//! Works on a reply from the leader of the control region, and sends no requests itself. `nokv_node::internal::survey` describes
-//! a cluster's health.
+//! Works on a reply from the leader of the control region, and sends no requests itself.
+//! `nokv_node::internal::survey` describes a cluster's health.
 
 use nokv_client::{OverviewAnswer, StoreState};
 use nokv_proto::v1::{RegionOverview, StoreOverview};
@@ -58,8 +58,8 @@ impl Overview {
         end.is_some_and(|end| end.is_empty())
     }
 
-    /// Counts the regions that have a replica on `store`, or that are in a joint configuration and may still need it.
-    /// Returns `None` while some regions are unknown.
+    /// Counts the regions that have a replica on `store`, or that are in a joint configuration and may still
+    /// need it. Returns `None` while some regions are unknown.
     pub(crate) fn regions_on(&self, store: u64) -> Option<usize> {
         let is_changing = |region: &RegionOverview| {
             let members = region.report.as_ref().and_then(|report| report.members.as_ref());
@@ -69,7 +69,8 @@ impl Overview {
         self.covers_all_keys().then(|| self.0.regions.iter().filter(has).count())
     }
 
-    /// Returns a region that could not be fully replicated without `store`, because there are too few other stores.
+    /// Returns a region that could not be fully replicated without `store`, because there are too few other
+    /// stores.
     pub(crate) fn stuck(&self, store: u64) -> Option<u64> {
         let others = |region: &RegionOverview| {
             let good = self.0.stores.iter().filter(|other| id_of(other) != store && Self::is_good(other));
