@@ -7,7 +7,7 @@
 //! 3. Its failure changes nothing but statistics, and the blocking read then loads what was missing.
 
 use crate::error::{Error, Result};
-use crate::sync::{Arc, AtomicU64, Ordering};
+use crate::sync::{Arc, AtomicBool, AtomicU64, Ordering};
 use crate::vfs::VfsFile;
 
 /// Where a read may get bytes that the engine does not cache.
@@ -119,6 +119,8 @@ pub struct ReadBudget {
     value_bytes_max: u64,
     rows: AtomicU64,
     value_bytes: AtomicU64,
+    /// See [`ReadBudget::for_part`].
+    is_for_part: AtomicBool,
 }
 
 impl ReadBudget {
@@ -130,6 +132,7 @@ impl ReadBudget {
             value_bytes_max: value_bytes,
             rows: AtomicU64::new(rows),
             value_bytes: AtomicU64::new(value_bytes),
+            is_for_part: AtomicBool::new(false),
         }
     }
 
@@ -138,6 +141,19 @@ impl ReadBudget {
     pub fn refill(&self) {
         self.rows.store(self.rows_max, Ordering::Relaxed);
         self.value_bytes.store(self.value_bytes_max, Ordering::Relaxed);
+    }
+
+    /// Runs a point read whose caller needs only a part of the value, and accounts for that part itself. A
+    /// value in the cache is shared without a copy, so it is not charged.
+    pub fn for_part<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.is_for_part.store(true, Ordering::Relaxed);
+        let result = read();
+        self.is_for_part.store(false, Ordering::Relaxed);
+        result
+    }
+
+    pub(crate) fn is_for_part(&self) -> bool {
+        self.is_for_part.load(Ordering::Relaxed)
     }
 
     /// Whether it allows no further read.

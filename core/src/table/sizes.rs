@@ -32,10 +32,14 @@ impl<V: Vfs> Table<V> {
         if self.lies_in(lower, upper) {
             return f64::from(self.meta().props.entries() > 0);
         }
-        match (self.blocks_in(lower, upper), self.loaded.get()) {
-            (Ok(within), _) if within.is_empty() => 0.0,
-            (Ok(within), Some(loaded)) => within.len() as f64 / loaded.index.blocks() as f64,
-            _ => 1.0,
+        self.blocks_in(lower, upper).map_or(1.0, |blocks| self.share_of_blocks(&blocks))
+    }
+
+    /// The fraction of the table that a result of [`Table::blocks_in`] covers.
+    pub(crate) fn share_of_blocks(&self, blocks: &Range<usize>) -> f64 {
+        match self.loaded.get() {
+            Some(loaded) if !blocks.is_empty() => blocks.len() as f64 / loaded.index.blocks() as f64,
+            _ => 0.0,
         }
     }
 
@@ -56,13 +60,23 @@ impl<V: Vfs> Table<V> {
     /// # Errors
     /// Fails if the table cannot be loaded. A table outside the range is not loaded.
     pub(crate) fn blocks_in(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<Range<usize>> {
+        self.blocks_in_tier(lower, upper, ReadTier::Disk)
+    }
+
+    /// As [`Table::blocks_in`], with the index read from `tier`.
+    pub(crate) fn blocks_in_tier(
+        &self,
+        lower: KeyRef<'_>,
+        upper: Option<&[u8]>,
+        tier: ReadTier,
+    ) -> Result<Range<usize>> {
         let props = &self.meta().props;
         let end = end_of(lower, upper);
         if end.is_some_and(|end| props.smallest.as_ref() >= end) || props.largest.as_ref() < lower {
             return Ok(0..0);
         }
-        let open = self.open(ReadTier::Disk)?;
-        let mut reader = IndexReader::new(ReadTier::Disk, true);
+        let open = self.open(tier)?;
+        let mut reader = IndexReader::new(tier, true);
         let from = if lower <= props.smallest.as_ref() { 0 } else { reader.find(&open, lower)? };
         let to = match end.filter(|end| *end <= props.largest.as_ref()) {
             Some(end) => open.index.blocks().min(reader.find(&open, end)? + 1),
@@ -85,9 +99,9 @@ impl<V: Vfs> Table<V> {
     }
 
     /// The separator between data block `block` and the next one.
-    pub(crate) fn key_behind(&self, block: usize) -> Result<Option<nokv_formats::KeyBuf>> {
-        let open = self.open(ReadTier::Disk)?;
-        Ok(IndexReader::new(ReadTier::Disk, true).of_block(&open, block)?.key_behind(block))
+    pub(crate) fn key_behind(&self, block: usize, tier: ReadTier) -> Result<Option<nokv_formats::KeyBuf>> {
+        let open = self.open(tier)?;
+        Ok(IndexReader::new(tier, true).of_block(&open, block)?.key_behind(block))
     }
 
     /// Visits the blocks of `lower..upper` in groups of `stride`.

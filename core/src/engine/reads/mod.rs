@@ -239,8 +239,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         pointer: &[u8],
         budget: Option<&ReadBudget>,
     ) -> Result<Value> {
-        let ptr = charged_pointer(pointer, budget)?;
+        let is_charged_on_miss = budget.is_some_and(ReadBudget::is_for_part);
+        let ptr = charged_pointer(pointer, if is_charged_on_miss { None } else { budget })?;
         self.cached_values.get_or_read(self.caches(), &ptr, key, version, || {
+            if is_charged_on_miss {
+                spend_value(budget, ptr.value_len as usize)?;
+            }
             let mut record = Vec::new();
             let read = self.vlog.read_from(&ptr, key, version, &mut record, ReadTier::of(budget));
             read.inspect_err(|error| self.note_value_error(&ptr, error)).map(|_| record)

@@ -15,7 +15,7 @@ use crate::engine::{Engine, ReadMode};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::memtable::FENCE_STRIDE;
-use crate::read::budget::ReadTier;
+use crate::read::budget::{ReadTier, spend_rows};
 use crate::splitmix;
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Table};
@@ -74,14 +74,19 @@ impl Rng {
         choice: &mut Choice,
         table: &Arc<Table<V>>,
         blocks: Range<usize>,
+        tier: ReadTier,
     ) -> Result<()> {
+        // The table is loaded if it has blocks in the range, so counting them reads nothing.
+        if blocks.is_empty() {
+            return Ok(());
+        }
         let average = table.meta().props.entries() / table.blocks()?.max(1) as u64;
         for _ in 0..BLOCKS_MAX.min(blocks.len()) {
             let block = self.within(blocks.clone());
             let before = choice.among;
-            let after = if block == 0 { None } else { table.key_behind(block - 1)? };
-            let cursor = table.cursor(CursorOptions { read_ahead: 0, ..CursorOptions::SCAN });
-            self.offer_run(choice, cursor, after.as_ref(), table.key_behind(block)?.as_ref())?;
+            let after = if block == 0 { None } else { table.key_behind(block - 1, tier)? };
+            let cursor = table.cursor_in_tier(CursorOptions { read_ahead: 0, ..CursorOptions::SCAN }, tier);
+            self.offer_run(choice, cursor, after.as_ref(), table.key_behind(block, tier)?.as_ref())?;
             if (choice.among - before) * SPARSE_SHARE >= average {
                 break;
             }
@@ -128,9 +133,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if largest < range.start || range.end <= smallest {
                 continue;
             }
-            tier.check_may_wait()?;
             let is_inside = range.contains(&smallest) && range.contains(&largest);
-            let share = if is_inside { 1.0 } else { table.share_of(lower, upper) };
+            let share = if is_inside {
+                1.0
+            } else {
+                table.share_of_blocks(&table.blocks_in_tier(lower, upper, tier)?)
+            };
             let entries = props.puts as f64 + props.pointers as f64 + props.deletes as f64;
             if rng.prefers((entries * share) as u64, &mut total) {
                 of_table = Some(table);
@@ -138,11 +146,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let mut choice = Choice::default();
         if let Some(table) = of_table {
-            rng.offer_blocks(&mut choice, table, table.blocks_in(lower, upper)?)?;
+            rng.offer_blocks(&mut choice, table, table.blocks_in_tier(lower, upper, tier)?, tier)?;
         } else if let Some((memtable, run, fences)) = of_memtable {
             let after = run.checked_sub(1).and_then(|before| fences.get(before));
             rng.offer_run(&mut choice, memtable.index().cursor(), after, fences.get(run))?;
         }
+        spend_rows(mode.budget(), choice.among as usize)?;
         let Some((key, seq)) = choice.key.filter(|(key, _)| range.contains(&key.as_ref())) else {
             return Ok(None);
         };

@@ -116,9 +116,6 @@ pub struct EngineStats {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns current statistics.
     pub fn stats(&self) -> EngineStats {
-        let view = self.view();
-        let retired = self.retired.stats();
-        let snapshots = self.snapshots.count() as u64;
         let c = &self.counters;
         EngineStats {
             counters: c.values(),
@@ -133,6 +130,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 sync: c.sync.values(),
                 flush: c.flush_whole.values(),
             },
+            ..self.usage_stats()
+        }
+    }
+
+    /// As [`Engine::stats`], without the counters and latencies, which take longest to add up.
+    #[doc(hidden)]
+    pub fn usage_stats(&self) -> EngineStats {
+        let view = self.view();
+        let retired = self.retired.stats();
+        EngineStats {
             published: self.published(),
             durable: self.durable_seq(),
             flushed: self.flushed_seq(),
@@ -156,10 +163,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             table_memory_bytes: self.directory.caches().pinned_bytes() as u64,
             filter_memory_bytes: self.directory.caches().filters().stats().bytes as u64,
             lookups: self.directory.caches().lookups(),
-            snapshots,
+            snapshots: self.snapshots.count() as u64,
             retired_tables: retired.tables,
             retired_table_bytes: retired.table_bytes,
             pins: self.pins(),
+            ..EngineStats::default()
         }
     }
 

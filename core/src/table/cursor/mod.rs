@@ -54,7 +54,12 @@ pub struct TableCursor<V: Vfs> {
 impl<V: Vfs> Table<V> {
     /// A cursor that is not yet on a key.
     pub fn cursor(self: &Arc<Self>, options: CursorOptions) -> TableCursor<V> {
-        TableCursor { table: self.clone(), walk: Walk::new(options, ReadTier::Disk) }
+        self.cursor_in_tier(options, ReadTier::Disk)
+    }
+
+    /// As [`Table::cursor`], with blocks read from `tier`.
+    pub(crate) fn cursor_in_tier(self: &Arc<Self>, options: CursorOptions, tier: ReadTier) -> TableCursor<V> {
+        TableCursor { table: self.clone(), walk: Walk::new(options, tier) }
     }
 }
 

@@ -33,6 +33,10 @@ pub(super) fn ratio(part: u64, of: u64) -> f64 {
     if of == 0 { 0.0 } else { part as f64 / of as f64 }
 }
 
+fn memory_of_rings(report: &HotReport) -> u64 {
+    [&report.read, &report.write, &report.value_log].into_iter().flatten().map(|ring| ring.memory_bytes).sum()
+}
+
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Computes a snapshot of the database's statistics. Does not wait for background work or syncs.
     pub fn stats(&self) -> StatsSnapshot {
@@ -44,8 +48,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn stats_with(&self, hot_report: HotReport) -> StatsSnapshot {
         let e = self.engine().stats();
         let write = self.write_stats(hot_report.hot_key_limited);
-        let rings = [&hot_report.read, &hot_report.write, &hot_report.value_log];
-        let hot_bytes = rings.into_iter().flatten().map(|ring| ring.memory_bytes).sum();
+        let hot_bytes = memory_of_rings(&hot_report);
         let (hot, value_log_hot) = hot(hot_report);
         let compaction = self.engine().compaction_stats(self.options().compaction_value_alert_threshold);
         let regions = self.inner.stats.regions.read().clone();
@@ -66,6 +69,16 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             write,
             ..StatsSnapshot::default()
         }
+    }
+
+    /// The memory and the sizes of the files, at a fraction of the cost of [`Db::stats`]. The write
+    /// amplification is not computed.
+    #[doc(hidden)]
+    pub fn usage(&self) -> (super::MemorySnapshot, super::SpaceSnapshot) {
+        let e = self.engine().usage_stats();
+        let hot_report = self.hot_report();
+        let write = self.write_stats(hot_report.hot_key_limited);
+        (self.memory(&e, &write, memory_of_rings(&hot_report)), super::section::space(&e))
     }
 
     fn write_stats(&self, hot_key_limited: u64) -> WriteStatsSnapshot {

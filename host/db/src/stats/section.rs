@@ -99,7 +99,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
     }
 
-    fn memory(&self, e: &EngineStats, write: &WriteStatsSnapshot, hot_bytes: u64) -> MemorySnapshot {
+    pub(super) fn memory(
+        &self,
+        e: &EngineStats,
+        write: &WriteStatsSnapshot,
+        hot_bytes: u64,
+    ) -> MemorySnapshot {
         let options = self.engine().options();
         let memtables = options.memtable_bytes as u64 * (options.sealed_memtables_max as u64 + 1);
         let iterators = e.pins.iter().map(|p| p.memory_bytes).sum();
@@ -181,7 +186,7 @@ fn segments(e: &EngineStats) -> Vec<SegmentBytes> {
     e.segments.iter().map(segment).collect()
 }
 
-fn space(e: &EngineStats) -> SpaceSnapshot {
+pub(super) fn space(e: &EngineStats) -> SpaceSnapshot {
     let c = &e.counters;
     let table_bytes: u64 = e.levels.iter().map(|l| l.bytes + l.ingest_bytes).sum();
     let value_log_bytes: u64 = e.segments.iter().map(|s| s.size).sum();

@@ -71,15 +71,19 @@ pub const COMMANDS: &[Command] = &[Command {
 }];
 
 fn get(call: &mut Call<'_>) -> Answer<Reply> {
+    let is_glob = |pattern: &[u8]| pattern.iter().any(|byte| b"*?[\\".contains(byte));
+    let patterns: Vec<(&[u8], bool)> =
+        call.args[2..].iter().map(|pattern| (*pattern, is_glob(pattern))).collect();
     let mut matcher = Matcher::new();
     let mut pairs = Vec::new();
     for (name, setting) in
         settings::all().flat_map(|setting: &'static Setting| setting.names().map(move |name| (name, setting)))
     {
-        for pattern in &call.args[2..] {
-            let is_meant = match HIDDEN.contains(&name) {
-                true => pattern.eq_ignore_ascii_case(name.as_bytes()),
-                false => matcher.matches(pattern, name.as_bytes(), true)?,
+        for &(pattern, is_glob) in &patterns {
+            let is_meant = if is_glob {
+                !HIDDEN.contains(&name) && matcher.matches(pattern, name.as_bytes(), true)?
+            } else {
+                pattern.eq_ignore_ascii_case(name.as_bytes())
             };
             if is_meant {
                 pairs.push((Reply::Text(name), Reply::bulk(setting.get(&call.state.config))));

@@ -54,8 +54,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("hz:10"));
     line(out, format_args!("configured_hz:{}", shown("hz", call)));
     line(out, format_args!("lru_clock:{}", (call.keys.now() / 1000) & 0xff_ffff));
-    let program = std::env::current_exe().map_or_else(|_| String::new(), |file| file.display().to_string());
-    line(out, format_args!("executable:{program}"));
+    line(out, format_args!("executable:{}", *PROGRAM));
     let file = state.config.file.as_deref().map_or_else(String::new, |file| file.display().to_string());
     line(out, format_args!("config_file:{file}"));
     line(out, format_args!("io_threads_active:{}", u8::from(state.config.io_threads() > 1)));
@@ -87,6 +86,11 @@ fn read_proc(file: &str) -> Option<String> {
 static SYSTEM: LazyLock<String> = LazyLock::new(|| match read_proc("/proc/sys/kernel/osrelease") {
     Some(release) => format!("Linux {}", release.trim()),
     None => std::env::consts::OS.to_owned(),
+});
+
+/// The path of the running program.
+static PROGRAM: LazyLock<String> = LazyLock::new(|| {
+    std::env::current_exe().map_or_else(|_| String::new(), |file| file.display().to_string())
 });
 
 /// As in Redis, it is read once.

@@ -53,7 +53,7 @@ impl Call<'_> {
 
     /// As [`Call::read_string`], for a command that needs only parts of the string.
     pub(super) fn read_parts<'k>(&mut self, key: &'k [u8]) -> Answer<Parts<'k>> {
-        let found = self.keys.find_stored(self.db, key).and_then(|found| self.counted(key, found))?;
+        let found = self.keys.find_for_part(self.db, key).and_then(|found| self.counted(key, found))?;
         Parts::of(self.keys, Slot { db: self.db, key, found })
     }
 

@@ -272,6 +272,13 @@ pub trait Backend: Send + Sync {
     /// Returns an error if a storage operation fails.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>>;
 
+    /// As [`Backend::get`], for a caller that needs only a part of the value. A value that is cached does not
+    /// count toward the limit of a non-blocking backend.
+    #[doc(hidden)]
+    fn get_for_part(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        self.get(table, key)
+    }
+
     /// Returns the expiry time of `key` in Unix milliseconds (0 = never), if it exists. Does not read the
     /// value.
     ///

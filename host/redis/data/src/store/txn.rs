@@ -143,6 +143,15 @@ impl Txn {
         self.backend.get(table, key)
     }
 
+    /// As [`Backend::get_for_part`], for a Redis key.
+    pub(super) fn get_for_part(&mut self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        if let Some(own) = self.changes.get(table, key) {
+            return self.own_entry(table, key, own);
+        }
+        self.read.push(table, key, self.since);
+        self.backend.get_for_part(table, key)
+    }
+
     /// As [`Txn::get`], for a row of a collection, which needs no precondition.
     pub(super) fn get_untracked(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         self.changes.get(table, key).map_or_else(|| self.backend.get(table, key), |own| Ok(own.map(stored)))

@@ -187,6 +187,13 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         }))
     }
 
+    fn get_for_part(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        match &self.reads {
+            Reads::NonBlocking(budget) => budget.for_part(|| self.get(table, key)),
+            Reads::Blocking | Reads::At(_) => self.get(table, key),
+        }
+    }
+
     fn get_metadata(&self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
         let location = self.location_of(table);
         let found =
@@ -392,7 +399,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn memory(&self) -> Option<MemorySnapshot> {
-        Some(self.db.stats().engine.memory)
+        Some(self.db.usage().0)
     }
 
     fn checkpoint(&self, target: &str) -> Result<u64> {
@@ -424,10 +431,9 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn space(&self) -> Space {
-        let stats = self.db.stats();
-        let engine = &stats.engine;
-        let disk = engine.space.table_bytes + engine.space.value_log_bytes + engine.space.wal_bytes;
-        Space { memory: Some(engine.memory.used_bytes), disk: Some(disk) }
+        let (memory, space) = self.db.usage();
+        let disk = space.table_bytes + space.value_log_bytes + space.wal_bytes;
+        Space { memory: Some(memory.used_bytes), disk: Some(disk) }
     }
 }
 

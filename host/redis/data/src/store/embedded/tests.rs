@@ -143,3 +143,41 @@ fn commit_checks_its_conditions_although_detect_conflicts_is_off() {
     assert!(matches!(embedded.commit(&puts(["a"], b"3", 0), &conditions), Err(CommitError::Conflict)));
     assert_eq!(get(&embedded, "a"), Ok(Some("2".into())));
 }
+
+#[test]
+fn a_cached_value_counts_toward_the_limit_unless_a_part_is_read() {
+    let (embedded, _) = open();
+    let inline = embedded.nonblocking().unwrap();
+    let value = vec![b'x'; NONBLOCKING_VALUE_BYTES_MAX as usize + 1];
+    embedded.commit(&puts(["wide"], &value, 0), &Conditions::NONE).unwrap();
+    embedded.db.flush().unwrap();
+    assert!(matches!(inline.get_for_part(TABLE, b"wide"), Err(Error::WouldBlock)), "it is not cached yet");
+
+    (0..3).for_each(|_| drop(embedded.get(TABLE, b"wide").unwrap()));
+    inline.begin();
+    for _ in 0..100 {
+        assert_eq!(inline.get_for_part(TABLE, b"wide").unwrap().unwrap().value.len(), value.len());
+    }
+    assert!(matches!(inline.get(TABLE, b"wide"), Err(Error::WouldBlock)));
+}
+
+#[test]
+fn a_random_key_of_a_table_needs_no_disk_once_its_block_is_cached() {
+    for count in [2_000, 20_000] {
+        let (embedded, fs) = open();
+        let inline = embedded.nonblocking().unwrap();
+        embedded
+            .commit(&puts((0..count).map(|n| format!("{n:06}")), b"value", 0), &Conditions::NONE)
+            .unwrap();
+        embedded.db.flush().unwrap();
+        assert_eq!(inline.sample_key(TABLE, 0), Err(Error::WouldBlock));
+
+        for seed in 0..20 {
+            let drawn = embedded.sample_key(TABLE, seed).unwrap();
+            let calls = fs.calls();
+            inline.begin();
+            assert_eq!(inline.sample_key(TABLE, seed), Ok(drawn), "{count} keys");
+            assert_eq!(fs.calls(), calls);
+        }
+    }
+}

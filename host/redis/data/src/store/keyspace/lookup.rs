@@ -9,6 +9,14 @@ use crate::fail::{Answer, Fail};
 use crate::store::backend::{Stored, Table};
 use crate::store::field_expiry;
 
+/// How much of its value a lookup needs.
+#[derive(Clone, Copy)]
+enum Needed {
+    Value,
+    Part,
+    Metadata,
+}
+
 impl Keyspace {
     /// Looks a key up.
     ///
@@ -33,7 +41,12 @@ impl Keyspace {
 
     /// As [`Keyspace::find`], but a chunked string appears as the collection that stores it.
     pub(crate) fn find_stored(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
-        self.look_up(db, key, true)
+        self.look_up(db, key, Needed::Value)
+    }
+
+    /// As [`Keyspace::find_stored`], for a command that reads a part of a string, and charges that part.
+    pub(crate) fn find_for_part(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        self.look_up(db, key, Needed::Part)
     }
 
     /// As [`Keyspace::slot`], by [`Keyspace::find_metadata`]. Enough to overwrite or delete the key, or to
@@ -52,19 +65,19 @@ impl Keyspace {
     /// As [`Keyspace::slot`].
     #[doc(hidden)]
     pub fn find_metadata(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
-        self.look_up(db, key, false)
+        self.look_up(db, key, Needed::Metadata)
     }
 
     #[inline]
-    fn look_up(&mut self, db: u8, key: &[u8], needs_value: bool) -> Answer<Option<Found>> {
+    fn look_up(&mut self, db: u8, key: &[u8], needed: Needed) -> Answer<Option<Found>> {
         if key.len() > NAME_BYTES_MAX {
             return Err(Error::KeyTooLarge(key.len()).into());
         }
         let table = Table::Keys(self.space(db));
-        let entry = if needs_value {
-            self.txn.get(table, key)?.map(Stored::with_len)
-        } else {
-            self.txn.get_metadata(table, key)?
+        let entry = match needed {
+            Needed::Value => self.txn.get(table, key)?.map(Stored::with_len),
+            Needed::Part => self.txn.get_for_part(table, key)?.map(Stored::with_len),
+            Needed::Metadata => self.txn.get_metadata(table, key)?,
         };
         let Some((stored, len)) = entry else { return Ok(None) };
         if let Some(footprint) = &mut self.footprint {

@@ -15,8 +15,8 @@
 
 use std::sync::Arc;
 
-use nokv_core::Result;
 use nokv_core::formats::redis::SPACES;
+use nokv_core::{Error, Result};
 use parking_lot::Mutex;
 
 use super::Keyspace;
@@ -94,14 +94,25 @@ struct Space {
 
 /// The surveys of all spaces. Forks share them.
 #[derive(Default)]
-pub(super) struct Surveys([Space; SPACES]);
+pub(super) struct Surveys {
+    spaces: [Space; SPACES],
+    /// The seed of a draw that had to wait for the disk. The next draw repeats it, because a new one would
+    /// favor the keys that are in memory.
+    unfinished_seed: Mutex<Option<u64>>,
+}
 
 impl Keyspace {
     /// Lets the backend draw a live key. Returns `None` if all draws fail.
     pub(crate) fn sampled_key(&mut self, db: u8) -> Result<Option<Vec<u8>>> {
         let table = Table::Keys(self.space(db));
+        let surveys = Arc::clone(self.surveys.get_or_insert_default());
         for _ in 0..SAMPLES_MAX {
-            if let Some(key) = self.txn.backend().sample_key(table, below(u64::MAX))?
+            let seed = surveys.unfinished_seed.lock().take().unwrap_or_else(|| below(u64::MAX));
+            let drawn = self.txn.backend().sample_key(table, seed);
+            if matches!(drawn, Err(Error::WouldBlock)) {
+                *surveys.unfinished_seed.lock() = Some(seed);
+            }
+            if let Some(key) = drawn?
                 && self.txn.expiry_of(table, &key)?.is_some_and(|expires_at| !self.is_over(expires_at))
             {
                 return Ok(Some(key));
@@ -114,7 +125,7 @@ impl Keyspace {
     pub(crate) fn random_key(&mut self, db: u8) -> Result<Option<Vec<u8>>> {
         let table = Table::Keys(self.space(db));
         let surveys = Arc::clone(self.surveys.get_or_insert_default());
-        let space = &surveys.0[usize::from(self.space(db)) % SPACES];
+        let space = &surveys.spaces[usize::from(self.space(db)) % SPACES];
         if let Some(mut survey) = space.survey.try_lock() {
             self.advance_survey(table, &mut survey, space)?;
         }

@@ -20,6 +20,9 @@ use crate::store::backend::{Cursor, Table};
 /// Strings up to this length stay whole.
 const WHOLE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 
+/// The bytes that are copied or counted in a nanosecond, at least.
+const BYTES_PER_EFFORT: usize = 2;
+
 const CORRUPT: Fail = Fail::of("ERR storage: a string has an invalid length or chunk");
 
 fn is_chunked(found: &Found) -> bool {
@@ -107,6 +110,7 @@ impl<'k> Parts<'k> {
     /// The bytes in `range`, with zeros beyond the end.
     pub(crate) fn read(&self, keys: &mut Keyspace, range: Range<usize>) -> Answer<Vec<u8>> {
         let Some(of) = &self.chunks else {
+            keys.budget.spend(range.len() / BYTES_PER_EFFORT)?;
             let mut bytes = vec![0; range.len()];
             overlay(&mut bytes, range.start, &self.whole, 0);
             return Ok(bytes);
@@ -129,7 +133,7 @@ impl<'k> Parts<'k> {
     /// As [`Parts::read`], without a copy if the string is stored whole.
     pub(crate) fn view(&self, keys: &mut Keyspace, range: Range<usize>) -> Answer<Cow<'_, [u8]>> {
         match self.whole.get(range.clone()) {
-            Some(bytes) => Ok(Cow::Borrowed(bytes)),
+            Some(bytes) => keys.budget.spend(bytes.len() / BYTES_PER_EFFORT).map(|()| Cow::Borrowed(bytes)),
             None => self.read(keys, range).map(Cow::Owned),
         }
     }

@@ -163,7 +163,20 @@ impl Hll {
     /// [`DAMAGED`].
     pub fn take_over(&mut self, all: &Registers, sparse_max: usize) -> Answer<()> {
         for (at, value) in all.iter().enumerate().filter(|(_, value)| **value != 0) {
+            if !self.is_sparse() {
+                break;
+            }
             self.raise(at, *value, sparse_max)?;
+        }
+
+        // Dense registers are packed four at a time.
+        if !self.is_sparse() {
+            let mut raised = *all;
+            self.merge_into(&mut raised)?;
+            let (threes, _) = self.0[HEADER_BYTES..].as_chunks_mut::<3>();
+            for (to, [a, b, c, d]) in threes.iter_mut().zip(raised.as_chunks::<4>().0) {
+                *to = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+            }
         }
         self.set_stale();
         Ok(())
