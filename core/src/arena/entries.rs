@@ -95,10 +95,13 @@ impl NewEntry {
     pub fn new(arena: &Arena, entry: &EntryRef<'_>) -> Self {
         let value = entry.value;
         let value_bytes = u32::try_from(value.len()).expect("values end at VALUE_BYTES_MAX");
+
+        // Each skip link has a chance of one in eight. Hashing the version and the seq needs no shared RNG.
         let skip_links =
             (splitmix::nth(entry.version.0, entry.seq.0).trailing_zeros() / 3).min(SKIP_LINKS_MAX) as usize;
         let link_bytes = (skip_links * size_of::<AtomicPtr<Entry>>()).next_multiple_of(ALIGN);
         let block = arena.alloc(link_bytes + size_of::<Entry>() + value.len());
+
         // SAFETY: the block is ours, aligned and long enough for the links, the head and the value.
         unsafe {
             let at = block.byte_add(link_bytes).cast::<Entry>();

@@ -98,11 +98,14 @@ impl<'a> Filter<'a> {
         let shadowed =
             matches!(self.previous, Some((v, s)) if v == entry.version && self.shadows(s, entry.seq));
         self.previous = Some((entry.version, entry.seq));
+
         let newer = self.deletes.partition_point(|d| *d > entry.seq);
         let hidden_whole = self.deletes[..newer].last().is_some_and(|d| self.shadows(*d, entry.seq))
             || ranges.iter().any(|r| self.shadows(*r, entry.seq));
         let expired = entry.kind.has_value() && entry.is_expired(self.cut_ms);
         let is_delete = entry.kind == Kind::Delete || expired;
+
+        // Remember the tombstone even if it is dropped below, because it hides the key's later entries.
         if is_delete && !hidden_whole {
             self.deletes.insert(newer, entry.seq);
         }
@@ -110,6 +113,7 @@ impl<'a> Filter<'a> {
             // The newer tombstone covers everything that this entry shadows.
             return Fate::Drop;
         }
+
         if !is_delete && entry.kind != Kind::Purge {
             if !shadowed {
                 return Fate::Keep;
@@ -121,9 +125,11 @@ impl<'a> Filter<'a> {
                     || older.may_hold(key, Version(entry.version.0 - 1), entry.seq));
             return if lower_may_exist { Fate::Keep } else { Fate::Drop };
         }
+
         if entry.kind == Kind::Purge && shadowed {
             return Fate::Drop;
         }
+
         // A delete, an expired entry, or a purge.
         let in_oldest_stripe = self.stripe(entry.seq) == 0;
         let is_early = planted::is(Bug::DeleteDroppedEarly);

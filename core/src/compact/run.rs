@@ -212,11 +212,13 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
         suspended: None,
         metadata_bytes_max: cuts.metadata_bytes_max.unwrap_or(usize::MAX),
     };
+
     entries.seek_first()?;
     let separates_from = relocate.separates_from();
     let mut new_key = true;
     let mut covering: &[Seq] = &[];
     let mut held: Option<(Version, Seq)> = None;
+
     while let Some((entry, _)) = entries.entry() {
         let key = entries.key();
         if new_key {
@@ -224,6 +226,7 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
             held = None;
             covering = ranges.all.covering(key);
         }
+
         stats.entries_in += 1;
         if stats.entries_in % CANCEL_CHECK_ENTRIES == 0
             && (job.is_cancelled)()
@@ -231,11 +234,15 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
         {
             return Err(Error::Busy("the database is closing"));
         }
+
         let fate = if job.dropped.contains_key(&key.cf) {
             Fate::Drop
         } else {
             filter.decide(key, &entry, covering, older)
         };
+
+        // A held purge is written after all if a value of its version is kept, which would otherwise
+        // reappear.
         if fate == Fate::Keep
             && entry.kind.has_value()
             && let Some((version, seq)) = held.take()
@@ -244,6 +251,7 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
             out.add(key, &without_value(Kind::Purge, version, seq))?;
             stats.entries_out += 1;
         }
+
         match fate {
             Fate::Drop => {}
             Fate::KeepWithNext => held = Some((entry.version, entry.seq)),
@@ -264,9 +272,11 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
             Fate::Keep => out.add(key, &entry)?,
             Fate::KeepAsDelete => out.add(key, &without_value(Kind::Delete, entry.version, entry.seq))?,
         }
+
         stats.entries_out += u64::from(matches!(fate, Fate::Keep | Fate::KeepAsDelete));
         new_key = entries.next()?;
     }
+
     relocate.write_out()?;
     out.finish()?;
     stats.dropped = filter.dropped().max(ranges.dropped);
@@ -292,6 +302,7 @@ fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderT
         if job.dropped.contains_key(&f.cf) {
             continue;
         }
+
         let mut previous_stripe = None;
         let mut seqs = Vec::new();
         for seq in &f.seqs {
@@ -307,6 +318,8 @@ fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderT
                 dropped = dropped.max(*seq);
             }
         }
+
+        // Adjacent fragments that are left with the same seqs become one.
         match kept.last_mut() {
             _ if seqs.is_empty() => {}
             Some(last) if (last.cf, &last.end, &last.seqs) == (f.cf, &f.start, &seqs) => {
@@ -315,6 +328,7 @@ fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderT
             _ => kept.push(Fragment { cf: f.cf, start: f.start.clone(), end: f.end.clone(), seqs }),
         }
     }
+
     let mut ranges = Ranges { all, kept: RangeSet::new(), dropped };
     ranges.kept.merge(kept);
     ranges
@@ -348,6 +362,8 @@ impl<O: Outputs> Writer<'_, O> {
         if !self.separate.is_empty() {
             self.switch_output(key)?;
         }
+
+        // A full output is closed only between user keys, so that no key straddles two tables.
         if let Some(builder) = &self.builder
             && (builder.estimated_bytes() >= self.split
                 || builder.metadata_bytes() >= self.metadata_bytes_max)
@@ -356,11 +372,13 @@ impl<O: Outputs> Writer<'_, O> {
             self.close(Some(key))?;
             self.lower = Some(key.to_buf());
         }
+
         let builder = match &mut self.builder {
             Some(builder) => builder,
             none => none.insert(self.outputs.create()?),
         };
         builder.add(key, entry)?;
+
         let written = builder.written_bytes();
         if written > self.reported_bytes {
             self.outputs.wrote(written - self.reported_bytes);

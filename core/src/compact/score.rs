@@ -60,10 +60,12 @@ pub fn scores<T: TableInfo>(version: &Version<T>, busy: &BusySet, opts: &PickOpt
         value_bytes: [0; LEVELS],
         debt_bytes: 0,
     };
+
     let values: [u64; LEVELS] = core::array::from_fn(|n| levels[n].value_bytes());
     // The tables count too: their rewrite is the price of finding the shadowed values.
     let all_values = values.iter().chain(&whole).fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
     let deepest = (0..LEVELS).rev().find(|n| values[*n] > 0).unwrap_or(0);
+
     for (n, level) in levels.iter().enumerate() {
         let ingest = || level.ingest.iter().filter(free);
         let tables = || level.tables.iter().filter(free);
@@ -72,6 +74,7 @@ pub fn scores<T: TableInfo>(version: &Version<T>, busy: &BusySet, opts: &PickOpt
         let in_level = tables().map(TableInfo::value_bytes).fold(0, u64::saturating_add);
         scores.level_bytes[n] = bytes;
         scores.value_bytes[n] = in_ingest.saturating_add(in_level);
+
         scores.ingest[n] = per_mille(ingest().count() as u64, opts.ingest_tables as u64);
         scores.level[n] = match n {
             0 => per_mille(tables().count() as u64, opts.l0_tables as u64)
@@ -79,6 +82,7 @@ pub fn scores<T: TableInfo>(version: &Version<T>, busy: &BusySet, opts: &PickOpt
             LAST => 0,
             _ => per_mille(bytes, target_bytes[n]),
         };
+
         let value = |here| value_score(here, bytes, all_values, opts.value_weight);
         scores.ingest[n] = scores.ingest[n].saturating_add(value(in_ingest));
         // The deepest level with value pointers shadows no separated values.
@@ -86,6 +90,7 @@ pub fn scores<T: TableInfo>(version: &Version<T>, busy: &BusySet, opts: &PickOpt
             scores.level[n] = scores.level[n].saturating_add(value(in_level));
         }
     }
+
     scores.debt_bytes = debt(&scores);
     scores
 }

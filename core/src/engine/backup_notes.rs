@@ -83,9 +83,13 @@ pub fn remove(fs: &impl Vfs, dir: &str, name: &str) -> Result<()> {
 pub(super) fn recover(fs: &impl Vfs, dir: &str, last: Seq) -> Result<Option<Seq>> {
     let kept = read(fs, dir, NOTES_FILE).and_then(|bytes| {
         let Some((stored, _)) = parse(&bytes).next() else { return Ok(None) };
+        // Notes are useless if they name lost writes, or if an earlier open's empty note is followed by
+        // writes.
         if parse(&bytes).any(|(seq, payload)| seq > last.0 || (payload.is_empty() && seq < last.0)) {
             return remove(fs, dir, NOTES_FILE).map(|()| None);
         }
+
+        // This open's empty note replaces an earlier one, or a torn tail.
         let end = parse(&bytes)
             .take_while(|(_, payload)| !payload.is_empty())
             .map(|(_, payload)| payload.len() as u64 + 16)
@@ -99,6 +103,7 @@ pub(super) fn recover(fs: &impl Vfs, dir: &str, last: Seq) -> Result<Option<Seq>
             .at(IoOp::Write.name(), &path)
             .map(|()| Some(Seq(stored)))
     });
+
     // A gap in the backup is better than a database that does not open.
     kept.or_else(|error| {
         if fs.size(&join(dir, NOTES_FILE)).is_ok() {

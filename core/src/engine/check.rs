@@ -73,6 +73,7 @@ impl<'e, V: Vfs> Checker<'e, V> {
         if let Err(what) = level::check(&view.tables, &view.tables, &Installing::default()) {
             report.problems.push(Error::corrupt(self.directory.path("CURRENT"), 0, what));
         }
+
         for table in view.tables.tables() {
             let bytes = table.meta().file_bytes;
             report.tables += 1;
@@ -82,9 +83,12 @@ impl<'e, V: Vfs> Checker<'e, V> {
             note(&mut report, result)?;
             progress(bytes);
         }
+
+        // This check reads the tables again, so it would only repeat the report of a corrupt one.
         if report.is_clean() {
             note(&mut report, level::check_key_order(&view.tables, self.cursor_options))?;
         }
+
         for memtable in view.memtables() {
             let mut cursor = memtable.index().cursor();
             let result = cursor.seek_first().and_then(|()| self.check_cursor(&mut cursor, None, &mut report));
@@ -112,6 +116,7 @@ impl<'e, V: Vfs> Checker<'e, V> {
                 return Err(Error::corrupt(self.source_name(table), 0, "keys out of order"));
             }
             previous.get_or_insert_default().set(key);
+
             while let Some(entry) = cursor.entry() {
                 report.entries += 1;
                 if entry.kind == Kind::Pointer {

@@ -52,17 +52,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Some(cause) = self.health.failure() {
             return Err(Error::ReadOnly(cause.to_string()));
         }
+
+        // A transient flush error does not end the close: the log is kept, and the next open replays it.
         let flushed = if planted::is(Bug::CloseTrustsLog) { Ok(()) } else { self.flush_all() };
         if let Err(error) = &flushed
             && !is_transient(error)
         {
             return flushed;
         }
+
         self.review_unclaimed_backup(true)?;
+        // A backup that has read every write needs no log to be kept.
         if self.retired.followed() >= self.last_seq() {
             self.wal.retention.keep_for_backup(0);
         }
         self.remove_retired()?;
+
         // Seal the head segments so that the next open can verify their lengths.
         self.vlog.seal_heads();
         let segments = self.sync_values()?;
@@ -71,6 +76,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.trim_log_at_close()?;
         }
         let end = batch_log.seal_for_close()?;
+
         let mut install = self.install.lock();
         let mut edits = Vec::new();
         let state = install.manifest.state();
@@ -86,6 +92,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
             batch_log.release_below(floor)?;
         }
+
         let heads = self.vlog.segments().into_iter().filter(|s| s.head);
         let clean = CleanClose {
             wal_segment: end.segment,

@@ -191,10 +191,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 if !victims.is_empty() {
                     return self.collect_now(self.limit_to_free_space(victims)?, is_cancelled, wait);
                 }
+
+                // A segment that failed verification is never collected, so its deleted values cannot be
+                // erased.
                 if let Some((bucket, segment)) = self.gc.refused_ids().into_iter().find(|id| is_old(*id)) {
                     let file = format!("segment {segment} of value-log bucket {bucket}");
                     return Err(Error::corrupt(file, 0, "a segment that can be collected"));
                 }
+
                 erasure.backup_seq = self.published();
                 erasure.backup_deadline_ns = self.clock.monotonic_ns().saturating_add(BACKUP_WAIT_NS);
                 Stage::Files(self.directory.next_table_id())
@@ -233,6 +237,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let needed = erasure.backup_seq;
         let due_ns = erasure.backup_deadline_ns;
         let followed = self.retired.followed();
+        // A backup has until the deadline to store the older writes. After it, its files are released.
         if self.clock.monotonic_ns() < due_ns {
             if followed < needed {
                 return Err(Error::Busy("the backup has yet to store older writes"));
@@ -245,6 +250,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if followed < needed {
             self.retired.release_followed_segments();
         }
+
         // Only now, so that followers have had time to read on.
         self.wal.retention.release_before(erasure.first_log_segment);
         self.finish_work(self.remove_retired())?;
@@ -252,11 +258,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.retired.has_table_below(first_table) || self.retired.segments().iter().any(is_old) {
             return Err(Error::Busy("older files are being read"));
         }
+
         let log = self.wal.log().ok_or(Error::Closed)?;
         if log.segments().first().is_some_and(|first| first.number < erasure.first_log_segment) {
             self.flush_for_erasure(erasure)?;
             return Err(Error::Busy("older segments of the log are still needed"));
         }
+
         let manifest = &mut self.install.lock().manifest;
         manifest.erase_history().inspect_err(|error| self.health.poison_if_fatal(error))?;
         // An open that truncates a torn tail keeps the orphans of the crash.

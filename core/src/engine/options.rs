@@ -118,6 +118,7 @@ impl<C> EngineOptions<C> {
         {
             return fail("wal_segment_bytes must be between 256 KiB and 4 GiB");
         }
+
         if self.value_log_segment_bytes < 64 << 10 {
             return fail("value_log_segment_bytes must be at least 64 KiB");
         }
@@ -131,6 +132,7 @@ impl<C> EngineOptions<C> {
         if !is_share(self.gc.sample_size_ratio) || !is_share(self.gc.sample_count_ratio) {
             return fail("gc.sample_size_ratio and gc.sample_count_ratio must be between 0 and 1");
         }
+
         if self.table_bytes < 4 << 10 {
             return fail("table_bytes must be at least 4 KiB");
         }
@@ -146,6 +148,7 @@ impl<C> EngineOptions<C> {
         if !is_available(self.table.compression) {
             return fail("compression is not in this build");
         }
+
         if self.open_files_max == 0 {
             return fail("open_files_max must be at least 1");
         }

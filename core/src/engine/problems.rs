@@ -54,6 +54,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Err(closed) = self.health.check_open() {
             return Vec::from([Problem::Failed(self.failure().unwrap_or(closed))]);
         }
+
         self.recheck_full_disk();
         let reads = self.read_errors();
         // After a fatal error no probe runs, so a measured limit could never end.
@@ -63,6 +64,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         let refusal = self.write_refusal();
         let stall_ms = self.watch_stall().filter(|ms| *ms >= LONG_STALL_MS && refusal.is_none());
+
         let all = [
             self.failure().map(Problem::Failed),
             reads.iter().find(|error| is_damage(error)).cloned().map(Problem::Corruption),

@@ -234,10 +234,12 @@ impl<F: VfsFile> Frames<F> {
             if rest.len() < FRAME_HEAD_BYTES {
                 return Ok(None);
             }
+
             let zeros = zeros_before(rest) / 8 * 8;
             let head = rest.get(zeros..).and_then(|rest| rest.first_chunk()).copied();
             at += zeros as u64;
             let Some(head) = head else { continue };
+
             if let Ahead::Frame(head) = Ahead::read(head, self.len.saturating_sub(at))
                 && self.has_trailer(at, head)?
             {

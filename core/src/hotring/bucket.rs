@@ -144,27 +144,34 @@ impl<'r> Bucket<'r> {
     }
 
     fn try_admit(self, fingerprint: Fingerprint, key: KeyRef<'_>, tick: u32) -> Entered<'r> {
+        // Count the touch as dropped for now, and take that back if the key gets a node.
         let draws = self.admission.drops.fetch_add(1, Ordering::Relaxed);
         if fingerprint.tag & self.sample_mask != 0 {
             return Entered::Dropped;
         }
+
+        // Draw against the cached rank first, so that most cold keys need neither the lock nor a scan.
         let draw = splitmix::mix((draws ^ fingerprint.tag).wrapping_mul(splitmix::GAMMA));
         let is_drawn = |rank: u64| u128::from(draw) * (u128::from(rank) + 1) < 1 << 64;
         let known = window::counted(self.admission.coldest.load(Ordering::Relaxed), tick, 1);
         if !is_drawn(u64::from(known)) {
             return Entered::Dropped;
         }
+
         let Some(claim) = self.admission.claim.try_lock() else { return Entered::Dropped };
+        // Another thread may have admitted the key before this one took the lock.
         if let Some(at) = self.find(fingerprint) {
             self.admission.drops.fetch_sub(1, Ordering::Relaxed);
             return Entered::Was(at);
         }
+
         let Some((rank, at)) = self.coldest(tick) else { return Entered::Dropped };
         let word = window::word(tick, u32::try_from(rank).unwrap_or(window::COUNT_MAX));
         self.admission.coldest.store(word, Ordering::Relaxed);
         if !is_drawn(rank) {
             return Entered::Dropped;
         }
+
         // A report that is just copying the key out is not worth waiting for.
         let Some(mut held) = at.node().key.try_lock() else { return Entered::Dropped };
         let was_removed = at.is_removed();
@@ -175,6 +182,7 @@ impl<'r> Bucket<'r> {
         at.tag().store(fingerprint.tag, Ordering::Release);
         drop(held);
         drop(claim);
+
         self.admission.drops.fetch_sub(1, Ordering::Relaxed);
         if was_removed { Entered::New(at) } else { Entered::Instead(at) }
     }

@@ -37,6 +37,7 @@ fn collect<'r>(rings: &[&'r HotRing], now_ns: u64) -> Vec<Found<'r>> {
             });
         }
     }
+
     if rings.len() > 1 {
         found.sort_unstable_by_key(|f| f.fingerprint);
         found.dedup_by(|next, kept| {
@@ -60,6 +61,7 @@ pub(super) fn top(rings: &[&HotRing], n: usize, now_ns: u64) -> Vec<HotKey> {
     if n == 0 || found.is_empty() {
         return Vec::new();
     }
+
     let last = (n - 1).min(found.len() - 1);
     let (hotter, nth, _) = found.select_nth_unstable_by_key(last, |f| core::cmp::Reverse(f.count));
     let bar = nth.count;
@@ -67,6 +69,7 @@ pub(super) fn top(rings: &[&HotRing], n: usize, now_ns: u64) -> Vec<HotKey> {
     for f in hotter.iter().filter(|f| f.count > bar) {
         top.extend(f.key().map(|key| HotKey { key, count: f.count }));
     }
+
     // Break ties at the cutoff by smallest key, using a max-heap.
     let vacancies = n - top.len();
     let mut ties: BinaryHeap<KeyBuf> = BinaryHeap::new();
@@ -82,6 +85,7 @@ pub(super) fn top(rings: &[&HotRing], n: usize, now_ns: u64) -> Vec<HotKey> {
             }
         }
     }
+
     top.extend(ties.into_iter().map(|key| HotKey { key, count: bar }));
     top.sort_unstable_by(by_heat);
     top

@@ -52,6 +52,7 @@ impl HotRing {
             options.window_slot_ns = 0;
         }
         options.decay_shift = options.decay_shift.max(1);
+
         let bits = if options.bits == 0 { DEFAULT_BITS } else { options.bits.min(BITS_MAX) };
         let mut buckets = 1u64 << bits;
         let mut ways = usize::MAX;
@@ -60,6 +61,7 @@ impl HotRing {
             buckets = buckets.min(1 << fair.ilog2());
             ways = usize::try_from(options.node_cap / buckets).unwrap_or(usize::MAX);
         }
+
         Self {
             heads: (0..buckets).map(|_| OnceBox::new()).collect(),
             admissions: (0..buckets).map(|_| Admission::default()).collect(),
@@ -121,11 +123,13 @@ impl HotRing {
         if limit == 0 {
             return (self.touch_fingerprint(fingerprint, key, now_ns), false);
         }
+
         let tick = self.tick(now_ns);
         let Some(at) = self.enter(fingerprint, key, tick) else { return (0, false) };
         if at.is_removed() {
             return (self.hit(at, key, tick), false);
         }
+
         let (count, limited) = if at.window().is_none() {
             let base = at.node().base.load(Ordering::Relaxed);
             let below = |touches: u64| (touches.saturating_sub(base) < limit).then(|| touches + 1);
@@ -138,6 +142,7 @@ impl HotRing {
             add_expired(at, passed);
             (count, limited)
         };
+
         if limited {
             self.count_clamp();
         }
@@ -241,6 +246,7 @@ impl HotRing {
             touches += bucket.admission.retired.load(Ordering::Relaxed);
             drops += bucket.admission.drops.load(Ordering::Relaxed);
         }
+
         // A removal may be counted before its insert, making the counter briefly negative.
         let nodes = (self.counters.nodes.load(Ordering::Relaxed) as i64).max(0) as u64;
         let interval = self.options.decay_interval_ns;

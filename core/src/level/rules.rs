@@ -165,6 +165,7 @@ fn ids_new(old: &View<'_>, new: &View<'_>, install: &Install) -> Result<(), Stri
 fn moves_keep_order(old: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), String> {
     // Depth of a source: a greater one is read later. Tables within one ingest set have the same.
     let depth = |level: u8, ingest: bool| u16::from(level) * 2 + u16::from(!ingest);
+
     let mut before: alloc::vec::Vec<_> = old
         .sources()
         .map(|s| (Meta::meta(*s.table).id, depth(s.level, s.ingest), Meta::meta(*s.table)))
@@ -174,6 +175,7 @@ fn moves_keep_order(old: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), S
         let at = before.binary_search_by_key(&id, |(id, _, _)| *id).ok()?;
         Some(before[at].1)
     };
+
     // Level 0 and ingest sets are read by seq. Tables of a sorted level have no key in common, although their
     // ranges touch where one ends with a range delete that ends where the other starts.
     let has_order = |depth: u16| depth <= 1 || depth.is_multiple_of(2);
@@ -181,6 +183,7 @@ fn moves_keep_order(old: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), S
         let meta = Meta::meta(*source.table);
         let now = depth(source.level, source.ingest);
         let Some(was) = depth_before(meta.id).filter(|was| *was != now) else { continue };
+
         let start = meta.props.smallest.as_ref();
         let end = meta.props.largest.as_ref();
         for other in new.sources() {

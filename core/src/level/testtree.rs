@@ -33,6 +33,7 @@ pub(crate) fn table(word: &str) -> Arc<TableMeta> {
         head = rest;
         seqs = (min.parse().unwrap(), max.parse().unwrap());
     }
+
     let (id, range) = head.split_once(':').unwrap();
     let (smallest, largest) = range.split_once("..").unwrap_or((range, range));
     let mut props = TableProps {
@@ -43,6 +44,7 @@ pub(crate) fn table(word: &str) -> Arc<TableMeta> {
         seq_max: Seq(seqs.1),
         ..TableProps::default()
     };
+
     for part in parts {
         let (name, value) = part.split_once('=').unwrap();
         let value: u64 = value.parse().unwrap();
@@ -58,6 +60,7 @@ pub(crate) fn table(word: &str) -> Arc<TableMeta> {
             _ => panic!("{part}"),
         }
     }
+
     let id = TableId(id.parse().unwrap());
     Arc::new(TableMeta { id, file_bytes: bytes, checksum: 0, global_seq: None, props })
 }

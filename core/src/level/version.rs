@@ -122,10 +122,12 @@ impl<T: TableInfo> Version<T> {
                 }
             }
         }
+
         for (level, ingest, table) in added {
             let level = &mut levels[usize::from(level)];
             if ingest { &mut level.ingest } else { Arc::make_mut(&mut level.tables) }.push(table);
         }
+
         for (n, level) in levels.iter_mut().enumerate() {
             sort_newest_first(&mut level.ingest);
             let tables = Arc::make_mut(&mut level.tables);
@@ -134,6 +136,7 @@ impl<T: TableInfo> Version<T> {
                 _ => tables.sort_by(|a, b| a.meta().props.smallest.cmp(&b.meta().props.smallest)),
             }
         }
+
         let has_tables = |level: &Level<T>| !level.ingest.is_empty() || !level.tables.is_empty();
         let occupied = levels.iter().rev().fold(0, |bits, level| bits << 1 | u32::from(has_tables(level)));
         let tables = levels.iter().flat_map(|level| level.ingest.iter().chain(&*level.tables));

@@ -46,6 +46,8 @@ pub(super) fn corrected(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
     let (crc, rest) = bytes.split_first_chunk::<CRC_BYTES>()?;
     let crc = u32::from_le_bytes(*crc);
     let stored_len = u32::from_le_bytes(*rest.first_chunk()?);
+
+    // The wrong bit may be in the length itself, so try each single flip of it too.
     let lengths = (0..u32::BITS).map(|bit| stored_len ^ (1 << bit));
     [stored_len].into_iter().chain(lengths).find_map(|len| {
         let data_len = usize::try_from(len).ok()?;
@@ -57,6 +59,7 @@ pub(super) fn corrected(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
         if wrong_bits > 1 {
             return None;
         }
+
         let mut checked = [&len.to_le_bytes()[..], data].concat();
         let syndrome = crc32c(&checked) ^ crc;
         match (wrong_bits, syndrome.count_ones()) {

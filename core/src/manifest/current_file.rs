@@ -59,10 +59,13 @@ fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Resu
     if entry.is_dir {
         return Ok(fs.list(&path).at("list", &path)?.is_empty());
     }
+
     let is_ignored = [".lock", ".tmp", ".rdb"].iter().any(|end| name.ends_with(end));
     if ["LOCK", crate::engine::RESERVE_FILE].contains(&name) || is_ignored || SLOTS.contains(&name) {
         return Ok(true);
     }
+
+    // Anything else must be a manifest that an unfinished `create` left.
     if parse_name(name).is_none() || entry.size > FRESH_MANIFEST_BYTES_MAX {
         return Ok(false);
     }
@@ -70,6 +73,7 @@ fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Resu
     if frames.len() > FRESH_MANIFEST_BYTES_MAX {
         return Ok(false);
     }
+
     // The id is in the first group; any will do.
     let db_id =
         frames.bytes(0, 24)?.get(16..24).and_then(|b| b.first_chunk().copied()).map_or(0, u64::from_le_bytes);
@@ -97,10 +101,12 @@ pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Resu
             Ok(None)
         }
     };
+
     let single = match read_one(NAME)? {
         Some(bytes) => Some(Current::decode_with_format(&bytes).map_err(|m| damaged(dir, NAME, m))?),
         None => None,
     };
+
     let a = read_one(SLOTS[0])?;
     let b = read_one(SLOTS[1])?;
     let slot = if a.is_none() && b.is_none() {
@@ -121,6 +127,7 @@ pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Resu
             Err(m) => return Err(damaged(dir, SLOTS[0], m)),
         }
     };
+
     // Both forms coexist only while a database moves between file systems with and without atomic rename.
     Ok(match (single, slot) {
         (Some(single), Some(slot)) if slot.0.generation > single.0.generation => Some(slot),
@@ -154,6 +161,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
         let path = join(dir, NAME);
         unlink_if_exists(fs, &tmp)?;
         let file = fs.create(&tmp).at(IoOp::Create.name(), &tmp)?;
+
         // ORDER: sync the contents before the rename.
         let written = file.write_at(&current.to_bytes_in(format), 0).at(IoOp::Write.name(), &tmp);
         if let Err(error) = written {
@@ -167,6 +175,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
             file.sync().at(IoOp::Sync.name(), &tmp)?;
         }
         drop(file);
+
         fs.rename(&tmp, &path).at(IoOp::Rename.name(), &path)?;
         sync_dir(fs, dir)?;
         // Leftover slots have a lower generation and are ignored, so failing to delete them must not fail the
@@ -174,12 +183,14 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
         let _ = unlink_all(fs, dir, &SLOTS);
         return Ok(());
     }
+
     // Overwrite the older slot first, so that one slot is always valid.
     let older = match SLOTS.map(|name| read_slot(fs, dir, name)) {
         [Some(a), Some(b)] if b < a => 1,
         [Some(_), None] => 1,
         _ => 0,
     };
+
     // ORDER: sync the newer slot before overwriting the older one. Its writer may have crashed before syncing
     // it.
     let stays = join(dir, SLOTS[1 - older]);
@@ -192,6 +203,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
         Err(error) => return Err(Error::io(IoOp::Open.name(), &stays, error)),
     }
     sync_dir(fs, dir)?;
+
     for index in [older, 1 - older] {
         current.generation = next_generation(current, dir)?;
         let path = join(dir, SLOTS[index]);
@@ -209,6 +221,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u1
         file.sync().at(IoOp::Sync.name(), &path)?;
         sync_dir(fs, dir)?;
     }
+
     let _ = unlink_all(fs, dir, &[NAME]);
     Ok(())
 }

@@ -90,6 +90,7 @@ pub(crate) fn walk<F: VfsFile>(
         next_group += 1;
         at = end;
     }
+
     if next_group == 0 {
         return Err(Error::corrupt(file, 0, "the manifest has no edit group"));
     }
@@ -151,6 +152,7 @@ pub(super) fn replay_prefix<F: VfsFile>(
                 .inspect(|_| corrections.push(at))
                 .ok_or(what),
         };
+
         let (group, end) = match decoded {
             Ok(decoded) => decoded,
             Err(what @ (UNKNOWN_EDIT | UNKNOWN_FORMAT)) => {
@@ -166,6 +168,8 @@ pub(super) fn replay_prefix<F: VfsFile>(
             problem = Some((at, "the next group of this database"));
             break;
         }
+
+        // Fold into a copy, because a group that breaks a rule leaves the state half changed.
         let mut next = state.clone();
         let folded = next.fold(&group.edits).map_err(|(_, what)| what);
         if let Err(what) = folded.and_then(|()| next.check_database(group.db_id)) {
@@ -179,6 +183,8 @@ pub(super) fn replay_prefix<F: VfsFile>(
         groups += 1;
         at = end;
     }
+
+    // A corrected group that was then rejected is not part of the prefix.
     corrections.retain(|start| *start < at);
     Ok(Prefix { state, groups, whole_bytes: at, problem, corrected: corrections })
 }

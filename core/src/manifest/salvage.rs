@@ -71,6 +71,7 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
         Err(error) if is_damage(&error) => error,
         Err(error) => return Err(error),
     };
+
     let mut found = Found::default();
     let current = match current_file::read(fs, dir) {
         Ok((current, _)) => Some(current),
@@ -83,6 +84,8 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
     found.db_id = current.as_ref().map(|current| current.db_id);
     let of_current = found.problems.len();
     found.clean = current.as_ref().and_then(|current| current.clean.clone());
+
+    // Try the manifest that CURRENT names first, then the others from the newest.
     let mut numbers: Vec<u64> =
         fs.list(dir).at("list", dir)?.iter().filter_map(|entry| parse_name(&entry.name)).collect();
     numbers.sort_unstable_by(|a, b| b.cmp(a));
@@ -90,6 +93,7 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
         numbers.retain(|n| *n != current.manifest);
         numbers.insert(0, current.manifest);
     }
+
     for number in numbers {
         let named = current.as_ref().is_some_and(|current| current.manifest == number);
         if let Some(state) = try_manifest(fs, dir, number, current.as_ref(), &cause, &mut found)? {
@@ -106,6 +110,7 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
             break;
         }
     }
+
     found.cut = found.state.is_none() || found.problems.iter().skip(of_current).any(|it| !it.lost.is_empty());
     if let Some(state) = &mut found.state
         && let Some(clean) = &found.clean
@@ -130,6 +135,7 @@ fn damaged_current<V: Vfs>(fs: &V, dir: &str, cause: &Error) -> Result<Vec<Probl
         if !entries.iter().any(|e| e.name == name) {
             continue;
         }
+
         let path = join(dir, name);
         let whole = current_file::read_whole(fs, &path, nokv_formats::current::BYTES_MAX)
             .is_ok_and(|bytes| Current::decode(&bytes).is_ok());
@@ -142,6 +148,7 @@ fn damaged_current<V: Vfs>(fs: &V, dir: &str, cause: &Error) -> Result<Vec<Probl
             });
         }
     }
+
     if problems.is_empty() {
         let what = "recreate it: it is missing".to_string();
         problems.push(Problem { file: join(dir, NAME), what, lost: String::new(), keep: false });
@@ -162,6 +169,7 @@ fn try_manifest<V: Vfs>(
     let path = join(dir, &manifest_name(number));
     let problem =
         |what: String, lost: &str, keep| Problem { file: path.clone(), what, lost: lost.to_string(), keep };
+
     let mut frames = match open_frames(fs, &path) {
         Ok(frames) => frames,
         Err(error) if is_damage(&error) => {
@@ -171,17 +179,20 @@ fn try_manifest<V: Vfs>(
         }
         Err(error) => return Err(error),
     };
+
     let Prefix { state, groups, whole_bytes, problem: broken, corrected } =
         replay_prefix(&path, &mut frames, current.map(|current| current.db_id))?;
     for (id, name) in family_names(&read_rest(&mut frames, whole_bytes)?) {
         found.family_names.entry(id).or_insert(name);
     }
+
     if groups == 0 {
         let what = broken.map_or("at least one group", |(_, what)| what);
         let lost = "all changes to the LSM tree that no other manifest records";
         problems.push(problem(format!("leave it out: expected {what} at byte 0"), lost, true));
         return Ok(None);
     }
+
     let named = current.is_some_and(|current| current.manifest == number);
     if let Some(at) = corrected.first() {
         let what = match corrected.len() {
@@ -190,6 +201,7 @@ fn try_manifest<V: Vfs>(
         };
         problems.push(problem(what, "", true));
     }
+
     let clean = current.and_then(|current| current.clean.as_ref());
     let is_restored = !corrected.is_empty() && clean.is_none_or(|clean| clean.manifest_bytes == whole_bytes);
     if let Some((at, what)) = broken {

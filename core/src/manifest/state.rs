@@ -143,11 +143,13 @@ impl ManifestState {
                 edits.push(Edit::DropFamily { id: *id, at_seq });
             }
         }
+
         edits.push(Edit::NextFileId { id: self.next_file_id });
         edits.push(Edit::WalFloor { segment: self.wal_floor });
         edits.push(Edit::FlushedSeq { seq: self.flushed_seq });
         edits.push(Edit::LastSeq { seq: self.last_seq });
         edits.push(Edit::ExpiryCut { unix_ms: self.expiry_cut });
+
         for ((bucket, segment), s) in &self.vlog_segments {
             edits.push(Edit::VlogSegment {
                 bucket: *bucket,
@@ -159,9 +161,11 @@ impl ManifestState {
         for (bucket, segment) in &self.vlog_heads {
             edits.push(Edit::VlogHead { bucket: *bucket, segment: *segment });
         }
+
         for (level, ingest, meta) in self.tables() {
             edits.push(Edit::AddTable { level, ingest, meta: meta.clone() });
         }
+
         edits.extend(self.raft.values().map(|pointer| Edit::RaftPointer(*pointer)));
         let removed = self.raft_removed.iter();
         edits.extend(removed.map(|(group, before)| Edit::RaftRemove { group: *group, before: *before }));
@@ -200,6 +204,7 @@ impl ManifestState {
         if self.db_id == 0 && !matches!(edit, Edit::Database { .. }) {
             return Err("the first edit names the database");
         }
+
         match edit {
             Edit::Database { id } => {
                 require(*id != 0, "a database id is not 0")?;
@@ -325,6 +330,7 @@ impl ManifestState {
                 require(self.table(meta.id).is_none(), "a table number is never reused")?;
             }
         }
+
         let tables = self.levels.get_mut(usize::from(level)).ok_or("a level below 7")?.set(ingest);
         tables.insert(meta.id, meta.clone());
         self.next_file_id = self.next_file_id.max(meta.id.0.saturating_add(1));

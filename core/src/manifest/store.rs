@@ -104,6 +104,7 @@ impl<V: Vfs> Manifest<V> {
         let mut state = ManifestState::default();
         state.apply(edits)?;
         let db_id = state.db_id;
+
         let mut manifest = Self {
             next_number: next_number(&fs, dir)?,
             fs,
@@ -123,6 +124,7 @@ impl<V: Vfs> Manifest<V> {
             base_len: 0,
             dead: None,
         };
+
         manifest.write_whole()?;
         Ok(manifest)
     }
@@ -136,6 +138,7 @@ impl<V: Vfs> Manifest<V> {
         // What is written must be read back by the next open.
         ManifestState::default().apply(&state.to_edits())?;
         let generation = current_file::highest_generation(fs, dir);
+
         let mut manifest = Self {
             next_number: next_number(fs, dir)?,
             fs: fs.clone(),
@@ -167,6 +170,7 @@ impl<V: Vfs> Manifest<V> {
         let name = manifest_name(current.manifest);
         let path = join(dir, &name);
         let mut frames = open_frames(&fs, &path)?;
+
         if let Some(clean) = &current.clean {
             let len = frames.len();
             if clean.manifest_bytes != len {
@@ -176,6 +180,7 @@ impl<V: Vfs> Manifest<V> {
                 return Err(Error::corrupt(path, 0, "the checksum does not match CURRENT"));
             }
         }
+
         let replayed = replay(&path, &mut frames, current.db_id)?;
         if replayed.torn && current.clean.is_some() {
             return Err(Error::corrupt(
@@ -184,6 +189,7 @@ impl<V: Vfs> Manifest<V> {
                 "incomplete edit group after a clean close",
             ));
         }
+
         let crc = match &current.clean {
             Some(clean) => clean.manifest_crc,
             None => frames.crc(0, replayed.whole_bytes)?,
@@ -191,6 +197,7 @@ impl<V: Vfs> Manifest<V> {
         if frames.has_shrunk() {
             return Err(Error::corrupt(path, frames.len(), "the file changed after it was opened"));
         }
+
         let clean = current.clean.clone();
         let links = fs.list(dir).at("list", dir)?.iter().find(|e| e.name == name).map_or(1, |e| e.links);
         let manifest = Self {
@@ -294,6 +301,7 @@ impl<V: Vfs> Manifest<V> {
                 "begin_writes must be called before the first append".to_string(),
             ));
         }
+
         if self.len > self.rewrite_bytes.max(self.base_len.saturating_mul(2)) {
             match self.write_whole() {
                 // Out of space: the old file is as it was, go on with it.
@@ -301,6 +309,8 @@ impl<V: Vfs> Manifest<V> {
                 _ => {}
             }
         }
+
+        // Apply to a copy, so that an invalid edit or a failed write leaves the state unchanged.
         let mut next = self.state.clone();
         next.apply(edits)?;
         let group = Group {
@@ -311,6 +321,7 @@ impl<V: Vfs> Manifest<V> {
         };
         let mut frame = Vec::new();
         group.encode(&mut frame);
+
         let path = self.path();
         let Some(file) = &self.file else { return Err(Error::Closed) };
         let end = self.len + frame.len() as u64;
@@ -326,6 +337,7 @@ impl<V: Vfs> Manifest<V> {
             self.durable = self.len;
             return Err(error);
         }
+
         if sync
             && !planted::is(Bug::EditNotSynced)
             && let Err(error) = file.sync().at(IoOp::Sync.name(), &path)
@@ -335,6 +347,7 @@ impl<V: Vfs> Manifest<V> {
         if sync {
             self.durable = end;
         }
+
         self.len = end;
         self.crc = crc::extend(self.crc, &frame);
         self.next_group += 1;
@@ -471,6 +484,7 @@ impl<V: Vfs> Manifest<V> {
         let frame = self.encode_state();
         let file = self.fs.create(&path).at(IoOp::Create.name(), &path)?;
         self.next_number = next_number;
+
         if let Err(error) = file.write_at(&frame, 0).at(IoOp::Write.name(), &path) {
             drop(file);
             if !error.is_no_space() {
@@ -479,6 +493,7 @@ impl<V: Vfs> Manifest<V> {
             unlink_if_exists(&self.fs, &path)?;
             return Err(error);
         }
+
         // ORDER: the new file and its name are durable before CURRENT names it.
         let synced = file.sync().at(IoOp::Sync.name(), &path);
         let skip_dir_sync = planted::is(Bug::ManifestNameNotSynced);
@@ -486,17 +501,20 @@ impl<V: Vfs> Manifest<V> {
         if let Err(error) = named {
             return self.poison(error);
         }
+
         let before = self.current.clone();
         let old = (self.current.manifest != 0).then(|| self.path());
         self.current.manifest = number;
         self.current.clean = None;
         if let Err(error) = self.write_current() {
             self.current = before;
+            // After a poisoning error, CURRENT may name the new file, so it must stay.
             if self.dead.is_none() {
                 unlink_if_exists(&self.fs, &path)?;
             }
             return Err(error);
         }
+
         self.file = Some(file);
         self.rewrite_first = false;
         self.len = frame.len() as u64;
@@ -505,6 +523,7 @@ impl<V: Vfs> Manifest<V> {
         self.crc = crc::crc32c(&frame);
         self.next_group = 1;
         self.state.forget_retired();
+
         // ORDER: delete the old file only once CURRENT durably names the new one. If this fails, a later
         // sweep deletes it.
         if let Some(old) = old

@@ -87,6 +87,7 @@ impl TestFs {
                 .collect()
         };
         let names = copy(names);
+
         let disk = Disk {
             durable_names: names.clone(),
             names,
@@ -202,6 +203,7 @@ impl Vfs for TestFs {
                 entries.push(DirEntry { name: name.to_string(), size, is_dir: false, links: 1 });
             }
         }
+
         let below = disk.names.keys().chain(&disk.dirs).filter_map(|path| path.strip_prefix(&prefix));
         let mut dirs: Vec<&str> = below
             .filter_map(|rest| match rest.split_once('/') {

@@ -40,6 +40,7 @@ impl<I: MemIndex> Memtable<I> {
             }
         }
         tier.check_may_wait()?;
+
         let mut cursor = self.index.cursor();
         let mut keys = Vec::new();
         let mut walked = 0_usize;

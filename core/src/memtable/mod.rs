@@ -109,6 +109,7 @@ impl<I: MemIndex> Memtable<I> {
         if op.kind == Kind::RangeDelete {
             return self.delete_ranges(Vec::from([(op.key, op.value, seq)]));
         }
+
         let hash = key_hash(op.key);
         if op.version.0 > self.version_max.load(Ordering::Relaxed) {
             self.version_max.fetch_max(op.version.0, Ordering::Release);
@@ -117,6 +118,7 @@ impl<I: MemIndex> Memtable<I> {
         if op.version != Version::MAX && !self.has_versions.load(Ordering::Relaxed) {
             self.has_versions.store(true, Ordering::Release);
         }
+
         let mut earlier = seq.0.saturating_sub(self.first_seq.0);
         if op.kind == Kind::Delete {
             earlier = self.deletes.fetch_add(1, Ordering::Relaxed);
@@ -124,6 +126,7 @@ impl<I: MemIndex> Memtable<I> {
                 self.gone.fetch_add(1, Ordering::Relaxed);
             }
         }
+
         if op.kind == Kind::Pointer
             && let Ok(ptr) = ValuePtr::decode(op.value)
             && !self.repeats_pointer(op, hash)
@@ -135,6 +138,7 @@ impl<I: MemIndex> Memtable<I> {
                 self.replaced_values.fetch_add(bytes, Ordering::Relaxed);
             }
         }
+
         let entry = EntryRef {
             version: op.version,
             seq,
@@ -147,6 +151,7 @@ impl<I: MemIndex> Memtable<I> {
             preallocated.add_entry(op.key.user_key.len() + op.value.len());
         }
         self.sample.offer(op.key, &entry, earlier);
+
         // ORDER: update the filter before the index, so that it has no false negatives.
         self.keys.add(hash);
         self.index.insert(op.key, &entry);

@@ -44,11 +44,13 @@ pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_
     for (key, slot) in keys.iter().zip(&mut hashes) {
         view.prefetch_filters(*key, *slot.insert(key_hash(*key)));
     }
+
     for memtable in view.memtables() {
         let held = keys.iter().zip(&mut hashes);
         let held = held.filter_map(|(key, hash)| hash.take_if(|hash| memtable.may_hold(*hash)).map(|_| *key));
         memtable.index().prefetch(Few::of(held).keys());
     }
+
     let mut blocks = [None; KEYS_MAX];
     for ((key, hash), block) in keys.iter().zip(hashes).zip(&mut blocks) {
         let Some(hash) = hash else { continue };
@@ -57,6 +59,7 @@ pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_
             Ok(block.is_none())
         });
     }
+
     for (slot, _) in blocks.iter().flatten() {
         slot.hint().prefetch(Part::End);
     }

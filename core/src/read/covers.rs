@@ -58,6 +58,7 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
                 sources.push(Source::Memtable(memtable.clone()));
             }
         }
+
         for table in view.tables.with_range_deletes() {
             let props = &table.meta().props;
             if lower <= props.largest.as_ref() && upper.is_none_or(|upper| props.smallest.as_ref() < upper) {
@@ -67,6 +68,7 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
                 }
             }
         }
+
         spend_rows(budget, sources.len())?;
         Ok(Self { sources, seq, known: None, newest: None })
     }

@@ -194,9 +194,11 @@ pub fn overlapped(
         let mut fetch = Fetch::default();
         let mut due = Vec::from_iter((first..count).take(MISSED_MAX / 4));
         for _ in 0..ROUNDS_MAX {
+            // A single read has nothing to overlap with, so it is left to the blocking reads below.
             if due.len() < 2 {
                 break;
             }
+
             let scope = fetch.enter();
             for at in core::mem::take(&mut due) {
                 budget.refill();
@@ -207,10 +209,12 @@ pub fn overlapped(
                 }
             }
             fetch = scope.leave();
+
             if due.len() > 1 {
                 Fetch::load(core::slice::from_mut(&mut fetch), OVERLAPPED_BYTES_MAX);
             }
         }
+
         for at in due {
             read(at, None)?;
         }

@@ -219,6 +219,7 @@ pub(crate) fn get_within<V: Vfs, I: MemIndex>(
     view.prefetch_filters(key, hash);
     let mut resolver = Resolver::new(bounds);
     let mut hit = None;
+
     for memtable in view.memtables() {
         resolver.begin_source(memtable.range_delete(key, bounds.seq), memtable.is_plain());
         if memtable.may_hold(hash) {
@@ -240,10 +241,12 @@ pub(crate) fn get_within<V: Vfs, I: MemIndex>(
                 }
             }
         }
+
         if resolver.end_source() == Next::Done {
             return Ok(hit);
         }
     }
+
     let mut counts = Lookups::default();
     let mut asked = None;
     let tier = ReadTier::of(budget);
@@ -256,10 +259,13 @@ pub(crate) fn get_within<V: Vfs, I: MemIndex>(
             search_table(table, key, hash, bounds, now_ms, tier, &mut resolver, &mut counts, &mut hit)?;
         Ok(next != Next::Done)
     });
+
+    // Count the lookups also after an error.
     if let Some(table) = asked {
         table.count_lookups(&counts);
     }
     looked?;
+
     // A large value of a table is pinned, not copied, so it can be charged afterwards.
     spend_value(budget, hit.as_ref().map_or(0, |hit| hit.value.len()))?;
     Ok(hit)
@@ -287,6 +293,7 @@ fn search_table<V: Vfs>(
         None
     };
     resolver.begin_source(range_delete, false);
+
     let mut done = false;
     table.find_counted(key, hash, counts, tier, &mut |entry, block| {
         let mut is_best = false;

@@ -55,6 +55,7 @@ fn overlay(a: impl Iterator<Item = Fragment>, b: impl Iterator<Item = Fragment>)
             (Equal, Greater) => (Some(x.split_before(&y.end)), b.next()),
             (Equal, Equal) => (a.next(), b.next()),
         };
+
         all.extend(piece);
         if let (Some(piece), Some(mut other)) = (all.last_mut(), same_keys) {
             if piece.seqs.len() < other.seqs.len() {
@@ -65,6 +66,7 @@ fn overlay(a: impl Iterator<Item = Fragment>, b: impl Iterator<Item = Fragment>)
             }
         }
     }
+
     all.extend(a.chain(b));
     all
 }
@@ -146,6 +148,8 @@ impl RangeSet {
         let mut fragments = Vec::<Fragment>::with_capacity(deletes.len());
         let mut open = BinaryHeap::new();
         let mut deletes = deletes.into_iter().peekable();
+
+        // Sweep over the deletes in key order. The top of `open` is the newest one that may cover `at`.
         while let Some((mut at, end, seq)) = deletes.next() {
             open.push((seq, KeyRef::new(at.cf, end)));
             let next_start = deletes.peek().map(|(start, ..)| *start);
@@ -156,6 +160,7 @@ impl RangeSet {
                     open.pop();
                     continue;
                 }
+
                 let end = next_start.map_or(end, |start| start.min(end));
                 match fragments.last_mut().filter(|last| last.seqs == [seq]) {
                     Some(last) => last.end = end.user_key.to_vec(),

@@ -125,6 +125,7 @@ impl Resolver {
         if entry.seq > self.bounds.seq {
             return Next::Entry;
         }
+
         let shadowed = self.previous == Some(entry.version);
         self.previous = Some(entry.version);
         let hidden = shadowed
@@ -132,10 +133,13 @@ impl Resolver {
             || entry.seq < self.range_seq
             || self.hidden_to.is_some_and(|v| entry.version <= v)
             || self.purged.binary_search_by(|purged| entry.version.cmp(purged)).is_ok();
+
         let expired = entry.kind.has_value() && entry.expires_at != 0 && entry.is_expired(now_ms());
         if expired && planted::is(Bug::ExpiredUncoversOlder) {
             return Next::Entry;
         }
+        // A tombstone hides older entries even if it is hidden itself, so this comes before the test of
+        // `hidden`.
         if entry.kind == Kind::Delete || expired {
             self.delete_seq = self.delete_seq.max(entry.seq);
             self.delete_version = self.delete_version.max(Some(entry.version));
@@ -143,10 +147,12 @@ impl Resolver {
             // lower version with a higher seq may follow.
             return if self.is_plain { Next::Done } else { Next::Entry };
         }
+
         if entry.kind == Kind::Purge {
             self.purged.insert(self.purged.partition_point(|purged| *purged >= entry.version), entry.version);
             return Next::Entry;
         }
+
         if hidden || entry.version > self.bounds.version {
             return Next::Entry;
         }

@@ -83,10 +83,12 @@ impl RunPosition {
         if step == SeekStep::EnterIndex {
             self.enter(tables, table_of(tables, direction, key));
         }
+
         let Some(table) = self.table(tables) else { return Ok(()) };
         if let Err(error) = self.walk.seek_step(table, key, step) {
             return self.finish(tables, direction, Err(error));
         }
+
         match (step, direction) {
             (SeekStep::FindKey, Direction::Forward) if !self.walk.is_valid() => {
                 self.finish(tables, direction, Ok(()))

@@ -120,6 +120,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
                 }
                 continue;
             }
+
             for table in &level.ingest {
                 if covers(table, key) && !visit(table)? {
                     return Ok(());
@@ -165,12 +166,14 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
                 return Ok(newest);
             }
         }
+
         let mut newest = None;
         self.tables_for(key, |table| {
             // An ingested table may be at any position, so check all tables newer than `since`.
             if table.meta().props.seq_max <= since {
                 return Ok(true);
             }
+
             table.find_from(key, hash, tier, &mut |entry, _| {
                 newest = newest.max(Some(entry.seq));
                 core::ops::ControlFlow::Continue(())

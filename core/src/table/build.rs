@@ -108,6 +108,7 @@ impl<F: VfsFile> TableBuilder<F> {
             let what = compress::name(options.compression).to_string();
             return Err(Error::Unsupported { what, file: path.to_string() });
         }
+
         let (low, high) = options.seqs;
         let span = high.0.saturating_sub(low.0);
         let seq_width = (64 - span.leading_zeros()).div_ceil(8).min(7) as u8;
@@ -118,6 +119,7 @@ impl<F: VfsFile> TableBuilder<F> {
             expiry_min: u64::MAX,
             ..TableProps::default()
         };
+
         Ok(Self {
             file,
             write_back: WriteBack::default(),
@@ -194,6 +196,7 @@ impl<F: VfsFile> TableBuilder<F> {
         }
         assert!(key.user_key.len() <= KEY_BYTES_MAX && entry.value.len() <= VALUE_BYTES_MAX);
         assert!(entry.seq <= Seq::MAX);
+
         let last = self.last_key.as_ref();
         let shared = common_prefix(last.user_key, key.user_key);
         let mut same_key = false;
@@ -212,6 +215,7 @@ impl<F: VfsFile> TableBuilder<F> {
                 return Err(self.failed.insert(Error::corrupt(&self.path, self.written, what)).clone());
             }
         }
+
         self.count(key, entry)?;
         if !same_key {
             self.hash = key_hash(key);
@@ -226,6 +230,7 @@ impl<F: VfsFile> TableBuilder<F> {
                 filter.insert(self.hash);
             }
         }
+
         if key.cf != self.last_key.cf || self.last_stamp.is_none() {
             self.enter_family(key.cf)?;
         }
@@ -239,6 +244,7 @@ impl<F: VfsFile> TableBuilder<F> {
         if !self.block_open {
             self.begin_block(key, same_key, entry.seq);
         }
+
         self.block.add(&mut self.out, key, self.hash, shared, same_key, entry);
         if !same_key {
             self.last_key.cf = key.cf;
@@ -257,6 +263,7 @@ impl<F: VfsFile> TableBuilder<F> {
                 *self.live.entry((ptr.bucket, ptr.segment)).or_default() += bytes;
             }
         }
+
         let props = &mut self.props;
         match entry.kind {
             Kind::Put => {
@@ -269,6 +276,7 @@ impl<F: VfsFile> TableBuilder<F> {
             Kind::RangeDelete => panic!("a range delete cannot be added as a point entry"),
         }
         assert!(entry.kind.has_value() || entry.value.is_empty());
+
         if self.last_stamp.is_none() {
             props.smallest.set(key);
         }
@@ -414,6 +422,7 @@ impl<F: VfsFile> TableBuilder<F> {
         if self.block_open {
             self.end_block()?;
         }
+
         let blocks_end = self.end_offset();
         let mut filter_end = blocks_end;
         if !self.hashes.is_empty() {
@@ -422,18 +431,21 @@ impl<F: VfsFile> TableBuilder<F> {
         if let Some(filter) = self.filter.take() {
             filter_end = self.section(|out| filter.encode(out));
         }
+
         let mut ranges_end = filter_end;
         let mut ranges = core::mem::take(&mut self.ranges);
         if !ranges.is_empty() {
             ranges.sort();
             ranges_end = self.section(|out| encode_range_deletes(&ranges, out));
         }
+
         let props = self.final_props(&ranges);
         let props_end = self.section(|out| props.encode(out));
         let index = core::mem::take(&mut self.index);
         let index_end = self.section(|out| index.finish(out));
         let footer = Footer { uid: self.uid, blocks_end, filter_end, ranges_end, props_end, index_end };
         footer.encode(&mut self.out);
+
         self.write_out()?;
         self.file.sync().at(IoOp::Sync.name(), &self.path)?;
         let file_bytes = self.written;
@@ -447,6 +459,7 @@ impl<F: VfsFile> TableBuilder<F> {
         if has_entries {
             props.largest = core::mem::take(&mut self.last_key);
         }
+
         for (i, range) in ranges.iter().enumerate() {
             let start = KeyRef::new(range.cf, &range.start);
             let end = KeyRef::new(range.cf, &range.end);
@@ -458,6 +471,7 @@ impl<F: VfsFile> TableBuilder<F> {
                 props.largest.set(end);
             }
         }
+
         if props.expiry_max == NEVER {
             props.expiry_min = NEVER;
         }

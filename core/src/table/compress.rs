@@ -68,6 +68,7 @@ pub(crate) fn compress(codec: Compression, raw: &[u8], out: &mut Vec<u8>) -> boo
     if codec == Compression::None || raw.len() > COMPRESSED_RAW_BYTES_MAX {
         return false;
     }
+
     let worth = (raw.len() - raw.len() / 8).saturating_sub(4);
     out.clear();
     let len = match codec {
@@ -83,6 +84,7 @@ pub(crate) fn compress(codec: Compression, raw: &[u8], out: &mut Vec<u8>) -> boo
         }
         _ => None,
     };
+
     match len {
         Some(len) if len <= worth => {
             out.truncate(len);

@@ -196,9 +196,11 @@ impl<V: Vfs> Table<V> {
         if numbers.len() == 1 {
             return Ok(None);
         }
+
         // The read may fail, or have to wait, because of a neighbour alone.
         let Ok(Some(run)) = self.read_run(partition, numbers.clone(), tier) else { return Ok(None) };
         let block = self.cache(partition, i, Arc::new(self.decode_from(partition, &run, i)?));
+
         let is_missing =
             |n: &usize| *n != i && partition.cached.of(*n).is_some_and(|slot| !slot.seems_occupied());
         for n in numbers.filter(is_missing) {

@@ -150,6 +150,7 @@ impl FileCache {
         key: u64,
         open: impl Fn() -> IoResult<F>,
     ) -> IoResult<Arc<dyn VfsFile>> {
+        // Evict before the open, so that it stays within the limit on descriptors.
         let mut evicted = Vec::new();
         {
             let mut inner = self.inner.lock();
@@ -164,6 +165,7 @@ impl FileCache {
             }
         }
         drop(core::mem::take(&mut evicted));
+
         let file: Arc<dyn VfsFile> = match open() {
             Err(e) if e.kind == IoErrorKind::TooManyFiles => {
                 // Other code may have exhausted the descriptors, but only this cache's can be closed.
@@ -172,6 +174,8 @@ impl FileCache {
             }
             other => Arc::new(other?),
         };
+
+        // The lock was released, so another thread may have opened this file, or filled the cache.
         let mut inner = self.inner.lock();
         if let Some(theirs) = inner.get(key) {
             return Ok(theirs);
@@ -182,6 +186,7 @@ impl FileCache {
                 None => break,
             }
         }
+
         let at = inner.slots.len();
         inner.slots.push(Arc::new(Slot { key, used: AtomicBool::new(true), file: file.clone() }));
         inner.by_key.insert_unique(hash(key), (key, at), |(k, _)| hash(*k));

@@ -272,10 +272,12 @@ impl<V: Vfs> Table<V> {
         if let Some(cached) = parts.slots.get(n) {
             return Ok(probe(&cached.value));
         }
+
         let offset = parts.extent.start + line - within;
         let wasted_bytes = &parts.wasted_bytes[n];
         let len = PARTITION_BYTES.min(parts.extent.end - offset) as usize;
         let mut answer = Probe::Unfiltered(wasted_bytes);
+        // Rule 2: evict for this partition only once its absence has cost as much as reading it.
         if self.shared.filters.admits(len, wasted_bytes.load(Ordering::Relaxed) as usize >= len) {
             let lines = self.read_stored(offset, len, tier)?;
             if crc::extend(parts.checksums[n], &lines) != parts.checksums[n + 1] {
@@ -285,6 +287,7 @@ impl<V: Vfs> Table<V> {
             wasted_bytes.store(0, Ordering::Relaxed);
             self.shared.filters.insert(&parts.slots, n, lines);
         }
+
         counts.filter_misses += 1;
         Ok(answer)
     }
@@ -334,6 +337,7 @@ impl<V: Vfs> Table<V> {
             sum = crc::extend(sum, &self.read_stored(offset, len, ReadTier::Disk)?);
             checksums.push(sum);
         }
+
         let tail = self.read_stored(extent.end, TAIL_BYTES, ReadTier::Disk)?;
         let (covered, stored_sum) = tail.split_at(TAIL_BYTES - size_of::<u32>());
         if crc::extend(sum, covered).to_le_bytes() != stored_sum {
@@ -342,6 +346,7 @@ impl<V: Vfs> Table<V> {
         if origin.codec(covered[FilterShape::BYTES])? != Compression::None {
             return Err(origin.malformed(Malformed::new(0, "uncompressed section")));
         }
+
         let count = checksums.len() - 1;
         Ok(Partitioned {
             shape: FilterShape::decode(covered, extent.end - extent.start)

@@ -43,12 +43,15 @@ impl Import {
         let meta = source.meta();
         let footer = read_footer(&*file, from)?;
         let index = read_tail(&*file, from)?.section(from, footer.index())?.to_vec();
+
         let target = source.fs().create(to).at(IoOp::Create.name(), to)?;
         let write_back = WriteBack::default();
         let mut buffer = alloc::vec![0; COPY_BYTES.min(meta.file_bytes) as usize];
         let mut at = 0;
         let mut whole = 0;
         let mut checksum = 0;
+
+        // Read the whole file for its checksum, but copy only what precedes the properties.
         while at < meta.file_bytes {
             let end = if at < footer.ranges_end { footer.ranges_end } else { meta.file_bytes };
             let len = (end - at).min(buffer.len() as u64) as usize;
@@ -61,6 +64,7 @@ impl Import {
             }
             at += len as u64;
         }
+
         if whole != meta.checksum {
             return Err(Error::corrupt(from, 0, "the table changed while it was copied"));
         }

@@ -274,6 +274,7 @@ impl IndexReader {
         let offset = parts.offset + layout.extent(n).start as u64;
         let stored = table.read_stored(offset, layout.extent(n).len(), self.tier)?;
         let index = layout.decode(n, &stored).map_err(|m| Error::malformed(table.path(), offset, m))?;
+
         let partition = Partition {
             first: layout.blocks_of(n).start,
             cached: shared.cache.slots(shared.new_key(), if self.fills_cache { index.blocks() } else { 0 }),
@@ -284,6 +285,7 @@ impl IndexReader {
         };
         let bytes = partition.memory_bytes();
         let cached = Cached::new(partition, bytes);
+
         if self.fills_cache {
             shared.cache_partition(&parts.slots, n, &cached);
             shared.lookups.add(&Lookups { index_misses: 1, ..Lookups::default() });

@@ -318,11 +318,14 @@ impl<V: Vfs> Table<V> {
             let what = "the length of the table file does not match the manifest";
             return Err(Error::corrupt(path, file_bytes.min(self.meta.file_bytes), what));
         }
+
         let tail = read_tail(&*file, path)?;
         let footer = tail.footer;
         if footer.uid != self.meta.props.uid {
             return Err(Error::corrupt(path, footer.index_end, "the table id does not match the manifest"));
         }
+
+        // For an ingested table, the seq in the manifest overrides those in the file.
         let mut props = tail.props(path)?;
         if let Some(seq) = self.meta.global_seq {
             props.seq_min = seq;
@@ -332,6 +335,7 @@ impl<V: Vfs> Table<V> {
             let what = "the table properties do not match the manifest";
             return Err(Error::corrupt(path, footer.ranges_end, what));
         }
+
         let at = |range: Range<u64>| move |m| Error::malformed(path, range.start, m);
         let body = tail.section(path, footer.index())?;
         let index = TableIndex::new(body, &footer, &self.shared).map_err(at(footer.index()))?;
@@ -347,11 +351,13 @@ impl<V: Vfs> Table<V> {
                 "the counts in the table properties are invalid",
             ));
         }
+
         if let Some(seq) = self.meta.global_seq {
             for range in &mut ranges {
                 range.seq = seq;
             }
         }
+
         let ranges_bytes =
             ranges.iter().map(|r| size_of::<RangeDelete>() + r.start.len() + r.end.len()).sum::<usize>();
         let range_set = Arc::new(RangeSet::of(&ranges));

@@ -103,6 +103,7 @@ impl<V: Vfs> Table<V> {
         if matches!(probe, Probe::Absent) {
             return Ok(());
         }
+
         counts.indexes += 1;
         let open = self.open(tier)?;
         let mut reader = IndexReader::new(tier, true);
@@ -111,16 +112,19 @@ impl<V: Vfs> Table<V> {
         if i >= partition.blocks().end {
             return Ok(());
         }
+
         partition.hint(i).prefetch(Part::End);
         let (mut block, first) = self.find_in_block(&partition, i, (key, key_hash), tier)?;
         let Some(mut entry) = first else {
             probe.note_wasted_search();
             return Ok(());
         };
+
         loop {
             if visit(self.stamped(block.view().view(&entry)), &block).is_break() {
                 return Ok(());
             }
+
             let mut at = entry.next();
             if at == block.layout().entries_end() {
                 // More versions of the key may follow in the next block.

@@ -61,6 +61,7 @@ pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'
         in_gap: false,
         found: Salvaged::default(),
     };
+
     let footer = footer_of(&bytes).filter(|footer| footer.uid == meta.props.uid);
     let index = footer.as_ref().and_then(|footer| index_of(&bytes, footer));
     let blocks_end = match (&footer, index) {
@@ -73,8 +74,10 @@ pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'
             None
         }
     };
+
     walk.close_gap(meta.props.largest.as_ref());
     let mut found = walk.found;
+    // If every entry was delivered, the skipped bytes held none.
     if found.entries >= meta.props.entries() {
         found.gaps.clear();
     }
@@ -134,6 +137,7 @@ fn ranges_of(
     if count == 0 {
         return Some(Vec::new());
     }
+
     let fits = |ranges: &Vec<RangeDelete>| ranges.len() as u64 == count;
     let stamped = |mut ranges: Vec<RangeDelete>| {
         if let Some(seq) = meta.global_seq {
@@ -143,10 +147,12 @@ fn ranges_of(
         }
         ranges
     };
+
     if let Some(footer) = footer {
         let body = section(bytes, footer.uid, footer.ranges())?;
         return decode_range_deletes(body).ok().filter(fits).map(stamped);
     }
+
     // Without a footer, search for a valid section with the expected number of tombstones.
     let mut at = blocks_end.and_then(|end| usize::try_from(end).ok()).unwrap_or(0);
     let mut head = Vec::new();
@@ -269,6 +275,7 @@ impl Walk<'_> {
                 }
             }
         }
+
         if lost_from.is_some() || self.found.entries < self.meta.props.entries() {
             self.found.bad_blocks += 1;
             self.in_gap = true;
@@ -288,6 +295,7 @@ impl Walk<'_> {
         let end = block.layout().entries_end();
         let mut at = HEADER_BYTES;
         let mut whole = true;
+
         while at < end {
             let next = match next_key(block, at, &mut key) {
                 Ok(next) => next,
@@ -298,6 +306,7 @@ impl Walk<'_> {
             if let Some(seq) = self.meta.global_seq {
                 entry.seq = seq;
             }
+
             if self.fits(key.as_ref(), &entry) {
                 self.close_gap(key.as_ref());
                 (self.take)(key.as_ref(), &entry)?;

@@ -119,9 +119,11 @@ impl<V: Vfs> Table<V> {
         if blocks.is_empty() {
             return Ok(());
         }
+
         let open = self.open(ReadTier::Disk)?;
         let mut reader = IndexReader::new(ReadTier::Disk, false);
         let (mut start, _) = self.block_extent(&*reader.of_block(&open, blocks.start)?, blocks.start)?;
+
         for first in blocks.clone().step_by(stride) {
             let last = (first + stride).min(blocks.end) - 1;
             let partition = reader.of_block(&open, last)?;

@@ -109,6 +109,7 @@ impl<V: Vfs> Table<V> {
             let mut sum = 0;
             self.visit_values(block, false, &mut |_, bytes| sum += bytes).map(|()| sum)
         };
+
         let mut stride = blocks.div_ceil(SAMPLED_BLOCKS);
         loop {
             let irregular = (0..blocks).step_by(stride).map(|at| at + mix(at as u64) as usize % stride);
@@ -121,6 +122,8 @@ impl<V: Vfs> Table<V> {
             for block in wanted {
                 sample.insert(block, read(block)?);
             }
+
+            // Refine where the interpolation is least certain: between distant neighbours that differ much.
             for _ in 0..SAMPLED_BLOCKS {
                 let gaps = sample.iter().zip(sample.iter().skip(1));
                 let worst =
@@ -131,6 +134,7 @@ impl<V: Vfs> Table<V> {
                 };
                 sample.insert(block, read(block)?);
             }
+
             let profile = ValueProfile::new(&sample);
             let missed = profile.total().abs_diff(self.value_bytes());
             let is_dear = sample.len() >= CHEAP_BLOCKS && missed <= self.meta().file_bytes;

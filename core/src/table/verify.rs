@@ -35,6 +35,7 @@ impl<V: Vfs> Table<V> {
             expiry_min: u64::MAX,
             ..TableProps::default()
         };
+
         let mut last = KeyBuf::default();
         cursor.seek_first()?;
         while cursor.valid() {
@@ -45,6 +46,7 @@ impl<V: Vfs> Table<V> {
             }
             last.set(cursor.key());
             self.verify_key(&loaded, &mut reader, filter.as_ref(), &cursor)?;
+
             let mut newer: Option<(Version, Seq)> = None;
             while let Some(entry) = cursor.entry() {
                 let stamp = (entry.version, entry.seq);
@@ -57,8 +59,10 @@ impl<V: Vfs> Table<V> {
             }
             cursor.next_key()?;
         }
+
         seen.largest = last;
         self.compare(&loaded, seen)?;
+
         let file = self.file()?;
         if checksum(&*file, self.path(), self.meta().file_bytes)? != self.meta().checksum {
             return Err(Error::corrupt(
@@ -91,12 +95,14 @@ impl<V: Vfs> Table<V> {
         let key = cursor.key();
         let hash = key_hash(cursor.key());
         let (number, at) = cursor.head();
+
         if filter.is_some_and(|filter| !filter.may_contain(hash)) {
             return Err(self.corrupt_at(loaded, cursor, "key in the filter"));
         }
         if reader.find(&Open { table: self, index: &loaded.index }, key)? != number {
             return Err(self.corrupt_at(loaded, cursor, "key in the block that the index names"));
         }
+
         let Some(block) = cursor.block() else { return Ok(()) };
         let found = block.view().find(key, hash).and_then(|found| match found {
             Some(entry) => Ok(Some((entry.next(), block.view().entry(at)?.next()))),
@@ -134,6 +140,7 @@ impl<V: Vfs> Table<V> {
             Kind::Purge => seen.purges += 1,
             Kind::RangeDelete => return Err(self.corrupt_at(loaded, cursor, "kind of an entry")),
         }
+
         seen.raw_key_bytes += cursor.key().user_key.len() as u64;
         seen.seq_min = seen.seq_min.min(entry.seq);
         seen.seq_max = seen.seq_max.max(entry.seq);
@@ -149,6 +156,7 @@ impl<V: Vfs> Table<V> {
     /// Checks the stored properties against those computed from the entries.
     fn compare(&self, loaded: &Loaded, mut seen: TableProps) -> Result<()> {
         let has_entries = seen.entries() > 0;
+
         for (i, range) in loaded.ranges.iter().enumerate() {
             let start = KeyRef::new(range.cf, &range.start);
             let end = KeyRef::new(range.cf, &range.end);
@@ -161,10 +169,12 @@ impl<V: Vfs> Table<V> {
             seen.seq_min = seen.seq_min.min(range.seq);
             seen.seq_max = seen.seq_max.max(range.seq);
         }
+
         seen.range_deletes = loaded.ranges.len() as u64;
         if seen.expiry_max == NEVER {
             seen.expiry_min = NEVER;
         }
+
         // Record lengths are defined by the value log and not checked here. Each pointer's segment was
         // checked above.
         seen.live = self.meta().props.live.clone();

@@ -50,6 +50,7 @@ impl<V: Vfs> Table<V> {
         if hot.peek().is_none() {
             return;
         }
+
         let Ok(open) = self.filter_from(ReadTier::Disk).and_then(|_| self.open(ReadTier::Disk)) else {
             return;
         };
@@ -59,6 +60,7 @@ impl<V: Vfs> Table<V> {
             .map_while(|(low, high)| Some(find(low)?..(find(high)? + 1).min(open.index.blocks())))
             .filter(|span| (1..=SPREAD_BLOCKS_MAX).contains(&span.len()))
             .collect();
+
         spans.sort_unstable_by_key(|span| span.start);
         spans.dedup_by(|next, kept| {
             let touches = next.start <= kept.end;
@@ -67,6 +69,7 @@ impl<V: Vfs> Table<V> {
             }
             touches
         });
+
         // When memory is short, the output has left the page cache again.
         let spans = spans.chunks(OVERLAPPED_SPANS).map_while(|spans| {
             spans.iter().try_for_each(|span| self.start_read(span.clone())).ok().map(|()| spans)
@@ -103,6 +106,7 @@ impl<V: Vfs> Table<V> {
         let open = self.open(ReadTier::Disk)?;
         let mut reader = IndexReader::new(ReadTier::Disk, true);
         let mut bytes_left = self.shared.cache.capacity() / CACHE_SHARE;
+
         for mut span in spans {
             while !span.is_empty() {
                 let partition = reader.of_block(&open, span.start)?;
@@ -112,6 +116,7 @@ impl<V: Vfs> Table<V> {
                 let Some(run) = self.read_run(&partition, numbers.clone(), ReadTier::Disk)? else {
                     continue;
                 };
+
                 for number in numbers {
                     let block = self.decode_from(&partition, &run, number)?;
                     let Some(left) = bytes_left.checked_sub(block.memory_bytes()) else { return Ok(()) };

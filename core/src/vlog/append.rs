@@ -50,6 +50,7 @@ impl<'l, V: Vfs> BulkAppender<'l, V> {
             self.write_out()?;
             return self.log.append_stored(key, version, value, hot);
         }
+
         let (segment, ptr) = self.log.place(key, value, hot)?;
         let offset = ptr.position();
         let new = || Extent { segment: segment.clone(), offset, bytes: Vec::new() };
@@ -62,6 +63,7 @@ impl<'l, V: Vfs> BulkAppender<'l, V> {
             extent.segment = segment;
             extent.offset = offset;
         }
+
         encode_head(&ptr, Record { key, version, value: value.bytes }, &mut extent.bytes);
         extent.bytes.extend_from_slice(value.bytes);
         Ok(ptr)
@@ -106,6 +108,7 @@ impl<V: Vfs> ValueLog<V> {
         let mut buffer = self.buffers.lock().pop().unwrap_or_default();
         buffer.clear();
         encode_head(&ptr, Record { key, version, value: value.bytes }, &mut buffer);
+
         let write =
             |at: usize, bytes: &[u8]| self.write(ptr.bucket, &segment, ptr.position() + at as u64, bytes);
         if value.bytes.len() <= SPARE_BUFFER_BYTES {
@@ -116,6 +119,7 @@ impl<V: Vfs> ValueLog<V> {
             write(0, &buffer)?;
             write(buffer.len(), value.bytes)?;
         }
+
         if buffer.capacity() <= SPARE_BUFFER_BYTES {
             // The buffer is dropped if the pool is full.
             let _ = self.buffers.lock().push(buffer);

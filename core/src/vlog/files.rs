@@ -51,6 +51,7 @@ fn segment_files<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<((u16, u32), DirEntry)
         Err(error) if error.kind == IoErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(Error::io("list", root, error)),
     };
+
     let mut segments = Vec::new();
     // A symbolic link to a directory is listed as a file with two links.
     for entry in buckets.iter().filter(|entry| entry.is_dir || entry.links > 1) {
@@ -67,6 +68,7 @@ fn segment_files<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<((u16, u32), DirEntry)
             }
         }
     }
+
     segments.sort_unstable_by_key(|(id, _)| *id);
     Ok(segments)
 }

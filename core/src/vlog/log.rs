@@ -147,6 +147,7 @@ impl<V: Vfs> ValueLog<V> {
                 "the value log needs at least one bucket, and more buckets than hot buckets".to_string(),
             ));
         }
+
         let mut buckets: Vec<Bucket<V>> = (0..opts.buckets).map(|_| Bucket::new()).collect();
         let mut retired = BTreeMap::new();
         let found = list_segments(&fs, dir)?;
@@ -154,6 +155,7 @@ impl<V: Vfs> ValueLog<V> {
         let mut not_settled = BTreeMap::new();
         for (bucket, segment, size) in found {
             if !clean && !state.vlog_segments.get(&(bucket, segment)).is_some_and(|s| s.sealed) {
+                // Nothing needs a rewrite until `found_in_log` lowers this offset.
                 not_settled.insert((bucket, segment), u64::MAX);
             }
             match buckets.get_mut(usize::from(bucket)) {
@@ -166,6 +168,7 @@ impl<V: Vfs> ValueLog<V> {
                 }
             }
         }
+
         // Never reuse a segment number, even if its file was deleted.
         for (bucket, segment) in &state.vlog_heads {
             if let Some(state) = buckets.get_mut(usize::from(*bucket))
@@ -174,6 +177,7 @@ impl<V: Vfs> ValueLog<V> {
                 state.next_segment = state.next_segment.max(segment.saturating_add(1));
             }
         }
+
         Ok(Self {
             sealed: AssertUnwindSafe(Arc::new(SealedFiles::new(
                 fs.clone(),
@@ -261,17 +265,22 @@ impl<V: Vfs> ValueLog<V> {
             state.appended(offset, self.opts.segment_bytes);
             Ok((head, offset))
         };
+
         let mut locked = state.lock();
         if let Some(head) = self.usable_head(&locked) {
             return reserve_in(head, &mut locked);
         }
         drop(locked);
+
+        // Create the segment under the creation lock alone, so that readers of the bucket do not wait for the
+        // I/O.
         let _turn = turn.lock();
         let mut locked = state.lock();
         // Another thread may have created a head while this one waited.
         if let Some(head) = self.usable_head(&locked) {
             return reserve_in(head, &mut locked);
         }
+
         let left = locked.head.as_ref().map(|head| (head.number, head.end.load(Ordering::Relaxed)));
         let entries = locked.entries;
         let number = locked.next_segment;
@@ -279,6 +288,7 @@ impl<V: Vfs> ValueLog<V> {
         drop(locked);
         let head = self.start_segment(bucket, number, state)?;
         self.note_rotation(Rotation { bucket, segment: number, left, entries });
+
         let mut locked = state.lock();
         locked.head = Some(head.clone());
         locked.new_names = true;
@@ -312,7 +322,7 @@ impl<V: Vfs> ValueLog<V> {
         self.size_limit.store(bytes, Ordering::Relaxed);
     }
 
-    /// Creates the file of segment `number`. The caller holds the bucket's start turn.
+    /// Creates the file of segment `number`. The caller holds the bucket's creation lock.
     fn start_segment(&self, bucket: u16, number: u32, state: &Mutex<Bucket<V>>) -> Result<Arc<Segment<V>>> {
         let dir = bucket_dir(&self.dir, bucket);
         if number == 1 {
@@ -327,11 +337,13 @@ impl<V: Vfs> ValueLog<V> {
             }
             other => other.at(IoOp::Create.name(), &path)?,
         };
+
         // The number is consumed even if the header write fails.
         let next = number
             .checked_add(1)
             .ok_or_else(|| Error::corrupt(&path, 0, "expected a segment number below 2^32 - 1"))?;
         state.lock().next_segment = next;
+
         let header = SegmentHeader { db_id: self.db_id, bucket, segment: number };
         if let Err(error) = file.write_at(&header.to_bytes(), 0).at(IoOp::Write.name(), &path) {
             drop(file);
@@ -340,6 +352,7 @@ impl<V: Vfs> ValueLog<V> {
             state.lock().new_names = true;
             return Err(error);
         }
+
         Ok(Arc::new(Segment {
             number,
             path,
@@ -435,6 +448,7 @@ impl<V: Vfs> ValueLog<V> {
                 settled: false,
             }));
         }
+
         let retired = self.retired.lock();
         let retired = retired.iter();
         all.extend(retired.map(|((b, n), size)| SegmentInfo {
@@ -444,10 +458,12 @@ impl<V: Vfs> ValueLog<V> {
             head: false,
             settled: true,
         }));
+
         let not_settled = self.not_settled.lock();
         for s in &mut all {
             s.settled &= !not_settled.contains_key(&(s.bucket, s.segment));
         }
+
         all.sort_unstable();
         all
     }

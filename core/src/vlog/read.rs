@@ -72,6 +72,7 @@ impl<V: Vfs> ValueLog<V> {
                 );
             }
         };
+
         self.read_record(&source, ptr, key, buf, tier)?;
         decode_value(source.parts().1, ptr, key, version, buf)
     }
@@ -136,6 +137,7 @@ impl<V: Vfs> ValueLog<V> {
         let (file, path, _) = reader.parts();
         let len = record_len(key.user_key.len(), ptr.stored_len());
         let corrupt = |what: &'static str| Error::corrupt(path, ptr.position(), what);
+
         // Checked before anything of that length is allocated.
         let end = ptr
             .position()
@@ -144,8 +146,10 @@ impl<V: Vfs> ValueLog<V> {
         if ptr.position() < SEGMENT_HEADER_BYTES || !self.reaches(reader, end)? {
             return Err(corrupt("the value pointer is outside its segment"));
         }
+
         buf.clear();
         let len = usize::try_from(len).map_err(|_| corrupt("the record does not fit in memory"))?;
+        // The spare capacity lets the value cache add its tag without a copy.
         buf.reserve(len.saturating_add(TAG_BYTES));
         buf.resize(len, 0);
         match tier {
@@ -179,12 +183,14 @@ impl<V: Vfs> ValueLog<V> {
         if ptr.is_compressed() && len > HEAD_BYTES {
             return None;
         }
+
         let reader = self.reader(ptr.bucket, ptr.segment, tier).ok()?;
         let (file, ..) = reader.parts();
         let whole = record_len(key.user_key.len(), ptr.stored_len());
         if !self.reaches(&reader, ptr.position().checked_add(whole)?).ok()? {
             return None;
         }
+
         let mut buf =
             alloc::vec![0_u8; RECORD_HEADER_BYTES + key.user_key.len() + len.min(ptr.value_len as usize)];
         if matches!(tier, ReadTier::Disk) {
@@ -198,6 +204,7 @@ impl<V: Vfs> ValueLog<V> {
             )
             .ok()?;
         }
+
         let (header, rest) = buf.split_first_chunk::<RECORD_HEADER_BYTES>()?;
         let head = rest.strip_prefix(key.user_key)?;
         (Record::claimed_len(header).ok()? == whole).then(|| head.to_vec())

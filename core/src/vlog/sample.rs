@@ -63,6 +63,7 @@ impl<V: Vfs> ValueLog<V> {
         let chunk_bytes = limit.bytes.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX) as usize;
         let mut scan =
             Scan { chunk_bytes, file, path, size: segment_bytes, bucket, segment, at: 0, buf: Vec::new() };
+
         let from = match limit.turn {
             None => SEGMENT_HEADER_BYTES,
             Some(turn) => match self.mark(bucket, segment, turn) {
@@ -70,6 +71,7 @@ impl<V: Vfs> ValueLog<V> {
                 None => scan.step_over(turn % STEP_OVER_MAX)?,
             },
         };
+
         let mut sampled = Sampled { from, to: from, records: 0, segment_bytes };
         while sampled.records < limit.records.max(1) {
             let Some((record, is_compressed)) = scan.record(sampled.to)? else { break };

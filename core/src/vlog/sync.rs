@@ -99,6 +99,7 @@ impl<V: Vfs> ValueLog<V> {
     }
 
     fn sync_all(&self) -> Result<()> {
+        // The previous process may have left these unsynced. Being readable does not prove them durable.
         let mut new_names = Vec::new();
         for ((bucket, segment), from) in core::mem::take(&mut *self.not_settled.lock()) {
             let path = segment_path(&self.dir, bucket, segment);
@@ -119,6 +120,7 @@ impl<V: Vfs> ValueLog<V> {
                 new_names.push(bucket);
             }
         }
+
         for (state, bucket) in self.buckets.iter().zip(0u16..) {
             let dirty: Vec<Arc<Segment<V>>> = {
                 let mut state = state.lock();
@@ -134,6 +136,7 @@ impl<V: Vfs> ValueLog<V> {
                 record_final_len(state, segment)?;
             }
         }
+
         // ORDER: sync data before directory entries. An entry without data is an empty segment.
         if self.fs.capabilities().directory_sync && !new_names.is_empty() {
             for bucket in new_names {

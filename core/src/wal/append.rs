@@ -213,6 +213,9 @@ impl<V: Vfs> Log<V> {
             if len > largest {
                 return Err(too_large(largest));
             }
+
+            // Unless the indexes are consecutive, no header would reveal a lost tail, so earlier segments are
+            // sealed first.
             let follows = following_index(&state);
             let is_consecutive = log_index != 0 && follows == log_index;
             if state.active.entries == 0 && !is_consecutive && !state.rotated.is_empty() {
@@ -221,6 +224,7 @@ impl<V: Vfs> Log<V> {
                 state = tail.state();
                 continue;
             }
+
             if follows != log_index || len > state.free_bytes() {
                 if state.active.entries != 0 && !is_consecutive {
                     tail.rotate(&mut state, follows)?;
@@ -237,6 +241,7 @@ impl<V: Vfs> Log<V> {
                     return Err(too_large(state.free_bytes()));
                 }
             }
+
             let position = self.store(&mut state, payload, log_index, is_consecutive)?;
             return Ok((state, position));
         }

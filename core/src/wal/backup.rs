@@ -72,6 +72,7 @@ impl<V: Vfs> Log<V> {
             }
             Mode::Reading { .. } => None,
         };
+
         let mut segments: Vec<_> = match (&state, &self.mode) {
             (Some(state), _) => state.infos().collect(),
             (None, Mode::Reading { segments, .. }) => segments.clone(),
@@ -80,6 +81,7 @@ impl<V: Vfs> Log<V> {
         let floor = self.readers.floor();
         segments.retain(|info| info.sealed && info.number >= floor);
         choose(&mut segments);
+
         let pin = |at| Pin { readers: &self.readers, slot: self.readers.enter(at) };
         let pins = segments.first().zip(segments.last()).map(|(first, last)| {
             // Pin past the end, since truncating at the end would reopen the last segment.
@@ -146,6 +148,7 @@ impl<V: Vfs> Log<V> {
         if !found.is_sealed() || found.end != info.end {
             return Err(Error::corrupt(file.path, 0, "expected the header of a sealed segment"));
         }
+
         read_segment(&self.fs, &file.path, bytes)?;
         let entries = index_of(bytes);
         // Validate the bytes being copied, not only the earlier read.
@@ -156,6 +159,7 @@ impl<V: Vfs> Log<V> {
                 "the segment's records changed during the backup",
             ));
         }
+
         let mut index = Vec::new();
         encode_index(entries, &mut index);
         write_whole(fs, &join(dir, &index_file_name(info.number, &self.ext)), &index)?;

@@ -149,6 +149,7 @@ pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
         apply_in_memory(&mut segments, &truncation);
     }
     rebuild_headers(&mut segments, 0);
+
     let end = match classify(&segments) {
         Verdict::Clean => EndState::Clean,
         // Report a torn tail followed by valid records as corruption, even though open would truncate it.
@@ -167,6 +168,7 @@ pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
             }
         }
     };
+
     if let EndState::TornTail { segment, .. } | EndState::Damage { segment, .. } = &end {
         segments.retain(|s| s.number <= *segment);
     }
@@ -208,6 +210,7 @@ impl<V: Vfs> Dump<V> {
                 self.offset = Position::start_of(s.number).offset as usize;
                 self.ordinal = 0;
             }
+
             let mut scanner = Scanner::starting_at(&self.bytes, self.offset);
             if (self.offset as u64) < s.end
                 && let Found::Record(frame) = scanner.step()

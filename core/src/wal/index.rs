@@ -212,6 +212,7 @@ fn delete_in(shard: &mut Shard, min: u64, max: u64) -> u64 {
         shard.clear();
         return removed;
     }
+
     let mut removed = 0;
     let mut from = *pages.start();
     while let Some((number, page)) = shard.range_mut(from..=*pages.end()).next() {

@@ -175,6 +175,7 @@ impl<V: Vfs> Journal<V> {
             if *self.start.lock() != start {
                 return Err(Error::Busy("the journal was truncated while it was replayed").into());
             }
+
             let next = match reader.next() {
                 Ok(next) => next,
                 // A truncation deleted the segment after the check above.

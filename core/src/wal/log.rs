@@ -163,6 +163,7 @@ impl<V: Vfs> Log<V> {
             Mode::Reading { .. } => Err(Error::ReadOnly("the log was opened read-only".into())),
         }
     }
+
     /// Rotates to a new segment, unless the active one is empty.
     ///
     /// # Errors

@@ -151,6 +151,7 @@ impl<V: Vfs> Log<V> {
         if !self.options.log_index {
             return Ok(());
         }
+
         let mut batch = Vec::new();
         let mut bytes = Vec::new();
         for span in self.spans() {
@@ -164,6 +165,7 @@ impl<V: Vfs> Log<V> {
                 Err(e) if e.is_corrupt() => continue,
                 Err(e) => return Err(e),
             };
+
             batch.clear();
             let indexes = span.info.first_log_index..=u64::MAX;
             batch.extend(

@@ -56,6 +56,7 @@ impl<V: Vfs> Log<V> {
         if options.create {
             make_dir(&fs, dir)?;
         }
+
         let (fs, anchor) = fs.anchor(dir).at(IoOp::Open.name(), dir)?;
         let lock_path = join(dir, LOCK_FILE_NAME);
         let lock = fs.lock(&lock_path).map_err(|e| match e.kind {
@@ -65,11 +66,13 @@ impl<V: Vfs> Log<V> {
             },
             _ => Error::io("lock", &lock_path, e),
         })?;
+
         let mut surveyed = survey(&fs, dir, &options.ext)?;
         check_markers(&surveyed, &options)?;
         for s in &surveyed {
             s.origin.refuse_foreign(&s.path)?;
         }
+
         if let Some(truncation) = pending(&fs, dir)? {
             copy_unknown(&fs, &surveyed)?;
             // ORDER: the truncation intent is durable before anything is removed.
@@ -77,6 +80,7 @@ impl<V: Vfs> Log<V> {
             finish(&fs, &config, &truncation)?;
             surveyed = survey(&fs, dir, &options.ext)?;
         }
+
         let mut report = rebuild_headers(&mut surveyed, options.marker);
         let (segment, damage, behind) = match classify(&surveyed) {
             Verdict::Clean => (0, None, 0),
@@ -87,18 +91,21 @@ impl<V: Vfs> Log<V> {
                 (segment, Some(damage), behind)
             }
         };
+
         copy_unknown(&fs, &surveyed)?;
         if damage.is_none() {
             remove_temporaries(&fs, dir, &options.ext)?;
         }
         // ORDER: sync directory entries left unsynced by the previous process before depending on them.
         fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)?;
+
         if let Some(damage) = damage {
             report.cut_at = Some(Position { segment, offset: damage.offset });
             report.cut_what = Some(damage.what);
             report.records_cut = behind;
             remove_after(&fs, dir, &options.ext, &mut surveyed, segment)?;
         }
+
         let (active, settled) = resume(&fs, &config, surveyed, options.create)?;
         let tail = Box::new(Tail::new(fs.clone(), config, active, settled));
         let mode = Mode::Writing { tail, _lock: lock };
@@ -214,6 +221,7 @@ fn resume<V: Vfs>(
 ) -> Result<(Rotated<V>, VecDeque<SegmentInfo>)> {
     let last = surveyed.pop();
     let mut settled: VecDeque<_> = VecDeque::new();
+
     // Seal earlier segments that a crash left unsealed.
     for s in surveyed {
         if !s.is_sealed() {
@@ -222,6 +230,7 @@ fn resume<V: Vfs>(
         }
         settled.push_back(SegmentInfo { sealed: true, ..s.info() });
     }
+
     match last {
         None if !create => Err(Error::InvalidArgument(alloc::format!("no log in {}", config.dir))),
         None => Ok((fresh(config.create_segment(fs, 1, 0)?), settled)),

@@ -78,6 +78,7 @@ pub(crate) fn copy_unless_own<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     if Origin::of(&mut frames)? == Origin::Own {
         return Ok(false);
     }
+
     let mut name = format!("{path}.damaged");
     let mut earlier = 0u64;
     let copy = loop {
@@ -96,6 +97,7 @@ pub(crate) fn copy_unless_own<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
         earlier += 1;
         name = format!("{path}.damaged.{earlier}");
     };
+
     let mut at = 0;
     while at < frames.len() {
         let piece = frames.bytes(at, WINDOW_BYTES)?;

@@ -205,6 +205,7 @@ pub(super) fn read_payload<F: VfsFile>(
             file.read_at(out, offset).at("read", path)?
         }
     };
+
     let head = match out.first_chunk() {
         Some(head) if read >= FRAME_HEAD_BYTES => match Ahead::read(*head, free_bytes) {
             Ahead::Frame(head) => head,
@@ -213,6 +214,7 @@ pub(super) fn read_payload<F: VfsFile>(
         },
         _ => return Err(damaged(SHORT_HEAD)),
     };
+
     // Move the payload read so far to the front, then read the rest.
     let here = read.min(head.frame_len);
     out.copy_within(FRAME_HEAD_BYTES..here, 0);
@@ -224,6 +226,7 @@ pub(super) fn read_payload<F: VfsFile>(
             return Err(damaged("a record that fits its segment"));
         }
     }
+
     let (payload, tail) = out.split_at_checked(head.payload_len).unwrap_or_default();
     let crc = extend(crc32c(&(head.payload_len as u32).to_le_bytes()), payload);
     head.check_tail(tail).and_then(|()| head.check_crc(crc)).map_err(damaged)?;

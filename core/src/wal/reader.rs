@@ -207,9 +207,11 @@ impl<'l, V: Vfs> LogReader<'l, V> {
                 start
             }
         };
+
         if self.log.options.commit_check && at > self.log.committed() && !self.log.is_read_only() {
             return Ok(Attempt::Nothing);
         }
+
         let known = self.known.take().filter(|known| known.number == at.segment && at.offset < known.end);
         let availability = match known {
             Some(known) => Availability::In(known),
@@ -259,6 +261,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         // Read both atomically: a segment older than the newest gets no more records.
         let (bounds, reach) = self.log.bounds_and_reach(at.segment);
         let Some((first, last)) = bounds else { return Ok(Availability::Wait) };
+
         if let Some(reach) = reach
             && at.offset < reach.end
         {
@@ -269,6 +272,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         {
             return Err(damage.error(&self.log.segment_path(*segment), *behind));
         }
+
         match reach {
             None if at.segment < first => {
                 Err(Error::InvalidArgument(alloc::format!("segment {} was released", at.segment)))

@@ -107,6 +107,7 @@ impl<V: Vfs> Log<V> {
                 Err(error) => return Err(error),
             }
         }
+
         self.mark_for_deletion(now_unix_ms);
         let mut cleaned = Cleaned::default();
         let queued = self.queued_for_deletion();
@@ -118,11 +119,13 @@ impl<V: Vfs> Log<V> {
                 self.queue.lock().remove(segment);
                 continue;
             }
+
             let is_read = || self.readers.oldest().is_some_and(|oldest| oldest <= *segment);
             let may_go = is_oldest && segments.len() > self.options.retention.keep();
             if !may_go || is_read() || !can_delete(*segment) {
                 break;
             }
+
             let floor = segment.saturating_add(1);
             let is_claimed = {
                 let state = tail.state();
@@ -131,10 +134,12 @@ impl<V: Vfs> Log<V> {
             if !is_claimed {
                 break;
             }
+
             cleaned.bytes += self.release_below(floor)?;
             self.queue.lock().remove(segment);
             cleaned.removed.push(*segment);
         }
+
         cleaned.deferred = self.queued_for_deletion();
         Ok(cleaned)
     }

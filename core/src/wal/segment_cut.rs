@@ -27,6 +27,7 @@ impl<V: Vfs> SegmentFile<V> {
         let mut state = self.state.lock();
         state.check_usable()?;
         self.writable()?;
+
         let first = state.info.first_log_index;
         let entries = state.info.entries;
         let last = if first == 0 { 0 } else { first.saturating_add(entries).saturating_sub(1) };
@@ -40,14 +41,18 @@ impl<V: Vfs> SegmentFile<V> {
         if keep == entries {
             return Ok(());
         }
+
         let index = if state.index.is_empty() { self.read_index(&state.info)? } else { state.index.clone() };
         let cut = usize::try_from(keep).ok().and_then(|keep| index.get(keep)).map(|e| e.offset);
         let Some(cut) = cut else { return Err(Error::IndexMissing { index: log_index }) };
+
+        // ORDER: begin the epoch first, so that no reader advances past the cut after the check.
         self.readers.begin_epoch();
         if let Some((segment, readers)) = self.readers.behind(Position { segment: self.number, offset: cut })
         {
             return Err(Error::ReadersBehind { segment, readers });
         }
+
         let done = self.cut(&mut state, cut, keep);
         if let Err(e) = &done {
             state.dead = Some(e.clone());

@@ -90,6 +90,7 @@ impl<V: Vfs> SegmentFile<V> {
         }
         let config = config_of(dir, options)?;
         let path = join(dir, &segment_file_name(number, &options.ext));
+
         if !options.read_only {
             refuse_database_log(&fs, dir, &options.ext)?;
         }
@@ -98,6 +99,7 @@ impl<V: Vfs> SegmentFile<V> {
         }
         let (fs, anchor) = fs.anchor(dir).at(IoOp::Open.name(), dir)?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, &path)?) };
+
         let found = list_segments(&fs, dir, &options.ext)?.into_iter().find(|f| f.number == number);
         let surveyed = found.map(|f| survey_segment(&fs, &f, true)).transpose()?;
         let (info, header, open) = match surveyed {
@@ -107,6 +109,7 @@ impl<V: Vfs> SegmentFile<V> {
             None => of_open(fresh(config.create_segment(&fs, number, 0)?)),
             Some(surveyed) => resume(&fs, &config, surveyed, options)?,
         };
+
         let state = State {
             info,
             header,
@@ -131,6 +134,7 @@ impl<V: Vfs> SegmentFile<V> {
             lock: Mutex::new(lock),
             _anchor: anchor,
         };
+
         let index = segment.load_index()?;
         segment.state.lock().index = index;
         Ok(segment)
@@ -215,12 +219,14 @@ impl<V: Vfs> SegmentFile<V> {
         if state.sealed_in_memory {
             return Err(Error::SegmentSealed(self.number));
         }
+
         let State { open, frame, .. } = state;
         let open = open.as_mut().ok_or(Error::SegmentSealed(self.number))?;
         let len = frame_len(payload.len()).map_or(u64::MAX, |n| n as u64);
         if len > open.segment.capacity.saturating_sub(open.end) {
             return Err(Error::SegmentFull { segment: self.number, written });
         }
+
         let first = open.segment.first_log_index();
         let follows = if first == 0 { 0 } else { first.saturating_add(open.entries) };
         let mut stored = Ok(());
@@ -232,6 +238,7 @@ impl<V: Vfs> SegmentFile<V> {
             let text = format!("log index {index} is out of sequence: expected {follows}");
             return Err(Error::InvalidArgument(text));
         }
+
         frame.clear();
         encode_frame(payload, frame);
         let at = Position { segment: self.number, offset: open.end };
@@ -243,6 +250,7 @@ impl<V: Vfs> SegmentFile<V> {
             state.dead = Some(e.clone());
             return Err(e);
         }
+
         open.end += len;
         open.entries += 1;
         state.info = open.info();

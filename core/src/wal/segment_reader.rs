@@ -53,6 +53,7 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
                 self.file = None;
                 self.window.forget();
             }
+
             let info = self.segment.info();
             if self.at.offset >= info.end {
                 return Ok(if info.sealed { Next::End } else { Next::NoNewData });
@@ -64,6 +65,7 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
                     self.segment.fs.open(path, OpenMode::Read).at(IoOp::Open.name(), path)?
                 }
             };
+
             let read = match self.window.find(self.at.offset) {
                 Some(payload) => Ok(payload),
                 None => {
@@ -71,6 +73,8 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
                     self.window.read(&file, &self.segment.path(), self.at.offset, span, info.end)
                 }
             };
+
+            // Check for a truncation before a read error is reported, because it may be the cause.
             let len = read.as_ref().map_or(0, |payload| frame_len(payload.len()).unwrap_or(8)) as u64;
             let next = Position { offset: self.at.offset + len, ..self.at };
             if !self.slot.move_to(&self.segment.readers, epoch, next) {
@@ -78,6 +82,7 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
             }
             self.file = Some(file);
             let payload = read?;
+
             let first = info.first_log_index;
             let log_index = if first == 0 { 0 } else { first.saturating_add(self.ordinal) };
             let position = core::mem::replace(&mut self.at, next);

@@ -82,6 +82,7 @@ pub(crate) fn list_segments<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<Vec<
             })
         })
         .collect();
+
     if cfg!(target_os = "none") {
         // Firmware has few segments, and the standard sort is 4 KiB of its code.
         for end in 1..found.len() {
@@ -201,6 +202,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
         entries: 0,
         damage: None,
     };
+
     if trust_seal {
         let file = fs.open(&found.path, OpenMode::Read).at(IoOp::Open.name(), &found.path)?;
         let mut head = [0; HEADER_BYTES];
@@ -218,6 +220,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
             return Ok(surveyed);
         }
     }
+
     let mut frames = Frames::open(fs, &found.path)?;
     let head = frames.bytes(0, HEADER_BYTES)?;
     surveyed.header = SegmentHeader::decode(head);
@@ -228,12 +231,14 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
         surveyed.damage = Some(Damage { offset: surveyed.end, what: WALFS_SEGMENT, behind: 0 });
         return Ok(surveyed);
     }
+
     let first_index = surveyed.header.as_ref().map_or(0, |h| h.first_log_index);
     let may_be_recycled = may_be_recycled(&mut frames, found.number)?;
     let is_old = |frames: &mut Frames<V::File>, location: &FrameLocation| -> Result<bool> {
         let at = Position { segment: found.number, offset: location.at };
         Ok(may_be_recycled && is_old_record(envelope_at(frames, at)?, at))
     };
+
     let stop = loop {
         match frames.parse_at(surveyed.end)? {
             ParsedFrame::Record(_) if log_index_of(first_index, surveyed.entries).is_none() => {
@@ -249,6 +254,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
             other => break other,
         }
     };
+
     let behind = frames.count_from(surveyed.end.saturating_add(8), is_old)?;
     surveyed.damage = match stop {
         ParsedFrame::Damage(what) => Some(Damage { offset: surveyed.end, what, behind }),
@@ -329,6 +335,7 @@ pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
             let damage = Damage { offset: 0, what, behind: 0 };
             return Verdict::Corrupt { segment, damage, behind: later.saturating_add(s.entries) };
         }
+
         previous = Some(s.number);
         let Some(damage) = s.damage.clone().or_else(|| lost_tail(s, segments.get(i + 1))) else { continue };
         let behind = damage.behind.saturating_add(later);

@@ -78,6 +78,7 @@ impl<V: Vfs> Log<V> {
         if log_index == 0 {
             return Ok(Some(Truncation::Reset));
         }
+
         let spans = super::lookup::spans(state.infos());
         let Some((first, last)) = super::lookup::bounds_of(&spans) else { return Ok(None) };
         let holds_last = spans.last().map_or(0, |span| span.info.number);
@@ -88,12 +89,14 @@ impl<V: Vfs> Log<V> {
         if log_index.saturating_add(1) < first {
             return Err(Error::IndexTruncated { index: log_index, first });
         }
+
         let Some(span) = spans.iter().rev().find(|span| span.first <= log_index) else {
             // Remove all indexed records, including superseded ones.
             let first = state.infos().find(|info| info.first_log_index != 0 && info.entries != 0);
             let segment = first.map_or(1, |info| info.number);
             return Ok(Some(Truncation::Cut { end: Position::start_of(segment), entries: 0 }));
         };
+
         // An index in a gap keeps all of the segment before the gap.
         let entries = (log_index.min(span.last) - span.info.first_log_index).saturating_add(1);
         let end = self.end_of_record(&span.info, entries)?;
@@ -161,6 +164,8 @@ impl<V: Vfs> Tail<V> {
         done: impl FnOnce(Position),
     ) -> Result<Position> {
         let _one_at_a_time = self.flush.lock();
+        // Appends can rotate during the flush, so repeat until no unsealed segment is left before the active
+        // one.
         let mut state = loop {
             self.flush_to_end(false)?;
             let state = self.state.lock();
@@ -169,8 +174,10 @@ impl<V: Vfs> Tail<V> {
                 break state;
             }
         };
+
         let Some(truncation) = plan(&state)? else { return Ok(state.end()) };
         check(&self.fs, &self.config, &truncation)?;
+
         let mut next = self.next.lock();
         decide(&self.fs, &self.config.dir, &truncation).map_err(|failed| match failed {
             MarkerFailure::Unchanged(e) => e,
@@ -179,8 +186,11 @@ impl<V: Vfs> Tail<V> {
                 e
             }
         })?;
+
+        // The preallocated segments lie after the cut, so `finish` removes their files.
         next.clear();
         let active = finish(&self.fs, &self.config, &truncation).inspect_err(|e| state.kill(e))?;
+
         let number = active.segment.number;
         self.active_number.store(number, Ordering::Release);
         match truncation {
@@ -261,11 +271,13 @@ pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -
             end.segment
         }
     };
+
     let mut found = list_segments(fs, &config.dir, &config.ext)?;
     // ORDER: delete newest first, each durably, so that a prefix of the log always remains.
     while let Some(last) = found.pop_if(|f| f.number > keep) {
         remove_segment(fs, &config.dir, &config.ext, last.number)?;
     }
+
     let active = match truncation {
         Truncation::Reset => fresh(config.create_segment(fs, 1, 0)?),
         Truncation::Cut { end, .. } => {
@@ -285,6 +297,7 @@ pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -
             open_surveyed(fs, config, &surveyed)?
         }
     };
+
     let path = join(&config.dir, TRUNCATION_FILE_NAME);
     match fs.unlink(&path) {
         Err(e) if e.kind != IoErrorKind::NotFound => return Err(Error::io(IoOp::Unlink.name(), path, e)),

@@ -79,6 +79,7 @@ impl Window {
             span = offset..up_to(FRAME_HEAD_BYTES as u64);
             self.cover(file, path, &span)?;
         }
+
         let at = (offset - span.start) as usize;
         if let Some(head) = self.held().get(at..).and_then(<[u8]>::first_chunk)
             && let Ahead::Frame(head) = Ahead::read(*head, limit - offset)
@@ -87,6 +88,7 @@ impl Window {
             span.end = offset + head.frame_len as u64;
             self.cover(file, path, &span)?;
         }
+
         let what = match frame_at(self.held(), at) {
             Found::Record(frame) => {
                 let start = at + FRAME_HEAD_BYTES;

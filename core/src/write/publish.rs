@@ -71,6 +71,7 @@ impl Publisher {
             if self.advancing.swap(true, Ordering::SeqCst) {
                 return moved;
             }
+
             let mut next = self.next.load(Ordering::Relaxed);
             loop {
                 let slot = &self.done[(next % RING) as usize];
@@ -84,6 +85,7 @@ impl Publisher {
                 self.next.store(next, Ordering::Release);
                 moved = true;
             }
+
             // A swap, unlike a store, synchronizes with the last thread that failed to take the flag, and so
             // sees its slot. This needs no total order of the accesses, which lets `loom` check it.
             self.advancing.swap(false, Ordering::SeqCst);

@@ -131,6 +131,8 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
     fn merge_small(&self, level: u8) -> Option<Choice> {
         let tables = &self.version.levels().get(usize::from(level))?.tables;
         let mut sizes: Vec<u64> = tables.iter().map(|table| table.meta().file_bytes).collect();
+
+        // Many tables left by appends count as full here, because `join_small` limits their number.
         let appended = (self.table_bytes / APPENDED_SHARE).max(4 << 10)..self.table_bytes / 2;
         if level == LAST && sizes.iter().filter(|size| appended.contains(size)).count() > APPENDED_TABLES_MIN
         {
@@ -138,6 +140,7 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
                 *size = self.table_bytes;
             }
         }
+
         // In a sorted level the output must stay below the size at which it is split.
         let limit = if level == 0 { self.table_bytes / 2 } else { self.table_bytes / 10 * 9 };
         let is_due = if level == 0 {
@@ -150,12 +153,14 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
         if !is_due {
             return None;
         }
+
         let inputs = tables.get(neighbours_to_merge(&sizes, limit)?)?;
         let span =
             inputs.first()?.meta().props.smallest.as_ref()..=inputs.last()?.meta().props.largest.as_ref();
         if is_too_wide(self.version, level, span, self.options) {
             return None;
         }
+
         let set = LevelSet { level, ingest: false };
         let reason = if level == 0 { Reason::LevelZero } else { Reason::LevelFull };
         Some(merge(inputs.iter().map(|table| (set, table.meta())).collect(), set, reason))

@@ -157,6 +157,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let bottom = (1..=LAST).rev().find(in_use).unwrap_or(self.scores.base_level);
         let hits =
             |meta: &TableMeta| meta.props.seq_min <= up_to && overlap(meta, *range.start(), *range.end());
+
         for n in 0..=bottom {
             let level = &self.version.levels()[usize::from(n)];
             for ingest in [true, false] {
@@ -252,6 +253,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         if !is_free || set.len() < self.opts.l0_tables {
             return None;
         }
+
         let (smallest, largest) = key_span(&set)?;
         let target = self.level0_target(smallest, largest);
         let range = smallest..=largest;
@@ -260,11 +262,13 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             sum(below().map(|table| table.meta().file_bytes)).min(self.opts.base_bytes) / LEVEL0_OVERLAP_MAX;
         let bytes = self.scores.level_bytes[0];
         let values = self.scores.value_bytes[0];
+
         // Level 0 is no longer small beside the data below it, so a merge into that data is worth its cost.
         if bytes > limit || bytes.saturating_add(values) > sum(below().map(stored_bytes)) / LEVEL0_OVERLAP_MAX
         {
             return None;
         }
+
         let sizes: Vec<u64> = set.iter().map(|meta| meta.file_bytes).collect();
         let inputs = set.get(neighbours_to_merge(&sizes, limit)?)?;
         Some(merge(inputs.iter().map(|meta| (level0, *meta)).collect(), level0, Reason::LevelZero))
@@ -316,6 +320,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         if taken.iter().any(|meta| self.busy.holds(meta.id)) {
             return None;
         }
+
         // Oldest first, so that an excluded table also excludes the newer ones that depend on it.
         for meta in set.iter().take(seed).rev() {
             let bytes: u64 = taken.iter().map(|t| t.file_bytes).sum();
@@ -333,6 +338,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
                 taken = more;
             }
         }
+
         Some(taken)
     }
 
@@ -361,6 +367,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let mut inputs: Vec<(LevelSet, &TableMeta)> = taken.iter().map(|meta| (from, *meta)).collect();
         let mut all = taken;
         let ingest_set = LevelSet { level: to, ingest: true };
+
         // The target's ingest set is read before the target. Older entries left there would hide the output.
         if from != ingest_set {
             let set = self.set(ingest_set);
@@ -370,17 +377,20 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             inputs.extend(along.iter().map(|meta| (ingest_set, *meta)));
             all.extend(along);
         }
+
         let (smallest, largest) = key_span(&all)?;
         let level = &self.version.levels()[usize::from(to)];
         let below: Vec<_> = level.overlapping(to, &(smallest..=largest)).map(TableInfo::meta).collect();
         inputs.extend(below.iter().map(|meta| (to_set, *meta)));
         all.extend(below);
+
         let (smallest, largest) = key_span(&all)?;
         if all.iter().any(|meta| self.busy.holds(meta.id))
             || !self.busy.allows_move(from, to_set, smallest, largest)
         {
             return None;
         }
+
         Some(match inputs.as_slice() {
             // Nothing at the target overlaps the table, so a manifest edit is enough.
             [(_, only)] => Choice::Move { tables: Vec::from([only.id]), from, to: to_set },
@@ -393,12 +403,14 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         if !self.opts.use_ingest {
             return None;
         }
+
         let from = LevelSet { level: 0, ingest: false };
         let set = self.set(from);
         let seed = set.iter().rposition(|meta| !self.busy.holds(meta.id))?;
         let mut taken = Vec::from([*set.get(seed)?]);
         add_older_overlaps(&set, &mut taken);
         let to = self.ingest_target(from, &taken)?;
+
         // More of them, the oldest first, as long as they go to the same level set.
         for meta in set.iter().take(seed).rev() {
             if taken.len() >= self.opts.ingest_batch {
@@ -415,6 +427,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             }
             taken = more;
         }
+
         Some(Choice::Move { tables: taken.iter().map(|meta| meta.id).collect(), from, to })
     }
 

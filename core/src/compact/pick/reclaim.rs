@@ -41,9 +41,12 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             |gain: u64, cost: u64| gain > 0 && gain.saturating_mul(100) >= cost.saturating_mul(percent);
         let tables: LazyCell<BTreeMap<TableId, &T>, _> =
             LazyCell::new(|| self.version.tables().map(|table| (table.meta().id, table)).collect());
+
         let is_worthwhile = |choice: &Choice| {
             let Choice::Merge { inputs, to, .. } = choice else { return true };
             let gain = |input: &Input| {
+                // Rewriting the target's tables frees their own garbage, but not what they hide in lower
+                // levels.
                 let stays = inputs.len() > 1 && (input.level, input.ingest) == (to.level, to.ingest);
                 if stays { garbage(tables[&input.id]).own() } else { garbage(tables[&input.id]).total() }
             };
@@ -52,19 +55,24 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             let cost = self.cost(&metas, *to);
             pays(gain, cost) && cost.saturating_sub(gain) <= self.output_bytes_max
         };
+
         self.version.sources().find_map(|source| {
             let meta = source.table.meta();
             let mut found = garbage(source.table);
             let is_sorted = source.level > 0 && !source.ingest;
+
             // Without deletes, a rewrite may drop nothing: a purge stays while an expiring value needs it.
             let has_deletes = meta.props.deletes + meta.props.range_deletes > 0;
             if found.hidden > 0 && !has_deletes && is_sorted && self.is_lowest(source.level, meta) {
                 found.hidden = 0;
             }
+
             if !pays(found.total(), meta.file_bytes) {
                 return None;
             }
+
             let reason = if found.expired > found.total() / 2 { Reason::Expired } else { Reason::Dead };
+            // If taking the table down does not pay, a rewrite in place may still pay for its own garbage.
             self.push_down_or_rewrite(&source, reason).filter(is_worthwhile).or_else(|| {
                 let set = LevelSet { level: source.level, ingest: false };
                 (is_sorted && pays(found.own(), self.cost(&[meta], set)))

@@ -27,6 +27,7 @@ impl<T: TableInfo> Picker<'_, T> {
         {
             return None;
         }
+
         let set = self.set(last);
         // Where a newer table precedes an older one, more keys are about to arrive between them.
         let continues = |a: &TableMeta, b: &TableMeta| a.props.seq_max < b.props.seq_min;
@@ -39,6 +40,7 @@ impl<T: TableInfo> Picker<'_, T> {
             });
             rows.max_by_key(|row| row.len()).filter(|row| row.len() >= 4)
         };
+
         let mut bytes = 0;
         let fits = |meta: &&TableMeta| {
             bytes += meta.file_bytes;
@@ -51,6 +53,7 @@ impl<T: TableInfo> Picker<'_, T> {
             .take(INPUTS_MAX)
             .take_while(fits)
             .collect();
+
         let (smallest, largest) = key_span(&inputs)?;
         let inputs = inputs.into_iter().map(|meta| (last, meta)).collect();
         self.busy.allows_move(last, last, smallest, largest).then(|| merge(inputs, last, Reason::LevelFull))

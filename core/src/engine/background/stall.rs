@@ -21,10 +21,10 @@ pub enum Stall {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns the current write stall. The delay grows from zero with the backlog.
     ///
-    /// The backlog is the largest of three fractions: level-0 tables between the slowdown and stop
-    /// thresholds, sealed memtables, and value-log garbage that is not collected yet. The delay is 64 us per
-    /// KiB times the square of that fraction. With the defaults, 18 level-0 tables (halfway from 12 to 24)
-    /// limit each writing thread to 61 MiB/s.
+    /// The backlog is the largest of four fractions: level-0 tables between the slowdown and stop thresholds,
+    /// sealed memtables, value-log garbage that is not collected yet, and the shortage of disk space. Only
+    /// the last can exceed 1. The delay is 64 us per KiB times the square of the backlog. With the defaults,
+    /// 18 level-0 tables (halfway from 12 to 24) limit each writing thread to 61 MiB/s.
     pub fn stall(&self) -> Stall {
         self.stall_with(false)
     }
@@ -43,11 +43,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let options = &self.options;
         let active_full = self.is_full(&view.active);
         let coming = if counts_flushes { sealed } else { 0 };
+
         // Without space for the compaction, only deletes can help. The reserve then limits the other writes.
         let is_level0_full = level0 + coming >= options.level0_stop_tables && !self.space.has_merge_run_out();
         if (sealed >= options.sealed_memtables_max && active_full) || is_level0_full {
             return Stall::Stop;
         }
+
         // 0 at the slowdown mark, 1 at the stop mark.
         let low = options.level0_slowdown_tables;
         let high = options.level0_stop_tables;
@@ -55,6 +57,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let memtables = options.sealed_memtables_max as f64;
         let waiting = if sealed >= 2 { (sealed as f64 - 1.0) / memtables } else { 0.0 };
         let by_sealed = waiting * waiting;
+
         let replaced = view.memtables().map(|memtable| memtable.replaced_values()).sum();
         // Memtables are small on a small disk, so they show little of the garbage.
         let replaced =
@@ -64,6 +67,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             // What was written since the sweep began is the next one's garbage.
             _ => self.gc.growth.debt(replaced.max(self.gc.growth.appended())),
         };
+
         let share = by_level0.max(by_sealed).max(by_garbage).min(1.0).max(self.space.slowdown());
         if share <= 0.0 {
             return Stall::None;

@@ -73,6 +73,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             {
                 fs.create_dir_all(&dir).at("create directory", &dir)?;
             }
+
             let from = self.directory.path(&file.path);
             let to = join(target, &file.path);
             let result =
@@ -85,6 +86,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                             copy_file(fs, &from, &to, file.bytes, &mut |n| self.signals.background_io(n))
                         }),
                 };
+
+            // A file that already existed is not ours, so the cleanup after a failure must leave it.
             if !matches!(&result, Err(Error::Io { source, .. }) if source.kind == IoErrorKind::AlreadyExists)
             {
                 created.push(to);
@@ -92,6 +95,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             result?;
             left -= file.bytes;
         }
+
         for dir in dirs.iter().rev().map(|dir| join(target, dir)).chain([target.to_string()]) {
             fs.sync_dir(&dir).at(IoOp::Sync.name(), &dir)?;
         }

@@ -115,6 +115,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn pin_files(&self) -> Result<PinnedFiles<V>> {
         self.health.check_open()?;
         let synced = self.sync_values()?;
+        // The pin and the manifest's state are taken under one lock, so that they name the same tables.
         let install = self.install.lock();
         let mut edits = Vec::new();
         let _pin = self.retired.pin(self.view().tables.clone());
@@ -122,13 +123,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let format = install.manifest.format();
         self.value_segments().push_edits(&install, &synced, &mut edits);
         drop(install);
+
         state.apply(&edits)?;
+
         // Only the segments that a pinned table points to outlast a collection.
         let live = state.tables().flat_map(|(_, _, meta)| &meta.props.live);
         let live: BTreeSet<_> = live.map(|live| (live.bucket, live.segment)).collect();
         state.vlog_segments.retain(|id, known| {
             live.contains(id) && (known.sealed || !planted::is(Bug::CheckpointWithoutHeads))
         });
+
         let mut files = Vec::from_iter(state.tables().map(|(_, _, meta)| PinnedFile {
             path: join(TABLE_DIR, &table_name(meta.id)),
             bytes: meta.file_bytes,
@@ -147,6 +151,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             });
         }
         files.sort_by(|a, b| a.path.cmp(&b.path));
+
         let mut edits = state.to_edits();
         let mut manifest = format.to_le_bytes().to_vec();
         edits.retain(|edit| !is_source_only(edit));

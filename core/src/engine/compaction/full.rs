@@ -39,9 +39,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             Ok(false)
         };
+
         // A log that is busy is trimmed once it is quiet, and a full disk needs the compaction first.
         self.trim_log()
             .or_else(|error| if crate::engine::state::is_transient(&error) { Ok(()) } else { Err(error) })?;
+
         // Later writes are left alone, or a steady writer would keep this call from ending.
         let up_to = self.flushed_seq();
         let first_new = self.directory.next_table_id();
@@ -52,6 +54,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !is_compacted {
             return Ok(false);
         }
+
+        // The victims are fixed now, so that garbage from later writes cannot prolong the call.
         let wanted: Vec<_> = (self.collectable_segments().iter())
             .filter(|segment| segment.dead() > 0 || segment.bytes == 0)
             .map(|segment| (segment.bucket, segment.segment))
@@ -65,6 +69,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.collect_now(self.limit_to_free_space(victims)?, is_cancelled, wait)?;
             Ok(false)
         })?;
+
         self.finish_work(self.remove_retired())?;
         Ok(is_collected)
     }
@@ -122,6 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Err(Error::NothingToCollect) => return Ok(()),
             started => started?,
         };
+
         loop {
             let waited = match self.gc_step_unless(&mut gc, is_cancelled)? {
                 GcStep::Done(_) => return Ok(()),

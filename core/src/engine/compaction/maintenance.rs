@@ -82,6 +82,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.remove_dead_tables()?;
         self.remove_retired()?;
+
         let mut first_step = Some(budget.saturating_mul(FIRST_STEP_FACTOR).min(FIRST_STEP_BYTES_MAX));
         while budget > 0 {
             let view = self.view();
@@ -95,11 +96,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 first_new,
                 budget: first_step.unwrap_or(budget),
             };
+
             let Some(choice) = picker.pick() else { break };
+            // Only one step may exceed the budget. Tiny steps do not use up that allowance.
             if first_step.is_some() && picker.cost(&choice) >= STEP_BYTES {
                 first_step = None;
             }
             budget = budget.saturating_sub(picker.cost(&choice).max(STEP_BYTES));
+
             let Some(token) = self.install.lock().busy.claim(&view.tables, &choice) else { break };
             drop(view);
             self.compact_now(Claim::new(choice, token), &|| false)?;
@@ -153,9 +157,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 .filter(|meta| meta.props.live.iter().any(|live| has(live.bucket, live.segment)))
                 .fold(live_bytes(segments), |sum, meta| sum.saturating_add(meta.file_bytes))
         };
+
         // With a limit on entries, a small segment may be full.
         segments
             .retain(|s| s.live < self.space.plan().segment_bytes / 4 && options.value_log_max_entries == 0);
+
         for small in segments
             .chunk_by_mut(|a, b| a.bucket == b.bucket)
             .filter(|small| small.len() > SMALL_SEGMENTS_MAX)
@@ -169,6 +175,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             });
             victims = merged.unwrap_or(victims);
         }
+
         victims
     }
 }

@@ -103,6 +103,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let has_run_out = self.space.has_merge_run_out();
         let pressure = self.pressure(view);
         let stamp = self.review_stamp();
+
         if self.may_have_dead_tables(&view.tables, busy, &pressure) {
             return Some((Choice::Idle, Task::RemoveDeadTables));
         }
@@ -121,6 +122,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if urgent.is_none() && !has_run_out {
             urgent = picker.most_urgent(&pressure);
         }
+
         let quiet_merge = || {
             // After the flush, so that one merge is enough.
             let is_due = self.wants_quiet_merge(view) && view.memtables().all(|memtable| memtable.is_empty());
@@ -130,6 +132,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Some(choice) => Some((choice, Task::CompactForScans)),
             None => Some((quiet_merge().or_else(|| picker.join_small(self.table_bytes()))?, Task::Compact)),
         };
+
         let urgent = urgent.map(|choice| (choice, Task::Compact));
         if let Some((choice, task)) = urgent.or_else(|| optional().filter(|(choice, _)| fits(choice))) {
             return Some((self.split_oversized(&view.tables, choice), task));
@@ -254,6 +257,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 self.note_merge_ran_out();
             }
         }
+
         // ORDER: after the counters, because this ends the wait of a manual compaction.
         match claim.token {
             Some(token) => self.release_claim(token),
@@ -314,6 +318,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let view = self.view();
         let taken = inputs.iter().map(|input| find(&view.tables, input.id)).collect::<Result<Vec<_>>>()?;
         let families = self.families();
+
         let job = Job {
             horizon: &horizon.seqs,
             cut_ms: horizon.cut_ms,
@@ -323,6 +328,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             split_bytes: if to.level == 0 { u64::MAX } else { self.table_bytes() },
             is_cancelled: &|| self.health.is_stopping() || is_cancelled(),
         };
+
         let mut older = OlderTables::new(Self::possibly_older(&view.tables, inputs, to));
         let low = taken.iter().map(|t| t.meta().props.seq_min).min().unwrap_or_default();
         let high = taken.iter().map(|t| t.meta().props.seq_max).max().unwrap_or_default();
@@ -335,13 +341,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let sources = self.sources_of(&view.tables, inputs)?;
         // The view would keep its memtables in memory after their flush.
         drop(view);
+
         let stats =
             run::run_with_cuts::<_, V, _>(&job, &cuts, sources, &ranges, &mut older, relocate, &mut outputs)?;
+        // ORDER: before the install, so that conflict checks know of the dropped tombstones.
         self.watermarks.note_dropped(stats.dropped);
+
         // ORDER: sync relocated values before the manifest references the tables that point to them.
         let segments = self.sync_values()?;
         let (tables, opened) = outputs.commit_and_open()?;
         let written: u64 = tables.iter().map(|t| t.file_bytes).sum();
+
         if !self.health.is_stopping() {
             for table in &opened {
                 table.warm_after_merge(&taken);
@@ -349,6 +359,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let value_bytes = |tables: &[Arc<Table<V>>]| sum(tables.iter().map(|table| table.value_bytes()));
         let dropped_value_bytes = value_bytes(&taken).saturating_sub(value_bytes(&opened));
+
         let mut install = self.install.lock();
         let mut edits = Vec::new();
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
@@ -361,6 +372,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let change = TreeChange { removed: &removed, added };
         let next = self.record_tree(&mut install, change, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
+
         self.view.replace(|old| old.with_tables(next));
         self.retired.add_tables(taken);
         self.gc.growth.add_dropped(dropped_value_bytes);

@@ -51,14 +51,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if bytes < full / 2 || self.is_oversized(bytes as u64) {
             return Ok(Vec::new());
         }
+
         let mut own = memtable.index().cursor();
         let mut runs = find_runs(&mut own, &self.view().tables, (full / RUN_SHARE).max(RUN_BYTES_MIN))?;
+        // A run that a range delete overlaps stays in the level-0 table, with the range delete.
         runs.retain(|run| {
             let after = [&run.end().user_key[..], &[0]].concat();
             !memtable.with_ranges(|set| {
                 set.overlaps(run.start().as_ref(), Some(KeyRef::new(run.end().cf, &after)))
             })
         });
+
         let is_large = match &runs[..] {
             // The table of level 0 moves down without a rewrite.
             [only] if !memtable.has_range_deletes() && is_everything(&mut own, only)? => {
@@ -67,6 +70,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             [only] => holds_bytes(&mut own, only, full / 4)?,
             _ => false,
         };
+
         // If a table of the last level spans a large run, the merge of the two ends an output after the run.
         let levels = LAST_LEVEL - u8::from(is_large)..=LAST_LEVEL;
         let mut install = self.install.lock();
@@ -86,13 +90,16 @@ fn find_runs<V: Vfs>(own: &mut impl Cursor, tables: &Tables<V>, bytes_min: usize
     let mut runs = Vec::new();
     let mut short_runs = 0;
     own.seek_first()?;
+
     for _ in 0..PROBES_MAX {
         let Some(first) = own.valid().then(|| own.key().to_buf()) else { break };
         let next_family = KeyRef::new(CfId(first.cf.0.saturating_add(1)), &[]);
         // The flush does not depend on a table that cannot be read. Reads and compactions report it.
         let Ok(end) = next_stored_key(tables, first.as_ref(), next_family) else { break };
+
         let mut last = first.clone();
         short_runs += 1;
+        // A run ends at the last key before the next one that a table holds or deletes.
         if first < end {
             own.seek_for_prev(end.as_ref())?;
             if own.key() == end.as_ref() {
@@ -106,6 +113,7 @@ fn find_runs<V: Vfs>(own: &mut impl Cursor, tables: &Tables<V>, bytes_min: usize
                 short_runs = 0;
             }
         }
+
         own.seek(last.as_ref())?;
         own.next_key()?;
         if short_runs == SHORT_RUNS_MAX || (own.valid() && own.key() >= next_family) {

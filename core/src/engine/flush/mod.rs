@@ -129,16 +129,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // ORDER: sync values before the table that points to them.
         let mut segments = self.sync_values()?;
         let value_sync = watch.lap();
+
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let _full_speed = self.slows_scans(memtable, memtable.last_seq()).then(|| self.full_speed());
         let paced = PacedJob::new(self, Priority::Flush, memtable.memory_bytes() as u64);
         let mut values = FlushValues::new(self, &paced);
         let (tables, opened) = self.build_from_memtable(memtable, &mut values, &horizon, &view, appends)?;
+        // ORDER: the values that this flush separated must be durable too.
         if values.has_appended() {
             segments = self.sync_values().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         }
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
+
         let reads = self.schedule.reads_since_last_flush(self.counters.point_reads());
         if !self.health.is_stopping() {
             for table in &opened {
@@ -146,6 +149,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         }
         let build = watch.lap();
+
         let mut install = self.install.lock();
         let floor = self.wal.log_floor(install.manifest.state(), self.flush_floor(Some(memtable)));
         let mut edits =
@@ -155,6 +159,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if planted::is(Bug::LogRemovedBeforeEdit) {
             planted::wrong::log_removed_before_edit(self.wal.log(), floor)?;
         }
+
         // ORDER: the table is durable before the edit references it. The same edit advances the WAL floor.
         let level_of =
             |key| appends.iter().find(|append| append.keys.contains(key)).map_or(0, |append| append.level);
@@ -165,11 +170,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .collect();
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
+
         self.retire_memtable(memtable, next);
         self.update_compaction_debt(&install.busy);
         self.watermarks.note_flushed(memtable.last_seq());
         let bytes = tables.iter().map(|t| t.file_bytes).sum();
         let installed = watch.lap();
+
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(&install)?;
         drop(install);
@@ -192,6 +199,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if memtable.is_empty() {
             return Ok(Finished::default());
         }
+
         let families = self.families();
         let job = Job {
             horizon: &horizon.seqs,
@@ -202,6 +210,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             split_bytes: u64::MAX,
             is_cancelled: &|| false,
         };
+
         let mut older = OlderTables::<V>::new(view.tables.tables().cloned().collect());
         let seqs = (memtable.first_seq(), memtable.last_seq());
         let mut outputs = NewTables::new(self, seqs);
@@ -213,6 +222,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             ..Cuts::default()
         };
         let ranges = memtable.ranges().unwrap_or_default();
+
         let stats = run::run_with_cuts(&job, &cuts, sources, &ranges, &mut older, values, &mut outputs)?;
         self.watermarks.note_dropped(stats.dropped);
         outputs.commit_and_open()

@@ -66,8 +66,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.gc.has_automatic() {
             return Ok(GcTick::Running);
         }
+
         self.gc.clear_pick_request();
         let mut picked = self.pick_sweep()?;
+        // A probe can find less free space, and giving up the reserve file adds some. Both change what fits.
         if self.probe_for_sweep(picked.iter().map(|s| s.live).sum()) {
             picked = self.pick_sweep()?;
         }
@@ -77,6 +79,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if picked.is_empty() {
             return Ok(GcTick::Nothing);
         }
+
         match self.gc_plan() {
             GcPlan::Skip => {
                 self.gc.counters.skipped();
@@ -86,6 +89,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             GcPlan::Run { reduced: true, .. } => self.gc.counters.throttled(),
             GcPlan::Run { .. } => {}
         }
+
         let mut jobs = BTreeMap::<u16, Vec<SegmentUse>>::new();
         for s in &picked {
             jobs.entry(s.bucket).or_default().push(*s);
@@ -96,6 +100,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let count = self.gc.enqueue(jobs, live_bytes);
         // Writers must leave the space that the sweep needs.
         self.measure_space();
+
         if count == 0 {
             return Ok(GcTick::Nothing);
         }
@@ -186,10 +191,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let live = live_bytes(&view);
         let mut segments = self.value_segments().list();
         let refused: Vec<SegmentId> = self.gc.refused_ids();
+
         segments.retain(|s| {
             let is_empty_head = s.head && s.size <= SEGMENT_HEADER_BYTES;
             !refused.contains(&s.id()) && !is_empty_head
         });
+
         segments
             .iter()
             .map(|s| SegmentUse {

@@ -62,6 +62,8 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
                 }
             }
         }
+
+        // At most half of the free space that the output tables leave is used for copies.
         let mut room = (table_bytes.saturating_mul(MOVED_PER_TABLE_BYTE))
             .max(engine.space.plan().segment_bytes.saturating_mul(MOVED_SEGMENTS))
             .min(engine.space.last_free_bytes().saturating_sub(table_bytes) / 2);
@@ -74,6 +76,7 @@ impl<'e, V: Vfs, I: MemIndex> Relocator<'e, V, I> {
                 victims.insert(id);
             }
         }
+
         let appender = BulkAppender::new(&engine.vlog, engine.options.io_buffer_bytes);
         Self {
             engine,
@@ -98,6 +101,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
         if !self.victims.contains(&from) {
             return Ok(None);
         }
+
         // Values can be large, so check for cancellation on each.
         if engine.health.is_stopping() || (self.is_cancelled)() {
             self.victims.clear();
@@ -107,6 +111,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
                 Err(Error::Busy("the database is closing"))
             };
         }
+
         // A compaction stops helping when writers need it to end.
         if !self.is_gc_step
             && engine.view.load().tables.levels()[0].tables.len() >= engine.options.level0_slowdown_tables
@@ -114,6 +119,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
             self.victims.clear();
             return Ok(None);
         }
+
         let fails_again = || engine.vlog.read_stored(ptr, key, version, &mut Vec::new()).is_err();
         let value = match engine.vlog.read_stored(ptr, key, version, &mut self.record) {
             // The segment stays, with all pointers into it, and the health report names it.
@@ -126,6 +132,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
             }
             read => read?,
         };
+
         self.uninstalled.get_or_insert_with(|| Uninstalled::new(engine));
         let bytes = value.bytes.len() as u64;
         let hot = ptr.bucket < engine.options.value_log_hot_buckets;
@@ -135,6 +142,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
             .append(key, version, value, hot)
             .inspect_err(|error| engine.note_value_log_error(error))?;
         self.paced.wrote_values(bytes)?;
+
         self.moved_bytes += bytes;
         engine.gc.counters.moved(bytes);
         engine.gc.note_moved(record_len(key.user_key.len(), ptr.stored_len()));

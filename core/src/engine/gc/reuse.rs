@@ -100,6 +100,7 @@ impl<V: Vfs, I: MemIndex> ValueReuse<'_, V, I> {
         // A snapshot may hold a pointer that GC has since moved.
         let mode = if matches!(mode, ReadMode::At(_)) { ReadMode::Latest } else { mode };
         let mut hit = self.engine.get_unread_in(mode, key, Version::MAX)?.ok_or(Error::Conflict)?;
+
         // The record names its version, so only that of a plain write fits the new entry.
         let is_reusable = hit.kind == Kind::Pointer
             && hit.version == Version::MAX
@@ -113,9 +114,11 @@ impl<V: Vfs, I: MemIndex> ValueReuse<'_, V, I> {
             }
             hit = self.engine.get_with_expired_in(mode, key, Version::MAX)?.ok_or(Error::Conflict)?;
         }
+
         if is_reusable && self.engine.retired.followed() != Seq::MAX {
             self.engine.gc.reused.note(&hit.value, self.engine.published());
         }
+
         let kind = if is_reusable { Kind::Pointer } else { Kind::Put };
         batch.push(&Op { kind, key, version: Version::MAX, meta: hit.meta, expires_at, value: &hit.value })
     }

@@ -129,6 +129,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
         // Use one view for both counts. No new reference can appear.
         let view = self.view.load_full();
         let live = live_in(&view, victim.id);
+
         let mut measured = 0u64;
         let mut in_tree = None;
         let mut visit = |offset: u64, len: u64, record: &Record<'_>| -> Result<()> {
@@ -148,6 +149,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
         let limit = self.sample_limit(victim);
         let sampled = self.vlog.sample(bucket, segment, limit, &mut visit);
         let fails_again = || self.vlog.sample(bucket, segment, limit, &mut |_, _, _| Ok(())).is_err();
+
         let refuse = |sampled: u64, what| Refusal {
             bucket,
             segment,
@@ -162,6 +164,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
                 self.gc.note_sample(victim.id, sampled);
                 let bytes = sampled.segment_bytes.saturating_sub(SEGMENT_HEADER_BYTES);
                 let span = sampled.to - sampled.from;
+                // Tables can share records, so the sum may overcount. Only the largest single count must fit.
                 let distinct = live.min(measured.max(live_counts(&view, victim.id).max().unwrap_or(0)));
                 Ok(check_sample(bytes, distinct, span, measured).map(|what| refuse(span, what)))
             }
@@ -257,11 +260,13 @@ fn is_referenced<V: Vfs, I: MemIndex>(
         kind == Kind::Pointer
             && ValuePtr::decode(value).is_ok_and(|ptr| ((ptr.bucket, ptr.segment), ptr.position()) == record)
     };
+
     for memtable in view.memtables() {
         if memtable.index().entries(key).any(|e| names(e.kind, e.value)) {
             return Ok(true);
         }
     }
+
     let mut found = false;
     let hash = key_hash(key);
     view.tables_for(key, |table| {

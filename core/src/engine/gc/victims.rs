@@ -20,6 +20,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let log_bytes = kept_bytes + segments.iter().map(|s| s.bytes).sum::<u64>();
         self.space.note_live_values(kept_bytes + segments.iter().map(|s| s.live).sum::<u64>());
         self.space.note_needed_for_gc(0);
+
         let plan = self.measure_space();
         let is_roomy = plan.room >= Room::Roomy;
         let is_last_resort = self.lacks_spare_space();
@@ -31,6 +32,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             kept_bytes,
             is_last_resort,
         };
+
         let view = self.view();
         let tables = Vec::from_iter(view.tables.tables().map(|t| t.meta()).filter(|t| t.props.pointers > 0));
         let table_bytes: u64 = tables.iter().map(|table| table.file_bytes).sum();
@@ -55,10 +57,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
 
         segments.retain(|s| is_roomy && limits.is_worth_draining(s));
+        // A head would keep receiving values while it is drained.
         for head in segments.iter().filter(|s| s.head) {
             self.vlog.seal_head(head.bucket, head.segment);
         }
         self.gc.set_draining(segments.iter().map(SegmentUse::id).collect());
+
         // Wholly dead segments must not wait for the table rewrites of another bucket's job.
         if !is_roomy && picked.iter().any(|s| s.live == 0) {
             picked.retain(|s| s.live == 0);

@@ -147,6 +147,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut attempt = Attempt { first_segment_bytes: FIRST_SEGMENT_BYTES, manifest_end: None };
         let mut last_failure = None;
         let mut retries = 0;
+
         loop {
             let opened = Self::try_open(
                 &fs,
@@ -198,11 +199,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut recovery = Recovery::<V, I>::begin(fs, dir, options, &environment, shared, attempt)?;
         recovery.replay_log(attempt.first_segment_bytes)?;
         let backed_up = if options.read_only { None } else { recovery.begin_writes()? };
+
         if options.read_only && planted::is(Bug::ReadOnlySweeps) {
             recovery.report.swept_files = recovery.sweep_tables()?;
         }
+
         let lacks_receipt = recovery.lacks_receipt();
         let engine = recovery.into_engine(environment, cadence, started_ns);
+
         if !options.read_only {
             backed_up.inspect(|stored| engine.await_backup(*stored));
             engine.check_tree();
@@ -275,6 +279,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         if attempt.is_disk_full() {
             Engine::<V, I>::empty_reserve_of(&fs, dir)?;
         }
+
         let created = !probe(&fs, dir)?;
         if created {
             if !may_create {
@@ -289,6 +294,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             sync_parents(&fs, dir)?;
             Manifest::create(fs.clone(), dir, options.database_id)?;
         }
+
         let Opened { mut manifest, clean, torn_at } = Manifest::open(fs.clone(), dir, options.read_only)?;
         attempt.manifest_end = Some((manifest.path(), manifest.len_bytes()));
         manifest.set_rewrite_threshold(match options.manifest_rewrite_bytes {
@@ -301,6 +307,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             manifest_torn_at: torn_at,
             ..OpenReport::default()
         };
+
         let state = manifest.state().clone();
         let next_table = next_table_number(&fs, dir, &state)?;
         let vlog_options = value_log_options(options);
@@ -396,6 +403,7 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
             ..
         } = self;
         let sealed = replay.done;
+
         let opened_ns = environment.clock.monotonic_ns();
         report.open_ns = opened_ns.saturating_sub(started_ns);
         for memtable in &sealed {
@@ -404,16 +412,19 @@ impl<'o, V: Vfs, I: MemIndex> Recovery<'o, V, I> {
         // Read it again: creating the WAL sets the floor.
         let wal_floor = manifest.state().wal_floor;
         let manifest_bytes = manifest.len_bytes();
+
         let view = View {
             id: 1,
             active: active.clone(),
             sealed: sealed.into_iter().rev().collect(),
             tables: Arc::new(tables),
         };
+
         let health = Health::new(options.read_only);
         let watchdog_interval = if options.watchdog.enabled { cadence.watchdog_interval } else { None };
         let cadence = Cadence { watchdog_interval, ..cadence.clone() };
         let timers = Timers::start(&cadence, environment.heat.step_interval(), view.id);
+
         Engine {
             clock: environment.clock.clone(),
             heat: environment.heat,
@@ -546,6 +557,7 @@ fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64>
         .filter_map(|entry| parse_table_name(&entry.name).map(|id| (id, entry.size)))
         .collect();
     found.sort_unstable();
+
     for (_, _, meta) in state.tables() {
         let path = || join(&table_dir, &table_name(meta.id));
         match found.binary_search_by_key(&meta.id, |(id, _)| *id) {
@@ -562,6 +574,7 @@ fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64>
             Ok(_) => {}
         }
     }
+
     Ok(found.last().map_or(0, |(id, _)| id.0))
 }
 

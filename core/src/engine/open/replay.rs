@@ -82,6 +82,7 @@ impl<'o, I: MemIndex> Replay<'o, I> {
         let marker = Marker::check(record, self.flushed, &self.manifest)?;
         self.last_intent = (marker == Some(Marker::Intent)).then_some(record.first_seq);
         let file = "log record";
+
         let mut seq = record.first_seq;
         let mut has_ops = false;
         let mut ranges = Vec::new();
@@ -110,12 +111,14 @@ impl<'o, I: MemIndex> Replay<'o, I> {
                 seq = Seq(seq.0 + 1);
             }
         }
+
         if let Some(memtable) = self.filling.as_ref()
             && !ranges.is_empty()
         {
             memtable.delete_ranges(ranges);
         }
         self.batches += u64::from(has_ops);
+
         // Between batches only: no batch spans two memtables.
         if self.filling.as_ref().is_some_and(|m| m.memory_bytes() >= self.options.memtable_bytes)
             && let Some(full) = self.filling.take()
@@ -153,6 +156,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         let report = &mut self.report;
         let wal_dir = join(dir, WAL_DIR);
         let config = BatchLogConfig { segment_bytes: options.wal_segment_bytes / 8 * 8, db_id: state.db_id };
+
         // The manifest lists no WAL. Creating one deletes old segments, so none of them may hold a batch.
         if state.wal_floor == 0 {
             if unknown_log(fs, &wal_dir, state.db_id)?.is_some() {
@@ -165,11 +169,13 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
             }
             return Ok(());
         }
+
         let mut from = RecoverFrom {
             floor_segment: state.wal_floor,
             clean_end: clean.as_ref().map(|c| Position { segment: c.wal_segment, offset: c.wal_offset }),
             end_before: None,
         };
+
         let recover = |from: RecoverFrom, visit: &mut dyn FnMut(BatchLogRecord<'_>) -> Result<()>| {
             if options.read_only {
                 return replay_read_only(fs, &wal_dir, config, from, visit).map(|report| (None, report));
@@ -182,6 +188,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
                 })?;
             Ok((Some(batch_log), report))
         };
+
         let mut value_lost = false;
         let mut verified = BTreeSet::new();
         // Nothing is written before the whole log was visited: an error in between leaves it as it is.
@@ -197,6 +204,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
             }
             replay.apply_record(&record)
         });
+
         // A lost value ends the log only if its record was never durable. The durable mark is known only
         // after a pass over the whole log, so find the end first and then replay again.
         let (batch_log, recovery): (Option<BatchLog<V>>, RecoveryReport) = if value_lost {
@@ -207,6 +215,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         } else {
             first?
         };
+
         report.cut = recovery.cut;
         report.replayed_records = recovery.records;
         report.replayed_segments = recovery.segments;
@@ -216,6 +225,7 @@ impl<V: Vfs, I: MemIndex> Recovery<'_, V, I> {
         report.log_end = recovery.end;
         replay.tally = recovery.tally;
         replay.end = recovery.end;
+
         // Records of removed groups must not pin the WAL.
         for (group, before) in &state.raft_removed {
             replay.tally.forget_group(*group, *before);
@@ -279,17 +289,20 @@ fn make_log<V: Vfs>(
     fs.create_dir_all(wal_dir).at("create directory", wal_dir)?;
     let table_dir = join(dir, TABLE_DIR);
     fs.create_dir_all(&table_dir).at("create directory", &table_dir)?;
+
     // Delete only WAL files, left by an interrupted run of this function or by a checkpoint's source.
     for entry in list_or_empty(fs, wal_dir)? {
         if entry.is_dir || !is_own_file_name(&entry.name, SEGMENT_EXT) {
             continue;
         }
         let path = join(wal_dir, &entry.name);
+        // A foreign file with the name of a segment is kept as a copy.
         if parse_segment_file_name(&entry.name, SEGMENT_EXT).is_some() && copy_unless_own(fs, &path)? {
             fs.sync_dir(wal_dir).at(IoOp::Sync.name(), wal_dir)?;
         }
         fs.unlink(&path).at(IoOp::Unlink.name(), &path)?;
     }
+
     fs.sync_dir(dir).at(IoOp::Sync.name(), dir)?;
     let batch_log = BatchLog::create(fs, wal_dir, config, 1)?;
     // ORDER: the log is durable before the floor says that it must be there.
@@ -336,6 +349,7 @@ fn is_resolvable<V: Vfs>(
         if section.kind != SECTION_BATCH {
             continue;
         }
+
         for op in Ops::new(section.bytes).map_while(core::result::Result::ok) {
             if op.kind == Kind::Pointer
                 && seq > flushed

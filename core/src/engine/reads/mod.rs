@@ -206,6 +206,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_open()?;
         let (view, seq) = self.view.pin(&self.publisher);
         let bounds = Bounds { version: Version::MAX, seq };
+
+        // Read the clock at most once, so that all keys expire against the same time.
         let now = core::cell::Cell::new(None);
         let now_ms = || {
             now.get().unwrap_or_else(|| {
@@ -214,6 +216,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 ms
             })
         };
+
         keys.iter().for_each(|key| _ = self.counters.read(key.cf));
         let mut hits: Vec<Option<Hit>> = keys.iter().map(|_| None).collect();
         let mut read = |at: usize, budget: Option<&ReadBudget>| {
@@ -222,6 +225,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             self.get_in(&view, keys[at], bounds, &now_ms, budget).map(|hit| hits[at] = hit)
         };
+
         #[cfg(feature = "std")]
         crate::read::fetch::overlapped(keys.len(), &mut read)?;
         #[cfg(not(feature = "std"))]
@@ -382,6 +386,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 None => cf.0.checked_add(1).map(|next| KeyRef::new(CfId(next), &[]).to_buf()),
             },
         };
+
         let (view, seq) = self.pin_for(mode);
         let (now_ms, budget) = match mode {
             ReadMode::Latest => (self.now_ms(), None),
@@ -389,6 +394,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             ReadMode::At(snapshot) => (snapshot.time_ms(), None),
         };
         let scan = Scan::within(Arc::clone(&view), range, seq, now_ms, options, budget)?;
+
         let reused = self.scan_buffers.take();
         Ok(match reused {
             None => scan,

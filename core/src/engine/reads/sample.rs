@@ -114,6 +114,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let tier = ReadTier::of(mode.budget());
         let next_family = KeyRef::new(CfId(lower.cf.0.saturating_add(1)), &[]);
         let range = lower..upper.map_or(next_family, |upper| KeyRef::new(lower.cf, upper));
+
+        // Choose one source, weighted by its entries in the range. A chosen table replaces any chosen
+        // memtable.
         let mut rng = Rng(seed);
         let mut total = 0;
         let mut of_memtable = None;
@@ -126,6 +129,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 of_memtable = Some((memtable, rng.within(runs), fences));
             }
         }
+
         for table in view.tables.tables() {
             let props = &table.meta().props;
             let smallest = props.smallest.as_ref();
@@ -144,6 +148,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 of_table = Some(table);
             }
         }
+
         let mut choice = Choice::default();
         if let Some(table) = of_table {
             rng.offer_blocks(&mut choice, table, table.blocks_in_tier(lower, upper, tier)?, tier)?;
@@ -152,6 +157,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             rng.offer_run(&mut choice, memtable.index().cursor(), after, fences.get(run))?;
         }
         spend_rows(mode.budget(), choice.among as usize)?;
+
+        // A run can reach beyond the range, and a newer source can hide the entry.
         let Some((key, seq)) = choice.key.filter(|(key, _)| range.contains(&key.as_ref())) else {
             return Ok(None);
         };

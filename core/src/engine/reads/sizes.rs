@@ -66,6 +66,7 @@ pub(in crate::engine) fn middle_key<V: Vfs>(
     }
     let stride = blocks / SPLIT_CANDIDATES_MAX + 1;
     let piece_bytes_max = approximate_size(tables, cf, lower, upper) / PIECE_SHARE;
+
     let mut pieces: Vec<(Vec<u8>, u64)> = Vec::new();
     for table in tables.tables() {
         table.pieces(from, upper, stride, &mut |piece| {
@@ -87,6 +88,7 @@ pub(in crate::engine) fn middle_key<V: Vfs>(
             Ok(())
         })?;
     }
+
     pieces.sort_unstable();
     let whole: u64 = pieces.iter().map(|(_, bytes)| bytes).sum();
     let mut below = 0;

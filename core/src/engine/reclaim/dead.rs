@@ -48,6 +48,7 @@ impl<V: Vfs> DeadTables<V> {
         let oldest = if planted::is(Bug::DeadTableIgnoresSnapshots) { Seq::MAX } else { oldest };
         let mut dead = Self { tables: BTreeMap::new(), dropped: Seq::ZERO, is_incomplete: false };
         let mut without_values = Vec::new();
+
         for source in tables.sources() {
             let table = source.table;
             let props = &source.table.meta().props;
@@ -61,6 +62,8 @@ impl<V: Vfs> DeadTables<V> {
                 without_values.push(source);
             }
         }
+
+        // Oldest source first, so that a dead table does not keep the newer tables above it alive.
         for source in without_values.iter().rev() {
             let meta = source.table.meta();
             let stays = |id: TableId| id != meta.id && !dead.tables.contains_key(&id);
@@ -110,10 +113,12 @@ impl<V: Vfs> DeadTables<V> {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Removes the dead tables that no compaction holds.
     pub(in crate::engine) fn remove_dead_tables(&self) -> Result<()> {
+        // `DeadTables::find` does no I/O, so load the range deletes before taking the lock.
         let has_ranges = |table: &&Arc<Table<V>>| table.meta().props.range_deletes > 0;
         for table in self.view().tables.tables().filter(has_ranges) {
             table.range_set()?;
         }
+
         let mut install = self.install.lock();
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
@@ -122,6 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if dead.tables.is_empty() {
             return Ok(());
         }
+
         // ORDER: before the view changes, as in a merge, so that conflict checks know of the lost tombstones.
         self.watermarks.note_dropped(dead.dropped);
         let removed = dead.tables.keys().copied().collect::<Vec<_>>();
@@ -133,6 +139,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for table in next.tables().filter(has_ranges) {
             drop(table.survey.replace(None));
         }
+
         self.view.replace(|old| old.with_tables(next));
         self.gc
             .growth

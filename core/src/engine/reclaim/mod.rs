@@ -194,6 +194,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if sum(tables.tables().map(stored_bytes)) < needed || self.leaves_garbage_to_writers() {
             return Ok(false);
         }
+
         let sampler = Sampler { tables, source: None, counts_overwrites: false };
         let largest = EntryBytes::max_of(tables, 0).mean;
         let (writes, since) = sample.take(self.published());
@@ -206,6 +207,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 .collect()
         });
         let mut hidden = sample.add_hidden(sampler.hidden_by_ranges(&new_ranges)?);
+
         let may_hide = writes.iter().filter(|write| {
             let may_shrink = write.version == Version::MAX && shrinkage(largest, write.bytes) > 0;
             may_shrink || matches!(write.kind, Kind::Delete | Kind::Purge)

@@ -113,6 +113,7 @@ impl<V: Vfs> Sampler<'_, V> {
             if !cursor.valid() || cursor.key() != key {
                 continue;
             }
+
             for _ in 0..VERSIONS_MAX {
                 let Some(entry) = cursor.entry() else { break };
                 let is_below = write.kind == Kind::Delete && entry.version < write.version;
@@ -126,6 +127,7 @@ impl<V: Vfs> Sampler<'_, V> {
                 cursor.next_entry()?;
             }
         }
+
         Ok(if write.kind.has_value() && !self.counts_overwrites { shrinkage(old, write.bytes) } else { old }
             .saturating_mul(write.weight))
     }
@@ -187,9 +189,12 @@ pub(super) fn survey<V: Vfs>(
     let mut dropped = 0u64;
     let mut previous = None;
     let version_min = tables.tables().map(|table| table.meta().props.version_min).min();
+
+    // Start all reads before the first visit, so that they overlap.
     for (block, _) in strata(0..table.blocks()?, TABLE_BLOCKS) {
         table.start_read(block..block + 1)?;
     }
+
     for (block, weight) in strata(0..table.blocks()?, TABLE_BLOCKS) {
         cursor.visit_block(block, &mut |key, entry| {
             let bytes = entry_bytes(table, key, &entry);
@@ -204,6 +209,7 @@ pub(super) fn survey<V: Vfs>(
                 dropped = dropped.saturating_add(bytes.saturating_mul(weight));
                 return;
             }
+
             if !entry.kind.has_value() {
                 hidden = hidden.saturating_add(bytes.saturating_mul(weight));
                 deletes.push(write());
@@ -217,6 +223,7 @@ pub(super) fn survey<V: Vfs>(
             }
         })?;
     }
+
     let props = &table.meta().props;
     let has_values = tables.tables().any(|table| table.value_bytes() > 0);
     let is_small = props.entries() <= LOOKUPS_WITH_VALUE_LOG as u64;
@@ -230,6 +237,7 @@ pub(super) fn survey<V: Vfs>(
             hidden = hidden.saturating_add(sampler.hidden_by_write(&writes[n])?.saturating_mul(weight));
         }
     }
+
     if props.range_deletes > 0 {
         let own = share(table.meta().file_bytes, props.range_deletes, props.range_deletes + props.entries());
         hidden = hidden
@@ -239,6 +247,7 @@ pub(super) fn survey<V: Vfs>(
     for cf in families.dropped_within(props) {
         dropped = dropped.saturating_add(bytes_before(table, KeyRef::new(cf, &[]), None, Seq::MAX)?);
     }
+
     Ok(Survey {
         dropped,
         families_dropped: families.dropped().len(),

@@ -77,6 +77,7 @@ impl<V: Vfs> Survey<'_, V> {
             if !lacks_seq(&adopted[at]) {
                 continue;
             }
+
             let listed = self.plan.work.state.tables().map(|(_, _, meta)| meta);
             let earlier = listed.chain(&adopted[..at]).filter(|meta| meta.id < adopted[at].id);
             let (ahead, next) = (0..).zip(&adopted[at..]).find(|(_, meta)| !lacks_seq(meta)).unzip();
@@ -86,6 +87,7 @@ impl<V: Vfs> Survey<'_, V> {
             });
             let seq = earlier.chain(replaced).map(|meta| meta.props.seq_max).max().unwrap_or_default();
             set_global_seq(Arc::make_mut(&mut adopted[at]), seq);
+
             let path = table_path(self.dir, adopted[at].id);
             let lost =
                 "its exact place among the writes: older values of its keys may reappear, so ingest it again";
@@ -108,6 +110,7 @@ impl<V: Vfs> Survey<'_, V> {
         let mark = repair_mark(state.db_id);
         // The output of a long compaction has a low number and old seqs, and may have replaced listed tables.
         let misses_tables = self.misses_tables()?;
+
         let mut adopted: Vec<Arc<TableMeta>> = Vec::new();
         for (id, _) in tables_of(self.fs, self.dir)? {
             if self.plan.work.state.table(id).is_some() || self.plan.work.state.is_retired(id) {
@@ -115,6 +118,7 @@ impl<V: Vfs> Survey<'_, V> {
             }
             let path = table_path(self.dir, id);
             match self.read_unlisted(id) {
+                // A leftover of an interrupted repair: the tables that it was made from are still listed.
                 Ok(meta) if (meta.props.uid >> 64) as u64 == mark && !self.rebuilt => {}
                 Ok(meta) if id.0 >= next_id || meta.props.seq_min > flushed || misses_tables => {
                     self.note_families(&meta)?;
@@ -140,6 +144,7 @@ impl<V: Vfs> Survey<'_, V> {
                 Err(error) => return Err(error),
             }
         }
+
         self.drop_uncommitted(&mut adopted)?;
         self.estimate_seqs(&mut adopted);
         adopted.sort_by_key(|meta| meta.props.seq_min);
@@ -149,6 +154,8 @@ impl<V: Vfs> Survey<'_, V> {
             let path = table_path(self.dir, meta.id);
             self.plan.steps.retain(|step| step.file != path);
         }
+
+        // Level 0 is read in seq order, so tables whose seqs overlap must be merged.
         let in_order = adopted.windows(2).all(|pair| match pair {
             // The tables of one ingest.
             [a, b] if a.global_seq.is_some() && a.global_seq == b.global_seq => {
@@ -159,6 +166,7 @@ impl<V: Vfs> Survey<'_, V> {
         });
         let newer = in_order && adopted.first().is_none_or(|first| first.props.seq_min > newest);
         self.plan.work.merges |= !newer;
+
         let state = &mut self.plan.work.state;
         for meta in adopted {
             state.flushed_seq = state.flushed_seq.max(meta.props.seq_max);
@@ -179,6 +187,7 @@ impl<V: Vfs> Survey<'_, V> {
         let Some((bounds, last)) = self.whole_log()?.zip(last) else {
             return Ok(tables.len());
         };
+
         // The newest logged seqs without a gap, and the logged seqs that no table can hold.
         let mut logged = 0..0;
         let mut missing = Vec::new();
@@ -198,6 +207,7 @@ impl<V: Vfs> Survey<'_, V> {
             }
             Ok(())
         })?;
+
         // Where the list can be cut, with the last seq before the cut.
         let mut cuts = Vec::new();
         let mut before = listed;
@@ -210,6 +220,7 @@ impl<V: Vfs> Survey<'_, V> {
             }
             before = before.max(meta.props.seq_max);
         }
+
         let cut = missing.iter().find_map(|seq| cuts.iter().rfind(|(_, before)| before < seq));
         Ok(cut.map_or(tables.len(), |(at, _)| *at))
     }

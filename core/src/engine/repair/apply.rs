@@ -68,6 +68,7 @@ impl<V: Vfs> Repair<'_, V> {
         self.next_table = state.next_file_id.max(highest.saturating_add(1));
         let table_dir = join(dir, TABLE_DIR);
         fs.create_dir_all(&table_dir).at("create directory", &table_dir)?;
+
         for rewrite in &work.rewrites {
             if let Some(meta) = self.rewrite(&state, &rewrite.meta)?
                 && let Some(level) = state.levels.get_mut(usize::from(rewrite.level))
@@ -76,6 +77,7 @@ impl<V: Vfs> Repair<'_, V> {
                 set.insert(meta.id, Arc::new(meta));
             }
         }
+
         if work.merges {
             let first_output = self.next_table;
             // The database cannot be opened to delete them, and the next attempt needs their space.
@@ -83,6 +85,7 @@ impl<V: Vfs> Repair<'_, V> {
                 (first_output..self.next_table).for_each(|id| _ = fs.unlink(&table_path(dir, TableId(id))));
             })?;
         }
+
         if let Some(bounds) = &work.fold
             && let Some(meta) = self.fold_log(&state, bounds)?
         {
@@ -90,6 +93,7 @@ impl<V: Vfs> Repair<'_, V> {
             state.levels[0].tables.insert(meta.id, Arc::new(meta));
         }
         state.next_file_id = self.next_table;
+
         let mut last_seq = state.last_seq.max(state.flushed_seq);
         if work.fold.is_none() {
             let bounds = LogBounds { floor: state.wal_floor, clean: None };
@@ -100,10 +104,12 @@ impl<V: Vfs> Repair<'_, V> {
         }
         // A repair changes the data, so it takes a seq like any write. That invalidates stored counters.
         state.last_seq = Seq(last_seq.0.saturating_add(1)).min(Seq::BATCH_START_MAX).max(last_seq);
+
         // ORDER: new tables and their directory entries are durable before the manifest references them.
         self.sync_dir(&table_dir)?;
         self.sync_dir(dir)?;
         self.register_value_segments(&mut state)?;
+
         let mut dirs = BTreeSet::new();
         let aside: Vec<_> = work.aside.iter().filter(|path| fs.size(path).is_ok()).collect();
         for path in aside.iter().copied().chain(&work.copied) {
@@ -117,12 +123,15 @@ impl<V: Vfs> Repair<'_, V> {
             work.losses.store(fs, dir)?;
             dirs.insert(dir.to_string());
         }
+
         // ORDER: the damaged files have their new names, and the losses are recorded, before the new manifest
         // counts.
         for dir in &dirs {
             self.sync_dir(dir)?;
         }
         Manifest::restore(fs, dir, state, work.format)?;
+
+        // ORDER: the old names go only now, when the manifest no longer lists them.
         for path in aside {
             fs.unlink(path).at(IoOp::Unlink.name(), path)?;
         }
@@ -192,6 +201,7 @@ impl<V: Vfs> Repair<'_, V> {
             if seq <= state.flushed_seq {
                 return Ok(());
             }
+
             if op.kind == Kind::RangeDelete {
                 let start = op.key.user_key.to_vec();
                 let end = op.value.to_vec();
@@ -200,6 +210,7 @@ impl<V: Vfs> Repair<'_, V> {
                 }
                 return Ok(());
             }
+
             let mut entry = EntryRef {
                 version: op.version,
                 seq,
@@ -214,6 +225,7 @@ impl<V: Vfs> Repair<'_, V> {
             entries.push(Logged::of(op.key, &entry));
             Ok(())
         })?;
+
         entries.sort_by(|a, b| (&a.key, b.version, b.seq).cmp(&(&b.key, a.version, a.seq)));
         let seqs = entries.iter().map(|e| e.seq).chain(ranges.iter().map(|r| r.seq));
         let Some((low, high)) = seqs.fold(None, |range: Option<(Seq, Seq)>, seq| match range {
@@ -222,6 +234,7 @@ impl<V: Vfs> Repair<'_, V> {
         }) else {
             return Ok(None);
         };
+
         let (id, mut builder) = self.create(state.db_id, (low, high))?;
         for entry in &entries {
             builder.add(entry.key.as_ref(), &entry.as_ref())?;
@@ -239,6 +252,7 @@ impl<V: Vfs> Repair<'_, V> {
             .tables()
             .flat_map(|(_, _, meta)| meta.props.live.iter().map(|live| (live.bucket, live.segment)))
             .collect();
+
         let mut dirs = BTreeSet::new();
         for (bucket, segment, _) in found {
             let at = (bucket, segment);
@@ -253,6 +267,7 @@ impl<V: Vfs> Repair<'_, V> {
             dirs.insert(parent(&path));
             state.vlog_segments.insert(at, VlogSegmentState { sealed: false, size: 0 });
         }
+
         for dir in &dirs {
             self.sync_dir(dir)?;
         }

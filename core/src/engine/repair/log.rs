@@ -51,6 +51,8 @@ pub(super) fn read_log<V: Vfs>(
     let config = BatchLogConfig { segment_bytes: 512, db_id };
     let clean_end = bounds.clean.as_ref().map(|c| Position { segment: c.wal_segment, offset: c.wal_offset });
     let from = RecoverFrom { floor_segment: bounds.floor, clean_end, end_before: None };
+
+    // An error from `take` is kept apart, so that it is not mistaken for corruption of the log.
     let mut log = LogEnd::default();
     let mut taken: Result<()> = Ok(());
     let mut visit = |record: BatchLogRecord<'_>| {
@@ -70,6 +72,7 @@ pub(super) fn read_log<V: Vfs>(
         log.end = Some(record.end);
         Ok(())
     };
+
     let report = replay_read_only(fs, &wal_dir, config, from, &mut visit);
     taken?;
     match report {

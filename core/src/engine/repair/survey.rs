@@ -40,6 +40,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     if matches!(probe(fs, dir), Ok(false)) {
         return Err(Error::io(IoOp::Open.name(), dir, IoError::new(IoErrorKind::NotFound)));
     }
+
     let found = find_state(fs, dir)?;
     let mut plan = RepairPlan {
         steps: Vec::new(),
@@ -56,6 +57,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
             losses: Losses::default(),
         },
     };
+
     for problem in found.problems {
         if problem.keep {
             plan.work.copied.push(problem.file.clone());
@@ -67,6 +69,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         Some(state) => state,
         None => fresh_state(fs, dir, found.db_id)?,
     };
+
     let mut survey = Survey {
         fs,
         dir,
@@ -76,6 +79,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         families: SeenFamilies::default(),
         rebuilt,
     };
+
     // Missing files mean that the torn tail lost more than the last, unfinished edit.
     let confirmed = survey.confirmed_seq()?;
     let recorded = survey.plan.work.state.flushed_seq;
@@ -87,6 +91,8 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         survey.adopt_tables(confirmed)?;
         survey.raise_floor()?;
     }
+
+    // The log proves that more was flushed than the tables hold, so those writes may be lost.
     if confirmed > survey.plan.work.state.flushed_seq {
         let found = core::mem::replace(&mut survey.plan.work.state.flushed_seq, confirmed);
         let what = format!("replay it after write {confirmed}: the earlier ones were committed to tables");
@@ -94,6 +100,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         survey.step(join(dir, WAL_DIR), what, lost);
         survey.plan.work.losses.add(LostRange::everything());
     }
+
     survey.find_lost_log()?;
     survey.check_tables()?;
     survey.check_order()?;
@@ -102,6 +109,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     if survey.values.has_compressed {
         survey.plan.work.format = nokv_formats::versions::CURRENT_COMPRESSED_VALUES;
     }
+
     survey.name_families(&found.family_names)?;
     if has_redis(&survey.plan.work.state) && !survey.plan.work.losses.is_empty() {
         let what = "then check the Redis data, and name and delete the keys that have lost rows";
@@ -369,6 +377,8 @@ impl<V: Vfs> Survey<'_, V> {
             }
             Err(error) => return Err(error),
         }
+
+        // The table is intact, but the values that it points to may be lost.
         let mut lost = LostKeys::default();
         let mut cursor = self.table(meta).cursor(CursorOptions::COMPACTION);
         cursor.seek_first()?;
@@ -381,6 +391,7 @@ impl<V: Vfs> Survey<'_, V> {
             }
             cursor.next_key()?;
         }
+
         if lost.count == 0 {
             return Ok(true);
         }
@@ -416,17 +427,20 @@ impl<V: Vfs> Survey<'_, V> {
             }
             Ok(())
         })?;
+
         let Salvaged { blocks, bad_blocks, entries, ranges, gaps } = salvaged;
         for gap in gaps {
             self.plan.work.losses.add(gap);
         }
         self.plan.work.aside.push(path.clone());
+
         let has_ranges = ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
         if entries == 0 && !has_ranges {
             let what = format!("leave it out, nothing in it can be read: {cause}");
             self.step(path, what, format!("all of its {}", content(&meta.props)));
             return Ok(());
         }
+
         let gone = meta.props.entries().saturating_sub(entries);
         let mut parts = Vec::new();
         if gone > 0 {
@@ -441,6 +455,7 @@ impl<V: Vfs> Survey<'_, V> {
         if lost.count > 0 {
             parts.push(lost.text());
         }
+
         let what = format!(
             "write a new table with its {entries} readable entries; {bad_blocks} of {} blocks are damaged: {cause}",
             blocks + bad_blocks

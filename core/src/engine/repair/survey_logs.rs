@@ -25,6 +25,7 @@ impl<V: Vfs> Survey<'_, V> {
         if bounds.floor == 0 {
             return Ok(());
         }
+
         let state = &self.plan.work.state;
         let db_id = state.db_id;
         let flushed = state.flushed_seq;
@@ -41,6 +42,7 @@ impl<V: Vfs> Survey<'_, V> {
             } else {
                 families.note(op.key);
             }
+
             let entry = EntryRef {
                 version: op.version,
                 seq,
@@ -56,6 +58,7 @@ impl<V: Vfs> Survey<'_, V> {
             Ok(())
         })?;
         self.plan.cut = log.cut;
+
         let wal_dir = join(self.dir, WAL_DIR);
         let gap = log.first_seq.filter(|first| *first > Seq(flushed.0.saturating_add(1)));
         // Typed records are lost when the WAL is converted to a table.
@@ -71,6 +74,8 @@ impl<V: Vfs> Survey<'_, V> {
             parts.push(format!("the earlier writes {} to {}", flushed.0 + 1, first.0 - 1));
             self.plan.work.losses.add(LostRange::everything());
         }
+
+        // `what` is true if the log cannot be replayed as it is, and must become a table.
         let what = match log.corruption {
             Some(Error::Corrupt { file, offset, what }) => {
                 let (done, gone) = match (log.end, log.batches) {
@@ -110,12 +115,14 @@ impl<V: Vfs> Survey<'_, V> {
             }
             _ => false,
         };
+
         if !what {
             if !parts.is_empty() {
                 self.step(wal_dir, "replay it although earlier writes are lost", parts.join("; "));
             }
             return Ok(());
         }
+
         // Include segments below the floor, or the next open would reject them as an unknown WAL.
         for number in segments_of(self.fs, self.dir)? {
             self.plan.work.aside.push(join(&wal_dir, &segment_file_name(number, SEGMENT_EXT)));
@@ -137,6 +144,7 @@ impl<V: Vfs> Survey<'_, V> {
             let file = found.iter().find(|(b, s, _)| (*b, *s) == id);
             file.map(|(.., size)| (*size).max(SEGMENT_HEADER_BYTES))
         };
+
         let named: Vec<_> = self.plan.work.state.vlog_segments.iter().map(|(at, s)| (*at, *s)).collect();
         for (at, segment) in named {
             let path = self.values.path(at);
@@ -158,6 +166,7 @@ impl<V: Vfs> Survey<'_, V> {
                 Some(_) => {}
             }
         }
+
         let state = &self.plan.work.state;
         let segment_ids: BTreeSet<_> =
             state.vlog_segments.keys().chain(self.values.used.keys()).copied().collect();

@@ -61,12 +61,14 @@ impl<'a, V: Vfs> Values<'a, V> {
             self.open.insert(location, opened);
         }
         let Some(Some((file, size))) = self.open.get(&location) else { return Ok(false) };
+
         let len = record_len(key.user_key.len(), ptr.stored_len());
         let end = ptr.position().checked_add(len);
         if ptr.position() < SEGMENT_HEADER_BYTES || end.is_none_or(|end| end > *size) {
             return Ok(false);
         }
         let Ok(len) = usize::try_from(len) else { return Ok(false) };
+
         self.buf.clear();
         crate::buffer::resize_zeroed(&mut self.buf, len);
         match file.read_exact_at(&mut self.buf, ptr.position()) {
@@ -75,6 +77,7 @@ impl<'a, V: Vfs> Values<'a, V> {
             Err(e) if matches!(e.kind, IoErrorKind::Other | IoErrorKind::UnexpectedEof) => return Ok(false),
             Err(e) => return Err(Error::io("read", self.path(location), e)),
         }
+
         match decode_value(&self.path(location), ptr, key, version, &mut self.buf) {
             Ok(_) => Ok(true),
             Err(Error::Corrupt { .. }) => Ok(false),

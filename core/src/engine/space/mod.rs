@@ -238,6 +238,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let kept = space.live_value_bytes.load(Ordering::Relaxed).saturating_add(held);
         let unmoved = self.gc.unmoved_bytes();
         let is_gc_behind = unmoved > 0 || self.gc.growth.exceeds_threshold();
+
         Usage {
             free: reading.free_bytes,
             disk: reading.capacity.shared_disk_bytes(),

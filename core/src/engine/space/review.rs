@@ -87,17 +87,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.space.reserve.is_overdue() {
             return true;
         }
+
         let may_poll = || review.polls.fetch_add(1, Ordering::Relaxed) < POLLS_MAX;
         if let Some(barrier) = self.gc.sweep_barrier() {
             // The sweep may be waiting for this very writer.
             return self.in_flight.passed(barrier) || may_poll();
         }
+
+        // Request a review unless the last one found nothing to reclaim in this same state.
         if review.exhausted_at.load(Ordering::Acquire) != self.review_stamp() || self.is_flush_worthwhile() {
             if !review.is_due.swap(true, Ordering::AcqRel) {
                 self.signals.work_ready();
             }
             return true;
         }
+
         self.space.plan().is_much_held && may_poll()
     }
 
@@ -127,16 +131,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 && !view.active.is_empty()
                 && self.memtable_hides_much(&view).unwrap_or(true)
         };
+
         if self.is_flush_worthwhile() || hides_much() {
             return match self.rotate_memtable() {
                 Err(Error::Busy(_)) => Ok(()),
                 rotated => rotated,
             };
         }
+
         if self.lacks_spare_space() && self.measure_space().is_much_held {
             self.retired.revoke_holds();
             self.remove_retired()?;
         }
+
         self.measure_space();
         if !self.gc.is_automatic || self.gc_tick()? == GcTick::Nothing {
             self.release_retained_log()?;

@@ -233,6 +233,7 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
                 |segment: &&Segment| planted::is(Bug::SegmentRemovedUnderReader) || !is_read(&segment.id);
             retired.passed_segments().filter(is_free).copied().collect()
         };
+
         for Segment { id, bytes, .. } in free {
             delete(&vlog.forget_segment(id.0, id.1)?, bytes)?;
             signals.value_log(&ValueLogStep::Removed { bucket: id.0, segment: id.1 });

@@ -107,6 +107,7 @@ pub(super) fn level_stats<V: Vfs, I: MemIndex>(
             s.value_bytes += value_bytes(table.meta());
             s.add(table.meta(), now_ms);
         }
+
         for table in &level.ingest {
             s.ingest_tables += 1;
             s.ingest_bytes += table.meta().file_bytes;
@@ -115,6 +116,7 @@ pub(super) fn level_stats<V: Vfs, I: MemIndex>(
         }
         levels.push(s);
     }
+
     retired.add_pinned_bytes(&mut levels);
     levels
 }
@@ -137,6 +139,7 @@ pub(super) fn segment_stats<V: Vfs, I: MemIndex>(
             }
         }
     }
+
     let pinned = retired.pinned_values();
     let of = |map: &BTreeMap<SegmentId, u64>, id| map.get(&id).copied().unwrap_or(0);
     let all = vlog.segments().into_iter().map(|s| {
@@ -179,6 +182,7 @@ pub(super) fn live_estimate<V: Vfs>(tables: &Tables<V>, now_ms: u64) -> u64 {
                 if is_hiding {
                     continue;
                 }
+
                 let mut s = LevelStats::default();
                 s.add(table.meta(), now_ms);
                 live += table.meta().file_bytes.saturating_sub(s.dead_bytes + s.expired_bytes);

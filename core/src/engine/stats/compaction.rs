@@ -49,10 +49,12 @@ impl CompactionCounters {
             add(&self.failed, 1);
             return;
         }
+
         add(&self.runs, 1);
         add(&self.total_ns, ns);
         self.last_ns.store(ns, Ordering::Relaxed);
         self.max_ns.fetch_max(ns, Ordering::Relaxed);
+
         match choice {
             Choice::Idle => {}
             Choice::Move { tables, to, .. } => {
@@ -64,6 +66,7 @@ impl CompactionCounters {
                 if let Some(count) = self.reasons.get(slot(*reason)) {
                     add(count, 1);
                 }
+
                 let ingested = |n: u8| inputs.iter().filter(|i| i.ingest && i.level == n).count() as u64;
                 for (level, n) in self.levels.iter().zip(0u8..) {
                     let tables = ingested(n);
@@ -210,6 +213,7 @@ impl CompactionCounters {
             core::array::from_fn(|n| density_of(scores.value_bytes[n], scores.level_bytes[n]));
         let densest = density.iter().take(LEVELS - 1).max().copied().unwrap_or(0);
         let alert = (alert_density.clamp(0.0, 1.0) * 1000.0) as u64;
+
         CompactionStats {
             ingest: core::array::from_fn(|n| {
                 let l = &self.levels[n];

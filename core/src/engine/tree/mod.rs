@@ -57,6 +57,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         must_sync: bool,
     ) -> Result<Arc<Tables<V>>> {
         let before = self.view().tables.clone();
+
         let mut all = Vec::with_capacity(change.removed.len() + change.added.len() + edits.len() + 1);
         for id in change.removed {
             let source = before.find(*id);
@@ -69,9 +70,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         all.push(Edit::NextFileId { id: self.directory.next_table_id().0 });
         all.extend(edits);
+
         let added = change.added.iter().map(|added| (added.level, added.ingest, added.table.clone()));
         let next = before.apply(change.removed, added);
         self.check_change(&before, &next, &installing(install.manifest.state(), &all))?;
+
         // ORDER: new tables are durable before the edit; old ones go only after it is durable.
         self.record(install, &all, must_sync)?;
         for AddedTable { level, table, .. } in &change.added {

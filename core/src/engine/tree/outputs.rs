@@ -155,8 +155,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Cuts::default();
         }
         let Some((low, high)) = span else { return Cuts::default() };
+
         let needed = overlap_cuts(tables, to.level, low.as_ref()..=high.as_ref(), &self.pick_options());
         let mut keys: Vec<Cut> = needed.map(|key| Cut { key: key.clone(), bytes_min: 0 }).collect();
+
         // A table of one family can be removed unread when that is cleared, and is not in the way of appended
         // keys.
         let bytes_min = self.table_bytes() / OPTIONAL_CUT_SHARE;
@@ -164,6 +166,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         keys.extend(
             self.families().iter().map(start).chain(cut_in_gap(taken, bytes_min / OPTIONAL_CUT_SHARE)),
         );
+
         keys.sort();
         Cuts { keys, metadata_bytes_max: Some(self.metadata_bytes_max()), ..Cuts::default() }
     }

@@ -81,6 +81,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             _ => None,
         };
         let Some((log, from)) = found else { return Ok(batch) };
+
         log.visit_while(from, &mut |record| {
             let mut seq = record.first_seq.0;
             let malformed = |m| Error::malformed("log record", record.start.offset, m);
@@ -98,6 +99,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                         }
                         next += 1;
                     }
+
+                    // `seq > next` is a gap: the log lacks the next operation.
                     if seq > next || next > until.0 || batch.bytes() >= bytes {
                         return Ok(false);
                     }
@@ -122,6 +125,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some(batch_log) = self.wal.log() else {
             return Err(Error::InvalidArgument("a read-only database has no log to follow".to_string()));
         };
+
         let needs_all =
             self.wal.retention.note_follower(self.options.wal_segment_bytes / DEFAULT_RETAINED_SHARE);
         let published = self.published();
@@ -133,10 +137,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if since >= published {
             return Ok(Vec::new());
         }
+
         let too_old = || Error::InvalidArgument(alloc::format!("the log no longer contains seq {since}"));
         // Keeps the values of the live entries from being deleted during the read.
         let _view = self.view();
         let (log, from) = batch_log.seek(Seq(since.0 + 1))?.ok_or_else(too_old)?;
+
         let mut changes: Vec<(Seq, WriteBatch)> = Vec::new();
         let mut table_commit = None;
         log.visit(from, &mut |record: &BatchLogRecord<'_>| {
@@ -146,6 +152,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if Marker::of(record) == Some(Marker::Intent) && seq > since && seq <= published {
                 table_commit.get_or_insert(seq);
             }
+
             let mut batch = WriteBatch::new();
             let mut first = None;
             for section in record.sections() {
@@ -168,6 +175,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             changes.extend(first.map(|first| (first, batch)));
             Ok(())
         })?;
+
+        // Each seq is one operation, so a lower count means that the log lacks a write.
         let count: u64 = changes.iter().map(|(_, batch)| batch.len() as u64).sum();
         match table_commit {
             Some(seq) => Err(Error::InvalidArgument(alloc::format!(

@@ -122,6 +122,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         let Some(from) = batch_log.newest_state(group).filter(|from| *from < at) else { return Ok(()) };
         self.check_edits(install, edits)?;
+
         let body = batch_log.body_at(from)?;
         let mut state = None;
         for section in Sections::new(&body) {
@@ -131,6 +132,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         }
         let Some(state) = state else { return Ok(()) };
+
         let appending = self.appending.lock();
         // A hard state appended in the meantime is newer and already follows `at`.
         if batch_log.newest_state(group) == Some(from) {
@@ -138,6 +140,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.append_sections(&appending, &[section])?;
         }
         drop(appending);
+
         // ORDER: the vote's copy is durable before the pointer releases the original.
         self.sync_log()
     }
@@ -241,6 +244,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let mut live = Live::default();
             let mut take = |_, kind: RecordKind, _, bytes: &[u8]| live.take(kind, bytes);
             snapshot.visit(kept.from, &mut |record| kept.visit(record, &mut take))?;
+
+            // The records were read without blocking appends. If the group has appended since, start again.
             let appending = self.appending.lock();
             self.health.check_writable()?;
             if batch_log.group_span(group) != span {
@@ -249,6 +254,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if live.records.is_empty() {
                 return Ok((positions, batch_log.end(), 0));
             }
+
             let pieces: Vec<_> = live.records.iter().map(|(_, bytes)| [bytes.as_slice()]).collect();
             let mut sections = Vec::with_capacity(pieces.len() + 1);
             sections.push(Section { kind: SECTION_COPIES, group, parts: &[] });

@@ -282,11 +282,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let install = self.install.lock();
         let state = install.manifest.state();
         let kept = RetainedRecords::of(state, only);
+
         if let Some(batch_log) = self.wal.log() {
             let snapshot = batch_log.snapshot(kept.from.segment)?;
             drop(install);
             return snapshot.visit(kept.from, &mut |record| kept.visit(record, visit));
         }
+
+        // A read-only database has no open log, so its files are read directly.
         let floor = state.wal_floor;
         drop(install);
         if floor == 0 {
@@ -362,11 +365,13 @@ impl RetainedRecords {
             if section.kind == SECTION_BATCH || self.only.is_some_and(|only| only != group) {
                 continue;
             }
+
             let pointer = self.pointers.get(&group).copied();
             let from = pointer.or_else(|| self.removed.get(&group).copied());
             if from.is_some_and(|from| record.start < from) {
                 continue;
             }
+
             if section.kind == SECTION_COPIES && pointer != Some(record.start) {
                 uncounted = Some(group);
             }

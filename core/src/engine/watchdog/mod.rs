@@ -104,6 +104,7 @@ pub fn decide(inputs: &Inputs<'_>, options: &WatchdogOptions) -> Decision {
     if total.total() > 0 {
         decision.typed_record_ratio = total.raft() as f64 / total.total() as f64;
     }
+
     if !options.enabled {
         return decision;
     }
@@ -113,6 +114,7 @@ pub fn decide(inputs: &Inputs<'_>, options: &WatchdogOptions) -> Decision {
         let first_kept = inputs.segments.get(decision.removable.min(batch)).map(|(number, _)| *number);
         decision.remove_below = Some(first_kept.map_or(floor, |number| number.min(floor)));
     }
+
     let mut reasons: Vec<String> = Vec::new();
     if options.warn_ratio > 0.0 && total.total() > 0 && decision.typed_record_ratio >= options.warn_ratio {
         reasons.push(format!(
@@ -217,16 +219,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn watchdog_step(&self) -> Result<Decision> {
         self.health.check_writable()?;
         let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
+
         let mut install = self.install.lock();
         let state = install.manifest.state();
         let recorded = state.wal_floor;
         let floor = self.wal.log_floor(state, self.flush_floor(None));
         let decision = self.decide_for(floor);
         let Some(below) = decision.remove_below else { return Ok(decision) };
+
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         if below > recorded {
             self.record(&mut install, &[Edit::WalFloor { segment: below }], true)?;
         }
+
         let before = batch_log.segments_removed();
         let released = batch_log.release_below(below);
         let removed = batch_log.segments_removed().saturating_sub(before);

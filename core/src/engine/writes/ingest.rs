@@ -117,6 +117,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if bytes > 0 {
             retry(&|| self.admit_file(bytes).map(|()| Seq::ZERO))?;
         }
+
+        // Copy before the pause, so that writers do not wait for the bulk of the I/O.
         let mut copies =
             Copies { engine: self, files: Cell::default(), imports: Vec::new(), families: Vec::new() };
         for path in paths {
@@ -124,6 +126,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let dir = self.directory.path(TABLE_DIR);
         self.fs().sync_dir(&dir).at(IoOp::Sync.name(), &dir)?;
+
         retry(&|| {
             let pause = self.pause_writes()?;
             let (seq, ticket) = pause.flush()?;
@@ -148,6 +151,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         edits.push(Edit::FlushedSeq { seq: last });
         let next = self.record_tree(install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(metas, e))?;
+
         let mut commit = self.commit.lock();
         // Replace the empty active memtable with one whose seqs follow the new tables.
         let fresh = Arc::new(crate::memtable::Memtable::new(
@@ -161,6 +165,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         commit.next_seq = Seq(last.0 + 1);
         commit.next_ticket = ticket + 1;
         drop(commit);
+
         self.watermarks.note_flushed(last);
         self.publisher.done(ticket, last);
         Ok(())
@@ -194,6 +199,7 @@ impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
         if meta.props.pointers > 0 || meta.props.range_deletes > 0 {
             return refused(path, "holds value pointers or range deletes: only plain tables can be ingested");
         }
+
         let low = &meta.props.smallest;
         let high = &meta.props.largest;
         if replace.is_some_and(|range| {
@@ -209,12 +215,15 @@ impl<'e, V: Vfs, I: MemIndex> Copies<'e, V, I> {
         {
             return refused(path, "overlaps another table of this ingest");
         }
+
         // The entries must be in order even when they all have the same seq.
         set_global_seq(&mut meta, Seq::ZERO);
         let source = Arc::new(Table::new(fs.clone(), path, meta, Arc::new(TableShared::new(0, 1))));
         let id = directory.take_table_id();
         self.files.get_mut().push(id);
         self.imports.push(Import::begin(&source, id, &directory.table_path(id))?);
+
+        // Visit one key of each column family. `commit` checks them again, as one may be dropped meanwhile.
         let mut cursor = source.cursor(CursorOptions::COMPACTION);
         cursor.seek_first()?;
         while cursor.valid() {

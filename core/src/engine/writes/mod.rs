@@ -190,16 +190,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let batch_log = self.wal.log().ok_or(Error::Closed)?;
         check_seqs(commit.next_seq)?;
+
         // Rotate before any ticket is issued, so that the whole group goes to one memtable.
         if self.is_full(&commit.active) || self.seals_early(commit) {
             self.rotate_locked(commit)?;
             self.signals.work_ready();
         }
+
         let refusal =
             group.iter().any(|member| !member.disable_wal).then(|| self.wal_reserve_error()).flatten();
         let is_shared = refusal.is_some() && self.is_wal_reserve_shared();
         // Deletes may use the reserve, or a full disk could never be emptied.
         let is_exempt = |batch: &WriteBatch| is_shared && batch.uses_reserve || frees_space(batch);
+
         let first = commit.next_seq;
         let mut next = first;
         let mut number = commit.next_ticket;
@@ -216,10 +219,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 member.outcome = Some(Err(full.clone()));
                 continue;
             }
+
             if let Err(error) = self.admit(commit, member.batch, next, number, before) {
                 member.outcome = Some(Err(error));
                 continue;
             }
+
             let last = Seq(next.0 + member.batch.len() as u64 - 1);
             member.outcome =
                 Some(Ok(Ticket { number, first: next, last, memtable: commit.active.clone(), end: None }));
@@ -228,6 +233,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             logged |= !member.disable_wal;
             unlogged = if member.disable_wal { Some(last) } else { unlogged };
         }
+
         let mut appended = None;
         if logged {
             let stamp = self.reserve_stamp();
@@ -240,6 +246,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 }
                 result => Some(result.inspect_err(|error| self.note_write_error(error, 0))?),
             };
+
             let end = appended.as_ref().map(|last| last.end);
             for member in group.iter_mut() {
                 if !member.disable_wal
@@ -249,6 +256,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 }
             }
         }
+
         // Seqs and tickets are consumed only now. After a failed append, nobody would apply these tickets,
         // and publishing would wait for them for ever.
         commit.next_seq = next;
@@ -274,12 +282,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let members = &rest[from..from + if planted::is(Bug::FollowersNotLogged) { 1 } else { run }];
             rest = &rest[from + run..];
             let Some(Ok(first)) = members.first().and_then(|m| m.outcome.as_ref()) else { break };
+
             if planted::is(Bug::BatchInPieces)
                 && let [member] = members
             {
                 last = planted::wrong::batch_in_pieces(batch_log, member.batch, first.first)?.or(last);
                 continue;
             }
+
             let single;
             let parts: &[&[u8]] = if let [member] = members {
                 single = [member.batch.encoded()];
@@ -295,6 +305,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     batch_log.append(first.first, &sections)
                 }
             };
+
             // Once a record of the group is logged, a full disk would be fatal.
             let appended = if last.is_some() { self.retry_with_reserve(append) } else { append() };
             match appended {
@@ -354,15 +365,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Some(scans) = &batch.scans {
             self.check_scans(next_ticket, scans, first, before)?;
         }
+
         // A key read at the latest seq cannot have changed, so a single writer needs no lookups.
         let mut open = batch.preconditions().filter(|c| c.since.0.saturating_add(1) < first.0).peekable();
         if open.peek().is_none() {
             return Ok(());
         }
+
         // A batch that is logged but not yet inserted is invisible to the lookups below.
         if !self.publisher.is_drained(next_ticket) {
             return Err(Error::Busy("earlier writes are not yet applied"));
         }
+
         let view = self.view.load();
         for condition in open {
             let key = condition.key;
@@ -445,6 +459,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if planted::is(Bug::PublishedBeforeApplied) {
             self.publisher.done(ticket.number, ticket.last);
         }
+
         let mut seq = ticket.first;
         let mut ranges = Vec::new();
         let mut tally = self.counters.tally();
@@ -464,10 +479,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             ticket.memtable.delete_ranges(ranges);
         }
         debug_assert_eq!(seq.0, ticket.last.0 + 1);
+
         if batch.bookkeeping != 0 {
             ticket.memtable.note_bookkeeping(batch.bookkeeping.into());
         }
         tally.done(batch.bytes());
+
         let moved =
             planted::is(Bug::PublishedBeforeApplied) || self.publisher.done(ticket.number, ticket.last);
         if self.schedule.take_flush_wakeup(&self.publisher) {

@@ -62,14 +62,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         {
             return Err(Error::Conflict);
         }
+
         let mut open =
             scans.ranges.iter().filter(|range| range.since.0.saturating_add(1) < first.0).peekable();
         if open.peek().is_none() {
             return Ok(());
         }
+
+        // A batch that is logged but not yet inserted is invisible to the lookups below.
         if !self.publisher.is_drained(next_ticket) {
             return Err(Error::Busy("earlier writes are not yet applied"));
         }
+
         let view = self.view.load();
         for range in open {
             let accepted = before.iter().filter(|member| matches!(member.outcome, Some(Ok(_))));
@@ -89,11 +93,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.watermarks.dropped() > range.since {
             return Ok(true);
         }
+
         for memtable in view.sealed.iter().filter(|memtable| memtable.last_seq() > range.since) {
             if range.changed_in_memtable(memtable)? {
                 return Ok(true);
             }
         }
+
         let (lower, upper) = range.bounds();
         for table in view.tables.tables() {
             let props = &table.meta().props;
@@ -103,6 +109,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             {
                 continue;
             }
+
             let is_deleted = props.range_deletes > 0
                 && table.range_set_from(ReadTier::Disk)?.overlaps_since(lower, upper, range.since);
             if is_deleted || range.has_newer_entry(table.cursor(CursorOptions::default()), false)? {

@@ -63,6 +63,8 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         let (first, ticket) = self.flush()?;
         engine.check_preconditions(ticket, conditions, first, &[])?;
         engine.check_free_space(bytes as u64)?;
+
+        // GC must not remove the segments of these values before the tables that point to them are installed.
         let _in_flight = engine.register_in_flight();
         let stamp = engine.reserve_stamp();
         let mut outputs = NewTables::new(engine, (first, first));
@@ -71,18 +73,23 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
         let written =
             self.write_tables(ops.inspect(|op| tally.op(op.key.cf)), first, &mut separator, &mut outputs);
         separator.finish();
+
         if written.as_ref().is_err_and(Error::is_no_space) {
+            // Delete the tables first, so that the measurement counts their space as free.
             drop(outputs);
             return if engine.learn_from_no_space(stamp) { Err(FULLER_THAN_IT_SEEMED) } else { written };
         }
         let last = written?;
+
         // ORDER: values are durable before the edit that adds their pointers.
         let segments = engine.sync_values()?;
         let tables = outputs.commit().inspect_err(|error| engine.health.poison_if_fatal(error))?;
+
         let mut install = engine.install.lock();
         let mut edits = Vec::new();
         engine.value_segments().push_edits(&install, &segments, &mut edits);
         engine.commit_tables(&mut install, &tables, edits, last, ticket)?;
+
         tally.done(bytes);
         engine.counters.shared.flushed_bytes.add(tables.iter().map(|table| table.file_bytes).sum());
         Ok(last)
@@ -105,6 +112,8 @@ impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
             let put_at = Seq(next.0 + 1);
             outputs.seqs = (deleted_at, put_at);
             next = Seq(put_at.0 + 1);
+
+            // A full table still takes the operations on its last key, so that no key straddles two tables.
             let mut table = outputs.create()?;
             while let Some(op) = ops.next_if(|op| {
                 (table.estimated_bytes() < table_bytes && table.metadata_bytes() < metadata_bytes)

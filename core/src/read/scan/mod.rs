@@ -89,6 +89,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         let plain = view.memtables().take(64).enumerate();
         let plain = plain.fold(0, |bits, (n, memtable)| bits | u64::from(memtable.is_plain()) << n);
         let covers = Covers::new(&view, &range, seq, budget.as_deref())?;
+
         Ok(Self {
             merge: FlatMerge::new(ViewSources::new(view, options, ReadTier::of(budget.as_deref()))),
             covers,

@@ -39,12 +39,14 @@ pub(in crate::store) fn connect(
         }
         _ => return Ok(None),
     };
+
     let opened = match exists {
         true => fs.open(&path, OpenMode::ReadWrite),
         false => fs
             .create(&path)
             .and_then(|file| file.write_at(wire::HELLO, 0).and_then(|()| file.sync()).map(|()| file)),
     };
+
     // The wrapper may have looked for the file's directory, or for a file of its own beside it.
     if !opened.as_ref().is_err_and(|error| error.kind == IoErrorKind::NotFound) {
         let file: Box<dyn VfsFile> = Box::new(opened.at(IoOp::Open.name(), &path)?);
@@ -54,6 +56,7 @@ pub(in crate::store) fn connect(
             return Ok(Some(Box::new(client)));
         }
     }
+
     if exists {
         check_reads_plain_files(fs, dir)?;
     }

@@ -67,6 +67,7 @@ impl Server {
         let Some((flags, data)) = wire::parse_frame(0, buf) else { return false };
         self.needs_hello = false;
         *file = Vec::new();
+
         if flags & FIRST != 0 {
             self.request = Vec::new();
             self.reply = Vec::new();
@@ -77,6 +78,7 @@ impl Server {
             self.reply = wire::encode_reply(self.execute());
             self.replied_bytes = 0;
         }
+
         let rest = &self.reply[self.replied_bytes..];
         let flags = if (1..=DATA_BYTES_MAX).contains(&rest.len()) { LAST } else { 0 };
         let piece = &rest[..rest.len().min(DATA_BYTES_MAX)];

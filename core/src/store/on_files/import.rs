@@ -69,6 +69,7 @@ impl<V: Vfs> Import<V> {
                     }
                     Ok(())
                 })?;
+
                 match self.raw.import_position()? {
                     Some(next) => *position = next,
                     None => *self.phase = Phase::Copied,

@@ -60,6 +60,7 @@ impl<V: Vfs> Log<V> {
             }
             return Ok((Self::at(files, db_id, Position::NIL), last_seq));
         }
+
         let clean_end = manifest.clean_end();
         let from = RecoverFrom { floor_segment: tree.wal_floor, clean_end, end_before: None };
         let mut next_record = 1;
@@ -72,6 +73,9 @@ impl<V: Vfs> Log<V> {
         let config = BatchLogConfig { segment_bytes: 0, db_id };
         let report = replay_with_window(&files.fs, &dir, config, from, WINDOW_BYTES, &mut visit)?;
         let mut log = Self { next_record, ..Self::at(files, db_id, report.end) };
+
+        // Appends may continue only in the floor segment, and only if its file is unshared and ends with the
+        // last record.
         let name = segment_file_name(log.end.segment, SEGMENT_EXT);
         let ends_there = list_or_empty(&files.fs, &dir)?
             .iter()

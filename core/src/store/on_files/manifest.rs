@@ -107,6 +107,7 @@ impl Tree {
         let props = &meta.props;
         self.next_table = self.next_table.max(meta.id.0.saturating_add(1));
         self.last_seq = self.last_seq.max(props.seq_max);
+
         let is_plain = props.pointers + props.purges + props.range_deletes == 0
             && (props.largest.cf, props.version_min, props.expiry_max)
                 == (CfId::DEFAULT, Version::MAX, NEVER)
@@ -120,6 +121,7 @@ impl Tree {
             has_values: props.puts > 0,
             checksum: meta.checksum,
         };
+
         let (at, tables) = match (is_plain && !ingest, level) {
             (true, RUN_LEVEL) => (self.runs.partition_point(|run| run.seq > table.seq), &mut self.runs),
             (true, BASE_LEVEL) => (self.base.len() - self.base_from(&table.largest).len(), &mut self.base),
@@ -166,6 +168,7 @@ impl<V: Vfs> Manifest<V> {
             Err(error) if error.is_corrupt() && !is_used => None,
             found => found?,
         };
+
         let is_new = found.is_none();
         let mut manifest = Self::new(found);
         // A file system with a raw store gets no new database, and its firmware does not link the code for
@@ -188,6 +191,7 @@ impl<V: Vfs> Manifest<V> {
         let db_id = self.db_id();
         let mut frames = Frames::with_window(&files.fs, &path, WINDOW_BYTES)?;
         let len = frames.len();
+
         if let Some(clean) = &self.current.clean {
             if (clean.manifest_bytes, clean.manifest_crc) != (len, frames.crc(0, len)?) {
                 return Err(Error::corrupt(path, 0, "the checksum does not match CURRENT"));
@@ -195,6 +199,7 @@ impl<V: Vfs> Manifest<V> {
             self.tree.last_seq = clean.last_seq;
             self.tree.has_engine_edits = !clean.vlog_heads.is_empty();
         }
+
         let end = walk(&path, &mut frames, db_id, &mut |data, at, number| {
             if number == 0 {
                 self.first_bytes = data.len() as u64;
@@ -202,12 +207,14 @@ impl<V: Vfs> Manifest<V> {
             let group = Group::decode_each(data, &mut |edit| self.tree.apply(&edit));
             check_group_identity(&path, &group.map_err(|m| undecodable(&path, at, m))?, db_id, at, number)
         })?;
+
         if self.tree.has_engine_edits || !self.tree.engine_tables.is_empty() {
             return Err(needs_engine(&path));
         }
         if self.tree.next_table.max(self.current.manifest) > NUMBER_MAX {
             return Err(Error::corrupt(path, 0, "file numbers are exhausted"));
         }
+
         self.bytes = end.whole_bytes;
         self.next_group = end.next_group;
         if !end.torn && !is_shared {

@@ -195,11 +195,13 @@ impl<F: VfsFile> Cursor<F> {
                 self.block = self.table.next_block(&self.index, &mut self.walk, &[])?;
                 continue;
             }
+
             let entry = block.view().entry(at).map_err(|m| self.table.malformed(*offset, m))?;
             self.entry = Some(entry);
             if block.view().view(&entry).meta != 0 {
                 return Err(needs_engine(&self.table.path));
             }
+
             if !entry.is_older() {
                 let shared = if entry.is_restart() { 0 } else { entry.shared() };
                 if shared > self.key.len() {
@@ -210,6 +212,7 @@ impl<F: VfsFile> Cursor<F> {
                 self.key.truncate(shared);
                 self.key.extend_from_slice(block.view().key_bytes(&entry));
             }
+
             if !entry.is_same_key() {
                 break;
             }

@@ -181,6 +181,7 @@ impl<V: Vfs> FileStore<V> {
         let table_bytes = self.limits.table_bytes;
         let added_bytes = if runs.iter().any(|run| run.has_values) { bytes_of(runs) } else { 0 };
         let mut merge = Merge::new(&self.files, &[], runs, &[])?;
+
         while let Some((key, _)) = merge.current() {
             let tree = &self.manifest.tree;
             let range = inputs(&tree.base, tree.base.len() - tree.base_from(key).len(), table_bytes);
@@ -203,6 +204,7 @@ impl<V: Vfs> FileStore<V> {
                 cut_bytes,
                 last_key: if has_later_tables { tables.last().map(|table| &table.largest[..]) } else { None },
             };
+
             merge.push(tables, &[])?;
             let mut edits = write(&self.files, &self.limits, &self.manifest, &mut merge, &output)?;
             merge.pop();
@@ -210,6 +212,8 @@ impl<V: Vfs> FileStore<V> {
             self.manifest.commit(&self.files, &edits)?;
             self.sweep()?;
         }
+
+        // The runs go last: until every key is in the base, they hold the only copy of some.
         drop(merge);
         let mut edits = Vec::new();
         add_removals(&mut edits, &self.manifest.tree.runs, RUN_LEVEL);
@@ -273,11 +277,13 @@ pub(super) fn write<V: Vfs>(
             }
             merge.advance()?;
         }
+
         let Some(builder) = builder else { break };
         let meta = Arc::new(TableMeta { id, ..builder.finish()? });
         edits.push(Edit::AddTable { level: output.level, ingest: false, meta });
         cut_bytes = output.cut_bytes;
     }
+
     // ORDER: the names are durable before the manifest lists them.
     files.sync_dir(&files.path(TABLE_DIR))?;
     Ok(edits)
@@ -301,6 +307,7 @@ fn create<V: Vfs>(
         seqs: (output.seq, output.seq),
         ..TableOptions::new(vlog::record_len)
     };
+
     let mut builder = TableBuilder::new(file, &path, options, u128::from(db_id) << 64 | u128::from(id.0))?;
     let bits = limits.filter_bits(output.keys);
     if output.keys > 0 && bits >= 2 {

@@ -210,8 +210,10 @@ impl<V: Vfs> BatchLog<V> {
         let body_len = body_len(sections);
         state.check_usable()?;
         let durable = self.tail.durable();
+
         let whole = frame_of(body_len);
         let fits = |free_bytes: u64| whole.is_some_and(|len| len <= free_bytes);
+        // A batch that fits the next segment whole is not split.
         if !fits(state.free_bytes()) && state.active.entries > 0 && fits(self.reserve(state, 1)?) {
             let record_no = state.record_no;
             self.tail.rotate(state, record_no)?;
@@ -219,6 +221,7 @@ impl<V: Vfs> BatchLog<V> {
         if !fits(state.free_bytes()) {
             return self.append_parts(state, first_seq, sections, body_len, durable);
         }
+
         self.set_first_record(state)?;
         let start = state.end();
         state.frame.clear();
@@ -232,6 +235,7 @@ impl<V: Vfs> BatchLog<V> {
             }
         }
         finish_frame(&mut state.frame, 0);
+
         state.store_frame()?;
         state.record_no += 1;
         count(state, first_seq, start, sections);
@@ -259,10 +263,12 @@ impl<V: Vfs> BatchLog<V> {
             let free_bytes = self.reserve(state, segments).inspect_err(|_| self.tail.drop_next(state, 1))?;
             uncovered = uncovered.saturating_sub(part_body(free_bytes).max(1));
         }
+
         if first_body == 0 {
             let record_no = state.record_no;
             self.tail.rotate(state, record_no)?;
         }
+
         let heads: Vec<_> = sections.iter().map(Section::head).collect();
         let mut pieces = sections
             .iter()
@@ -272,6 +278,7 @@ impl<V: Vfs> BatchLog<V> {
         let mut left = body_len;
         let mut part = 0;
         let mut start = None;
+
         loop {
             let mut free_bytes =
                 usize::try_from(part_body(state.free_bytes()).min(left)).unwrap_or(usize::MAX);
@@ -294,12 +301,14 @@ impl<V: Vfs> BatchLog<V> {
                 finish_frame(&mut state.frame, 0);
                 state.store_frame()
             });
+
             // Nothing may follow a partial batch, so poison the log. A full disk on the first part wrote
             // nothing.
             let at = stored.map_err(|e| if part == 0 && e.is_no_space() { e } else { poison(state, e) })?;
             start.get_or_insert(at);
             state.record_no += 1;
             part += 1;
+
             if left == 0 {
                 let start = start.unwrap_or(at);
                 count(state, first_seq, start, sections);

@@ -172,6 +172,7 @@ impl Walk {
             Ok(envelope) => envelope,
             Err(what) => return Ok(Err(what)),
         };
+
         // A record is missing or stale. Replaying past it would not give a prefix of the commits.
         if self.expected.is_some_and(|n| n != envelope.record_no) && !planted::is(Bug::OldRecordsReplayed) {
             return Ok(Err("the next record number"));
@@ -180,6 +181,7 @@ impl Walk {
             return Ok(Err("a record number below the largest"));
         };
         let chunk = payload.get(nokv_formats::envelope::ENVELOPE_BYTES..).unwrap_or_default();
+
         // The floor may start inside a batch that is not needed any more.
         let lacks_first_part = self.partial.is_none() && envelope.part != 0;
         if lacks_first_part && self.good_next.is_some() {
@@ -190,6 +192,7 @@ impl Walk {
         {
             return Ok(Err("the next part of a batch"));
         }
+
         self.expected = Some(next);
         self.mark = self.mark.max(envelope.durable);
         self.behind += 1;
@@ -199,6 +202,7 @@ impl Walk {
             }
             return Ok(Ok(()));
         }
+
         let mut partial = self.partial.take().unwrap_or_else(|| Partial {
             first_seq: envelope.first_seq,
             start: at,
@@ -207,6 +211,7 @@ impl Walk {
             body: Vec::new(),
         });
         partial.records += 1;
+
         // Hold the parts back until the last one: a batch is replayed whole or not at all.
         if !envelope.last_part {
             partial.body.extend_from_slice(chunk);
@@ -214,6 +219,7 @@ impl Walk {
             self.partial = Some(partial);
             return Ok(Ok(()));
         }
+
         let body = if partial.body.is_empty() {
             chunk
         } else {
@@ -223,6 +229,7 @@ impl Walk {
         let record_no = envelope.record_no;
         let batch =
             BatchLogRecord { first_seq: partial.first_seq, start: partial.start, end, record_no, body };
+
         // `visit` reports malformed sections.
         for section in batch.sections().map_while(core::result::Result::ok) {
             self.report.tally.add(batch.start, section.kind, section.group);
@@ -253,9 +260,11 @@ impl Walk {
         if let Some(claim) = s.durable_claim() {
             self.mark = self.mark.max(claim);
         }
+
         if self.broken.is_none() {
             self.enter(number, header, frames)?;
         }
+
         let mut behind_from = HEADER_BYTES as u64;
         if self.broken.is_none() {
             behind_from = self.records(s, frames, visit)?;
@@ -273,11 +282,13 @@ impl Walk {
                 ));
             }
         }
+
         self.is_open_start |= self.expected.is_none() && !s.is_sealed();
         // Bytes past the write offset of an intact sealed segment are ignored.
         if self.broken.is_none() && s.is_sealed() {
             return Ok(false);
         }
+
         // Records past the chain are not replayed, but they can prove that the chain ended too early.
         let mut is_recycled = false;
         let mut budget = frames.len().saturating_mul(8);
@@ -289,6 +300,7 @@ impl Walk {
                 is_recycled |= is_old_record(payload, at);
                 continue;
             };
+
             if self.broken.is_none() {
                 // A concurrent writer may have filled the gap since it was read as zeros. If so, the chain
                 // continues.
@@ -299,6 +311,7 @@ impl Walk {
                 }
                 self.break_at(self.at, "a record, not zeros");
             }
+
             self.mark = self.mark.max(envelope.durable);
             self.behind += 1;
         }
@@ -319,6 +332,7 @@ impl Walk {
             if sealed_at.is_some_and(|end| s.end >= end) {
                 return Ok(s.end);
             }
+
             let at = Position { segment: s.number, offset: s.end };
             let location = match frames.parse_at(s.end)? {
                 ParsedFrame::Record(_) if self.end_before == Some(at) => {
@@ -332,6 +346,7 @@ impl Walk {
                 }
                 ParsedFrame::End => return Ok(s.end),
             };
+
             let end = Position { segment: s.number, offset: location.end };
             let Some(payload) = frames.payload(&location)? else {
                 self.break_at(at, "the checksum of a record");
@@ -341,6 +356,7 @@ impl Walk {
                 self.break_at(at, what);
                 return Ok(location.end);
             }
+
             s.entries += 1;
             s.end = location.end;
             self.at = end;
@@ -373,6 +389,7 @@ impl Walk {
             None if first != 0 => self.expected = Some(first),
             None => {}
         }
+
         if number > self.at.segment {
             self.at = Position::start_of(number);
         }
@@ -397,6 +414,7 @@ fn walk<V: Vfs>(
         listed => listed?,
     };
     let (stale, live): (Vec<_>, Vec<_>) = listed.into_iter().partition(|f| f.number < from.floor_segment);
+
     let floor = Position::start_of(from.floor_segment);
     let mut walk = Walk {
         db_id: config.db_id,
@@ -413,10 +431,12 @@ fn walk<V: Vfs>(
         behind: 0,
         report: RecoveryReport::default(),
     };
+
     let path_of = |number| join(dir, &segment_file_name(number, SEGMENT_EXT));
     if live.first().is_none_or(|f| f.number != from.floor_segment) {
         return Err(Error::corrupt(path_of(from.floor_segment), 0, missing::FIRST_SEGMENT));
     }
+
     let mut segments = Vec::new();
     let mut cut_bytes = 0u64;
     let mut last_number = None;
@@ -437,6 +457,7 @@ fn walk<V: Vfs>(
                 "expected a segment of at most 4 GiB",
             ));
         }
+
         let mut frames = Frames::with_window(fs, &found.path, window_bytes)?;
         let header = SegmentHeader::decode(frames.bytes(0, HEADER_BYTES)?);
         let origin = Origin::of(&mut frames)?;
@@ -448,6 +469,7 @@ fn walk<V: Vfs>(
         if header.is_err() {
             walk.report.headers_rebuilt.push(found.number);
         }
+
         let mut s = Surveyed {
             number: found.number,
             path: found.path.to_string(),
@@ -462,6 +484,7 @@ fn walk<V: Vfs>(
             damage: None,
         };
         let is_recycled = walk.segment(&mut s, &mut frames, visit)?;
+
         // Count the bytes past the chain for the report.
         if !(s.is_sealed() || is_recycled) || walk.broken.is_some() {
             cut_bytes = cut_bytes.saturating_add(frames.used_from(s.end)? - s.end);
@@ -470,6 +493,7 @@ fn walk<V: Vfs>(
         walk.report.bytes += s.end.saturating_sub(HEADER_BYTES as u64);
         segments.push(s);
     }
+
     // Bytes of an incomplete batch at the end of the chain.
     let incomplete: u64 = segments
         .iter()
@@ -483,6 +507,7 @@ fn walk<V: Vfs>(
         })
         .sum();
     cut_bytes = cut_bytes.saturating_add(incomplete);
+
     let chain_end = walk.broken.as_ref().map_or(walk.at, |b| b.at);
     // A sync never ends inside a batch, so a batch that starts before the mark must be complete.
     if chain_end < walk.mark || (walk.partial.is_some() && walk.good < walk.mark) {
@@ -494,6 +519,7 @@ fn walk<V: Vfs>(
         );
         return Err(Error::corrupt(path_of(chain_end.segment), chain_end.offset, text));
     }
+
     // The chain reaches the mark, so nothing after it is known to be durable: it is a torn tail.
     let torn = walk.broken.take();
     if torn.is_some() || walk.partial.is_some() || cut_bytes > 0 {
@@ -504,6 +530,7 @@ fn walk<V: Vfs>(
         walk.report.cut =
             Some(Cut { at: walk.good, broken_at: chain_end, what, bytes: cut_bytes, records: walk.behind });
     }
+
     walk.report.end = walk.good;
     walk.report.durable_mark = walk.mark;
     Ok((walk, segments, stale, cut_bytes))
@@ -571,14 +598,17 @@ impl<V: Vfs> BatchLog<V> {
             visit(batch)
         };
         let (walk, mut segments, stale, _) = walk(fs, dir, config, from, WINDOW_BYTES, visit)?;
+
         before_writing()?;
         copy_unknown(fs, &segments)?;
         // Files below the floor are deleted later without being read.
         stale.iter().try_for_each(|file| copy_unless_own(fs, &file.path).map(drop))?;
+
         let first_segment_bytes = first_segment_bytes.min(config.segment_bytes);
         let tail_config = Config { first_segment_bytes, ..config.tail_config(dir) };
         // ORDER: sync directory entries left unsynced by the previous process before depending on them.
         fs.sync_dir(dir).at(IoOp::SyncLogDir.name(), dir)?;
+
         // Remove the segments after the truncation point, or the empty ones after the first empty one.
         let is_cut = walk.report.cut.is_some();
         let keep = if is_cut {
@@ -594,6 +624,7 @@ impl<V: Vfs> BatchLog<V> {
             // The engine sweeps no temporary files after a cut, and repeated crashes must not pile up spares.
             remove_spares(fs, dir, SEGMENT_EXT, from.floor_segment)?;
         }
+
         if let Some(last) = segments.iter_mut().find(|s| is_cut && s.number == walk.good.segment) {
             last.end = walk.good.offset;
             last.entries = walk.good_entries;
@@ -601,6 +632,7 @@ impl<V: Vfs> BatchLog<V> {
         let record_no = walk.good_next.or(walk.expected).unwrap_or(1);
         let mut settled: VecDeque<SegmentInfo> = stale.iter().map(stale_info).collect();
         let active = truncate_and_seal(fs, &tail_config, segments, record_no, walk.mark, &mut settled)?;
+
         let tail = Tail::new(fs.clone(), tail_config, active, settled);
         {
             let mut state = tail.state();
@@ -631,6 +663,7 @@ fn truncate_and_seal<V: Vfs>(
             open.push((s, None));
             continue;
         }
+
         if s.links > 1 {
             copy_before_write(fs, &config.dir, &s.path)?;
         }
@@ -644,6 +677,8 @@ fn truncate_and_seal<V: Vfs>(
             capacity,
             SegmentHeader { flags: FLAG_ACTIVE, ..header },
         )?;
+
+        // What the mark does not cover may be readable only from the page cache, so it is written again.
         let durable = match mark.segment.cmp(&s.number) {
             Ordering::Less => 0,
             Ordering::Equal => mark.offset.min(s.end),
@@ -656,6 +691,8 @@ fn truncate_and_seal<V: Vfs>(
         segment.sync_all(s.end)?;
         open.push((s, Some(segment)));
     }
+
+    // The newest segment stays active unless it is sealed, in which case a new one follows it.
     let last =
         if open.first().is_some_and(|(_, segment)| segment.is_some()) { Some(open.remove(0)) } else { None };
     let mut number = 0;
@@ -666,12 +703,14 @@ fn truncate_and_seal<V: Vfs>(
         number = s.number;
         settled.push_back(SegmentInfo { sealed: true, ..s.info() });
     }
+
     let Some((s, Some(segment))) = last else {
         let number = number
             .checked_add(1)
             .ok_or_else(|| Error::InvalidArgument("the log is out of segment numbers".to_string()))?;
         return Ok(fresh(config.create_segment(fs, number, record_no)?));
     };
+
     // A write offset that did not move proves nothing, and an empty segment has nothing to prove.
     segment.update_header(|h| {
         h.write_offset = s.end;

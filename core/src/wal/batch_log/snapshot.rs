@@ -74,6 +74,7 @@ impl<V: Vfs> LogSnapshot<V> {
             if segment.number < from.segment || segment.end <= HEADER_BYTES as u64 {
                 continue;
             }
+
             let start = if segment.number == from.segment { from.offset } else { 0 };
             let mut start = start.clamp(HEADER_BYTES as u64, segment.end);
             segment.read(start, WINDOW_BYTES, &mut bytes)?;
@@ -84,6 +85,8 @@ impl<V: Vfs> LogSnapshot<V> {
                 let frame = match scanner.step() {
                     Found::Record(frame) => frame,
                     _ if start + (bytes.len() as u64) < segment.end => {
+                        // The record may be cut off by the window. If it started the window, it needs a
+                        // larger one.
                         let window = if at.offset == start { 2 * bytes.len() as u64 } else { WINDOW_BYTES };
                         start = at.offset;
                         segment.read(start, window, &mut bytes)?;
@@ -93,12 +96,14 @@ impl<V: Vfs> LogSnapshot<V> {
                     Found::End => return Err(damage("expected records up to the end of the log")),
                     Found::Damage(m) => return Err(Error::malformed(&segment.path, start, m)),
                 };
+
                 let (envelope, chunk) = Envelope::decode(frame.payload)
                     .map_err(|m| Error::malformed(&segment.path, at.offset, m))?;
                 if envelope.db_id != self.db_id || envelope.at != at {
                     return Err(damage("expected a record of this database that matches its position"));
                 }
                 let end = Position { segment: segment.number, offset: start + frame.end };
+
                 // The rest of a batch that starts before `from`.
                 if partial.is_none() && envelope.part != 0 && !seen_any {
                     continue;
@@ -108,12 +113,14 @@ impl<V: Vfs> LogSnapshot<V> {
                 if envelope.part != expected {
                     return Err(damage("expected the next part of a batch"));
                 }
+
                 if envelope.part == 0 && envelope.last_part {
                     if !visit(&record(&envelope, &envelope, end, chunk))? {
                         return Ok(());
                     }
                     continue;
                 }
+
                 let mut whole = partial.take().unwrap_or_else(|| Partial {
                     first: envelope,
                     next_part: 0,

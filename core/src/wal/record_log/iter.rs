@@ -145,6 +145,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
         {
             return Ok(Some(location));
         }
+
         let Some((first, last)) = self.log.log.index_bounds() else { return Ok(None) };
         if self.next_id < first {
             if self.is_positioned {
@@ -159,6 +160,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
         if self.next_id > last {
             return Ok(None);
         }
+
         let log = &self.log.log;
         // The segment may have grown.
         let grown = self.location.filter(|p| {
@@ -173,6 +175,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
                 Err(e) => return self.retry_after_truncation(epoch, e),
             },
         };
+
         let segment_end = log.extent(position.segment).map_or(0, |info| info.end);
         let location = RecordLocation { position, segment_end, epoch };
         self.location = Some(location);

@@ -124,6 +124,7 @@ impl<V: Vfs> Tail<V> {
         if planted::is(Bug::EndBeforeBytes) {
             self.poison(active.segment.update_header(|h| h.write_offset = active.end))?;
         }
+
         // ORDER: all data, then the seals, then the durable position, so that no durable mark falls inside a
         // batch.
         for old in rotated.iter().chain([&active]) {
@@ -136,6 +137,7 @@ impl<V: Vfs> Tail<V> {
         if !self.config.only_headers_prove {
             self.advance_durable(end);
         }
+
         // ORDER: the write offset is a proof of durability, so it comes after the flush.
         let mut claimed = sealed.clone();
         if active.entries > 0 {
@@ -150,6 +152,7 @@ impl<V: Vfs> Tail<V> {
                 self.poison(claimed.clone())?;
             }
         }
+
         if self.config.only_headers_prove {
             // Fail even though the data is synced: without the header, later corruption would look like a
             // torn tail. The next sync retries.

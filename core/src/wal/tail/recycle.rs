@@ -36,12 +36,14 @@ impl<V: Vfs> Tail<V> {
         if !fits || !is_wanted || self.spares.lock().len() >= SPARES_MAX {
             return Ok(false);
         }
+
         let dir = &self.config.dir;
         let path = join(dir, &segment_file_name(info.number, &self.config.ext));
         // Reuse checks this again. Checking here keeps the slow deletion away from appends.
         if !self.fs.open(&path, OpenMode::ReadWrite).is_ok_and(|file| file.is_exclusive()) {
             return Ok(false);
         }
+
         let spare = format!("{path}.tmp");
         match self.fs.rename(&path, &spare) {
             Err(e) if matches!(e.kind, IoErrorKind::NoSpace | IoErrorKind::Unsupported) => return Ok(false),
@@ -53,6 +55,7 @@ impl<V: Vfs> Tail<V> {
             let _ = self.fs.unlink(&spare);
             return Err(Error::io(IoOp::SyncLogDir.name(), dir, e));
         }
+
         self.spares.lock().push(spare);
         Ok(true)
     }

@@ -72,6 +72,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let has_given_reserve = free_bytes < enough_bytes
             && probing.file.len() > RECORD_BYTES
             && self.resize_reserve(probing, |file| file.shrink(self.fs(), 0)).is_some();
+        // A retry can end differently only with the space of the reserve, or under a plan for a far smaller
+        // disk.
         (has_given_reserve && !had_run_out) || free_bytes < before.free_bytes / 2
     }
 }

@@ -165,6 +165,7 @@ impl ReserveFile {
     ) -> IoResult<()> {
         let precision = (len.saturating_sub(self.len) / PRECISION_SHARE).max(PIECE_BYTES);
         let mut request = u64::MAX;
+
         while self.len < len {
             request = request.min(len - self.len);
             let Err(error) = self.append(file, request, fallback, growth) else { continue };

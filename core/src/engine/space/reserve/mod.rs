@@ -253,6 +253,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !reserve.may_grow() {
             return None;
         }
+
         self.resize_reserve(probing, |file| {
             let growth = file.grow(self.fs(), bytes, fallback)?;
             // If only the size of a file is limited, the probe counts as passed, so that it is not repeated.
