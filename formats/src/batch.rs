@@ -53,10 +53,12 @@ impl Op<'_> {
         if self.expires_at != NEVER {
             tag |= HAS_EXPIRY;
         }
+
         out.push(tag);
         varint::encode(u64::from(self.key.cf.0), out);
         varint::encode(self.key.user_key.len() as u64, out);
         out.extend_from_slice(self.key.user_key);
+
         if self.version != Version::MAX {
             varint::encode(self.version.0, out);
         }
@@ -66,6 +68,7 @@ impl Op<'_> {
         if self.expires_at != NEVER {
             varint::encode(self.expires_at, out);
         }
+
         match self.kind {
             Kind::Put | Kind::RangeDelete => {
                 varint::encode(self.value.len() as u64, out);
@@ -125,11 +128,14 @@ fn decode<'a>(r: &mut Reader<'a>) -> Result<Op<'a>, Malformed> {
     if tag & 0x80 != 0 {
         return Err(Malformed::new(start, "operation tag"));
     }
+
     let cf = CfId(r.varint_u32("family of an operation")?);
     let user_key = r.prefixed("key of an operation")?;
     if user_key.len() > KEY_BYTES_MAX {
         return Err(Malformed::new(start, "key of at most 65535 bytes"));
     }
+
+    // A default value is rejected in an optional field, because the encoder omits it.
     let version = match tag & HAS_VERSION {
         0 => Version::MAX,
         _ => match r.varint("version of an operation")? {
@@ -151,6 +157,7 @@ fn decode<'a>(r: &mut Reader<'a>) -> Result<Op<'a>, Malformed> {
             at => at,
         },
     };
+
     let value = match kind {
         Kind::Put => r.prefixed("value of an operation")?,
         Kind::RangeDelete => r.prefixed("end of a range delete")?,
@@ -164,6 +171,7 @@ fn decode<'a>(r: &mut Reader<'a>) -> Result<Op<'a>, Malformed> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(Malformed::new(start, "value of at most 1 GiB"));
     }
+
     Ok(Op { kind, key: KeyRef { cf, user_key }, version, meta, expires_at, value })
 }
 

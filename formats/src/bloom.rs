@@ -97,12 +97,14 @@ impl Filter {
         let count = reader.u32(WHAT)? as usize;
         let options = reader.u32(WHAT)?;
         let growth = reader.u32(WHAT)?;
+
         let has_seed = options & Self::HAS_SEED != 0;
         let options = options & !Self::HAS_SEED;
         let rest = reader.remaining() - if has_seed { 8.min(reader.remaining()) } else { 0 };
         if count == 0 || count.checked_mul(LAYER_BYTES) != Some(rest) || options & !Self::ALL != 0 {
             return Err(wrong());
         }
+
         let mut layers = Vec::with_capacity(count);
         for _ in 0..count {
             let layer = Layer {
@@ -115,6 +117,7 @@ impl Filter {
                 capacity: reader.u64(WHAT)?,
                 power: reader.array::<1>(WHAT)?[0],
             };
+
             let is_sized = layer.bits != 0 && layer.bytes.checked_mul(8) == Some(layer.bits);
             let has_power = layer.power == 0 || (layer.power < 64 && layer.bits >= 1 << layer.power);
             let is_sound = is_sized && has_power && layer.hashes != 0;
@@ -123,8 +126,10 @@ impl Filter {
             }
             layers.push(layer);
         }
+
         let seed = if has_seed { Some(reader.u64(WHAT)?) } else { None };
         reader.finish(WHAT)?;
+
         let sum = layers.iter().try_fold(0u64, |sum, layer| sum.checked_add(layer.items));
         if sum != Some(items) {
             return Err(wrong());

@@ -97,6 +97,7 @@ impl Current {
         for field in [self.generation, self.db_id, self.manifest] {
             out.extend_from_slice(&field.to_le_bytes());
         }
+
         if let Some(clean) = &self.clean {
             let heads = &clean.vlog_heads;
             assert!(heads.is_sorted_by(|a, b| (a.bucket, a.segment) < (b.bucket, b.segment)));
@@ -113,6 +114,7 @@ impl Current {
                 out.extend_from_slice(&head.bytes.to_le_bytes());
             }
         }
+
         let crc = crc::crc32c(&out);
         out.extend_from_slice(&crc.to_le_bytes());
         out
@@ -136,6 +138,7 @@ impl Current {
         if crc::crc32c(body) != u32::from_le_bytes(*crc) {
             return Err(Malformed::new(body.len(), "checksum of CURRENT"));
         }
+
         let format = r.u16("format of CURRENT")?;
         if !(versions::CURRENT..=versions::CURRENT_COMPRESSED_VALUES).contains(&format) {
             return Err(Malformed::new(8, UNKNOWN_FORMAT));
@@ -144,6 +147,7 @@ impl Current {
         if flags & !CLEAN != 0 || r.u32("zero in CURRENT")? != 0 {
             return Err(Malformed::new(10, "flags of CURRENT"));
         }
+
         let mut current = Self {
             generation: r.u64("generation")?,
             db_id: r.u64("database id")?,
@@ -153,6 +157,7 @@ impl Current {
         if flags & CLEAN != 0 {
             current.clean = Some(CleanClose::decode(&mut r)?);
         }
+
         r.finish("end of CURRENT")?;
         Ok((current, format))
     }
@@ -171,10 +176,12 @@ impl CleanClose {
         if clean.last_seq > Seq::MAX {
             return Err(r.malformed("last seq"));
         }
+
         let count = r.u32("count of value-log heads")? as usize;
         if count > r.remaining() / HEAD_BYTES {
             return Err(r.malformed("count of value-log heads"));
         }
+
         for _ in 0..count {
             let bucket = r.u16("bucket")?;
             if r.u16("zero in a value-log head")? != 0 {
@@ -185,6 +192,7 @@ impl CleanClose {
                 segment: r.u32("value-log segment")?,
                 bytes: r.u64("length of a value-log head")?,
             };
+
             let in_order = clean
                 .vlog_heads
                 .last()
@@ -194,6 +202,7 @@ impl CleanClose {
             }
             clean.vlog_heads.push(head);
         }
+
         Ok(clean)
     }
 }

@@ -120,6 +120,7 @@ impl Envelope {
         if stored.flags.get() & !LAST_PART != 0 {
             return Err(Malformed::new(2, "known flags in a log envelope"));
         }
+
         let envelope = Self {
             part: stored.part.get(),
             last_part: stored.flags.get() & LAST_PART != 0,
@@ -129,6 +130,7 @@ impl Envelope {
             first_seq: Seq(stored.first_seq.get()),
             durable: Position { segment: stored.durable_segment.get(), offset: stored.durable_offset.get() },
         };
+
         if envelope.durable > envelope.at {
             return Err(Malformed::new(20, "a durable position before the record"));
         }

@@ -88,6 +88,7 @@ pub fn decode(bytes: &[u8]) -> Result<Record<'_>, Malformed> {
     if r.u8("format of a journal record")? != JOURNAL {
         return Err(Malformed::new(0, "journal format 1"));
     }
+
     let op = match r.u8("operation of a journal record")? {
         1 => Op::Put,
         2 => Op::Delete,
@@ -97,9 +98,11 @@ pub fn decode(bytes: &[u8]) -> Result<Record<'_>, Malformed> {
         }
         _ => return Err(Malformed::new(1, "a known operation of the journal")),
     };
+
     let timestamp_ns = i64::from_le_bytes(r.array("timestamp of a journal entry")?);
     let entity = text(&mut r, "entity of a journal entry in UTF-8")?;
     let key = text(&mut r, "key of a journal entry in UTF-8")?;
+
     let at = r.offset();
     let data = match r.u8("data of a journal entry")? {
         0 => {

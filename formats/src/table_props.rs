@@ -93,6 +93,7 @@ impl TableProps {
             varint::encode(key.user_key.len() as u64, out);
             out.extend_from_slice(&key.user_key);
         }
+
         for n in [self.puts, self.pointers, self.deletes, self.purges, self.range_deletes] {
             varint::encode(n, out);
         }
@@ -103,6 +104,7 @@ impl TableProps {
         for n in [self.expiry_min, self.expiry_max, self.raw_key_bytes, self.raw_value_bytes] {
             varint::encode(n, out);
         }
+
         varint::encode(self.live.len() as u64, out);
         for live in &self.live {
             varint::encode(u64::from(live.bucket), out);
@@ -117,6 +119,7 @@ impl TableProps {
         let smallest = decode_key(r)?;
         let largest = decode_key(r)?;
         let mut props = Self { uid, smallest, largest, ..Self::default() };
+
         props.puts = r.varint("count of puts")?;
         props.pointers = r.varint("count of pointers")?;
         props.deletes = r.varint("count of deletes")?;
@@ -130,7 +133,9 @@ impl TableProps {
         props.expiry_max = r.varint("latest expiry")?;
         props.raw_key_bytes = r.varint("raw key bytes")?;
         props.raw_value_bytes = r.varint("raw value bytes")?;
+
         let count = r.varint("count of value-log segments")?;
+        // Each segment takes at least three bytes.
         if count > r.remaining() as u64 / 3 {
             return Err(r.malformed("count of value-log segments"));
         }
@@ -142,6 +147,7 @@ impl TableProps {
             }
             props.live.push(live);
         }
+
         let counts = [props.puts, props.pointers, props.deletes, props.purges, props.range_deletes];
         if counts.iter().any(|n| *n > 1 << 56) {
             return Err(r.malformed("counts below 2^56"));

@@ -388,6 +388,7 @@ impl<'a> InnerRef<'a> {
             leaf,
             terminal: Slot::new(terminal),
         };
+
         fn put<T>(arena: &Arena, node: T) -> NonNull<Any> {
             const { assert!(align_of::<T>() <= ALIGN) };
             let block = arena.alloc(size_of::<T>()).cast::<T>();
@@ -395,6 +396,7 @@ impl<'a> InnerRef<'a> {
             unsafe { block.write(node) };
             block.cast()
         }
+
         fn small<const WORDS: usize, const N: usize>(head: Head) -> Small<WORDS, N> {
             let () = Small::<WORDS, N>::HOLDS;
             Small {
@@ -403,6 +405,7 @@ impl<'a> InnerRef<'a> {
                 slots: each_new!(Slot::new(ptr::null_mut()); N),
             }
         }
+
         let node = match kind {
             Kind::Leaf | Kind::Four => put::<Four>(arena, small(head)),
             Kind::Sixteen => put::<Sixteen>(arena, small(head)),

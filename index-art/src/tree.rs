@@ -87,6 +87,7 @@ impl Art {
     fn plan(&self, key: TreeKey<'_>) -> Result<Plan<'_>, Outdated> {
         let mut slot_ref = SlotRef { parent: None, slot: &self.root };
         let Some(mut at) = self.root() else { return Ok(Plan::First) };
+
         let depth = loop {
             match at.get() {
                 Node::Leaf(leaf) => match leaf.key().common(key) {
@@ -113,6 +114,7 @@ impl Art {
                 }
             }
         };
+
         // No node on the path branches at exactly `depth`, since the key and `at` took the same branches.
         if slot_ref.parent.is_none_or(|parent| parent.depth() < depth) {
             return Ok(Plan::Fork { slot_ref, below: at, depth });
@@ -176,12 +178,15 @@ impl Art {
                     }
                     return if inner.add(branch, leaf.node()) { Ok(()) } else { Err(Outdated) };
                 }
+
+                // The node is full, so a larger copy replaces it. That changes the parent's slot too.
                 let _locks = self.lock_both(slot_ref.parent, inner);
                 Self::check(slot_ref, inner.node())?;
                 // The slot still points to `inner`, so it has not been replaced.
                 if inner.child(branch).is_some() {
                     return Err(Outdated);
                 }
+
                 let grown = inner.grown(&self.inners);
                 let added = grown.add(branch, leaf.node());
                 assert!(added, "a grown node has room");
@@ -313,6 +318,7 @@ impl MemIndex for Art {
                 *node = None;
             }
         }
+
         let mut has_descended = true;
         while core::mem::take(&mut has_descended) {
             for (key, slot_ref) in keys.iter().zip(&mut path_nodes) {

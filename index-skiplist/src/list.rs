@@ -57,6 +57,7 @@ impl Skiplist {
             if next == known_greater {
                 return Ok((left, next));
             }
+
             // The search continues right or down. Prefetch the node below before the comparison stalls on the
             // right one.
             if level > 0 {

@@ -100,6 +100,7 @@ impl<'a> NodeRef<'a> {
         let key_bytes = u16::try_from(key.user_key.len()).expect("keys end at KEY_BYTES_MAX");
         let tower_bytes = (height * size_of::<Link>()).next_multiple_of(ALIGN);
         let block = arena.alloc(tower_bytes + size_of::<Node>() + key.user_key.len());
+
         // SAFETY: the block is ours, aligned, and as long as tower, head and key together. Both
         // arenas outlive every `NodeRef` (rule 4).
         unsafe {

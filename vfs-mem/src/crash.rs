@@ -132,6 +132,7 @@ impl<'a> Plan<'a> {
         // Among random images: nothing, everything, a prefix, or each on its own.
         let style = self.rng.below(6);
         let prefix = self.rng.below(units.len() as u64 + 1);
+
         for (i, unit) in units.iter().enumerate() {
             let persists = match self.fate(&[Single::Name(i)]) {
                 Fate::Old => false,
@@ -146,6 +147,7 @@ impl<'a> Plan<'a> {
             if !persists {
                 continue;
             }
+
             for part in unit {
                 let Some(dir) = names.get_mut(&part.dir) else { continue };
                 let dir = Arc::make_mut(dir);
@@ -155,6 +157,7 @@ impl<'a> Plan<'a> {
                 };
             }
         }
+
         self.assemble(names)
     }
 
@@ -164,6 +167,7 @@ impl<'a> Plan<'a> {
         let mut links: BTreeMap<u64, u32> = BTreeMap::new();
         let mut seen = BTreeSet::from([ROOT]);
         let mut todo = Vec::from([ROOT]);
+
         while let Some(id) = todo.pop() {
             let found = names.remove(&id).unwrap_or_default();
             for node in found.values() {
@@ -175,6 +179,7 @@ impl<'a> Plan<'a> {
             }
             image.add_dir(id, found);
         }
+
         for (id, count) in links {
             if let Some(file) = self.disk.files.get(&id) {
                 let mut copy = self.file(id, file);
@@ -189,11 +194,13 @@ impl<'a> Plan<'a> {
         if !file.is_dirty() {
             return FileNode::after_restart(file.durable.clone(), file.durable_reserved.clone());
         }
+
         let fate = self.fate(&[Single::File(id), Single::Length(id)]);
         let mut content = file.durable.clone();
         // Among random images: nothing, everything, or each sector on its own.
         let style = self.rng.below(6);
         let mut old = BTreeSet::new();
+
         for (&n, sector) in &file.pending {
             let fate = match self.fate(&[Single::File(id), Single::Sector(id, n)]) {
                 Fate::Chance if style == 0 => Fate::Old,
@@ -208,6 +215,7 @@ impl<'a> Plan<'a> {
                 old.insert(n);
             }
         }
+
         let newest = file.current.len();
         let len = match fate {
             Fate::Old => file.durable.len(),
@@ -222,6 +230,7 @@ impl<'a> Plan<'a> {
         if self.mode == CrashMode::Hostile && len > file.durable.len() {
             self.add_stale(&mut content, file, &old);
         }
+
         let reserved = if len == newest { &file.reserved } else { &file.durable_reserved };
         let mut reserved = reserved.clone();
         reserved.clip(len.div_ceil(crate::content::PAGE));
@@ -250,6 +259,7 @@ impl<'a> Plan<'a> {
         if first >= end || !self.rng.coin() {
             return;
         }
+
         let start = match self.rng.below(3) {
             0 => first,
             1 => file.pending.keys().next_back().map_or(first, |n| n + 1),
@@ -260,6 +270,7 @@ impl<'a> Plan<'a> {
             if file.pending.contains_key(&sector) && !old.contains(&sector) {
                 continue;
             }
+
             let mut bytes = [0; SECTOR as usize];
             let pick = self.rng.below(self.disk.stale.len() as u64 + 1) as usize;
             match self.disk.stale.get(pick) {

@@ -115,6 +115,7 @@ impl FileNode {
         }
         let end = offset + bytes.len() as u64;
         self.charged += self.pages_needed(offset, end);
+
         let src: Arc<[u8]> = bytes.into();
         let mut at = 0;
         while at < bytes.len() {
@@ -125,6 +126,7 @@ impl FileNode {
             self.push(position / SECTOR, patch);
             at += len;
         }
+
         self.current.copy_in(bytes, offset);
         if end > self.durable.len() {
             // Bytes that are written behind the durable end bring the length along.
@@ -183,11 +185,13 @@ impl FileNode {
         let last = end.div_ceil(SECTOR);
         let wanted: Vec<u64> =
             self.pending.range(first..last).filter(|(_, s)| !s.lost).map(|(n, _)| *n).collect();
+
         let mut rest = wanted.as_slice();
         while let Some(&sector) = rest.first() {
             let page = sector / SECTORS;
             let count = rest.iter().take_while(|n| **n / SECTORS == page).count();
             let pending = self.pending.range(page * SECTORS..(page + 1) * SECTORS).count();
+            // If all of the page's pending sectors persist, share the page instead of copying them.
             if count == pending {
                 self.durable.share_page(&self.current, page);
             }
@@ -199,6 +203,7 @@ impl FileNode {
             }
             rest = &rest[count..];
         }
+
         if !self.lens_lost {
             self.persist_len();
         }

@@ -59,6 +59,7 @@ impl StdLock {
                 }
                 continue;
             }
+
             // The name may have been removed, or made anew, between opening and locking.
             if sys::is_named(&file, path)? {
                 // On a full disk the id stays unknown; the lock holds all the same.

@@ -65,12 +65,14 @@ impl Volume {
         let block_bytes = self.chip.geometry.block_bytes;
         self.check_space(slot, self.in_blocks(offset + bytes.len()).div_ceil(block_bytes))?;
         self.level_wear()?;
+
         while !bytes.is_empty() {
             let entry = &mut self.entries[slot];
             let end = entry.end;
             let stored = entry.stored();
             let piece = |limit: usize| &bytes[..bytes.len().min(limit - offset)];
             let done = if offset > stored {
+                // Fill the gap with zeros first. None of `bytes` is consumed.
                 self.append(slot, &[0; HEAD_BYTES][..HEAD_BYTES.min(offset - stored)])?;
                 0
             } else if offset == stored {
@@ -91,6 +93,7 @@ impl Volume {
             offset += done;
             bytes = &bytes[done..];
         }
+
         Ok(())
     }
 
@@ -108,6 +111,8 @@ impl Volume {
             let Entry { end, can_append, .. } = self.entries[slot];
             let index = end / block_bytes;
             let within = end % block_bytes;
+
+            // A torn program may have left bits behind `end`, so the block is copied before the append.
             if within > 0 && !can_append {
                 self.copy_block(slot, index, Prefer::LeastWorn, 0, &[])?;
             }
@@ -116,6 +121,7 @@ impl Volume {
             } else {
                 self.entries[slot].blocks[index]
             };
+
             let entry = &mut self.entries[slot];
             let mut chunk = [0; CHUNK_BYTES];
             let chunk = &mut chunk[..(new_end - end).min(block_bytes - within).min(CHUNK_BYTES)];
@@ -127,11 +133,13 @@ impl Volume {
             if within == 0 {
                 entry.set_block(index, stored);
             }
+
             entry.tail.clear();
             entry.end = end + chunk.len();
             entry.can_append = true;
             entry.mark_appended();
         }
+
         let entry = &mut self.entries[slot];
         entry.tail.extend_from_slice(rest);
         entry.mark_appended();
@@ -183,6 +191,7 @@ impl Volume {
         let entry = &mut self.entries[slot];
         let block_bytes = self.chip.geometry.block_bytes;
         let used = (entry.end - index * block_bytes).min(block_bytes);
+
         let mut chunk = [0; CHUNK_BYTES];
         for offset in (0..used).step_by(CHUNK_BYTES) {
             let chunk = &mut chunk[..CHUNK_BYTES.min(used - offset)];
@@ -190,6 +199,7 @@ impl Volume {
             overlay(chunk, offset, patch, patch_at);
             program_block(&mut self.chip, &mut new, offset, chunk)?;
         }
+
         if let Some(old) = entry.set_block(index, new) {
             self.pool.release(old);
         }

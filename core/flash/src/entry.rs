@@ -125,11 +125,13 @@ impl Entry {
             }
             return Ok(());
         }
+
         let blocks = if is_new { 0..self.blocks.len() as u16 } else { self.changed_blocks.clone() };
         let head_mask = self.head.as_ref().map_or(0, |head| if is_new { u64::MAX } else { head.changed });
         if changes == 0 && blocks.is_empty() && head_mask == 0 {
             return Ok(());
         }
+
         emit(format::SELECT, slot, &[])?;
         if is_new {
             emit(format::RESET, if self.kind == Kind::File { 1 } else { 2 }, &[])?;
@@ -147,6 +149,7 @@ impl Entry {
                 emit(format::TAIL, 0, piece)?;
             }
         }
+
         let mut data = [0; 8 + HEAD_BYTES];
         let mut index = usize::from(blocks.start);
         for piece in self.blocks[index..blocks.end.into()].chunks(PIECE_BYTES / 2) {
@@ -156,6 +159,7 @@ impl Entry {
             emit(format::BLOCKS, index, &data[..2 * piece.len()])?;
             index += piece.len();
         }
+
         if head_mask != 0
             && let Some(head) = &self.head
         {

@@ -145,6 +145,7 @@ impl Volume {
     fn checkpoint(&mut self) -> IoResult<()> {
         // ORDER: before any of the blocks that they refer to.
         self.pool.erase_all(&mut self.chip, NEWER)?;
+
         let old = self.journal.header;
         let count = self.journal_blocks(0).min(old.list.len());
         let mut header = Header { generation: old.generation.saturating_add(1), count, ..old };
@@ -152,12 +153,14 @@ impl Volume {
             *block = self.pool.take(&mut self.chip, Prefer::LeastWorn)?;
         }
         self.moves_allowed += count;
+
         for block in old.blocks() {
             self.pool.release(*block);
         }
         for block in old.blocks().iter().take(1) {
             self.pool.set(*block, OLDER);
         }
+
         self.write_journal(header)?;
         match self.journal.append(&mut self.chip, &mut single_record(&|emit| emit(format::WEAR, 0, &[]))?) {
             // Without the proof, a mount only avoids more blocks.

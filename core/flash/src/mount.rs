@@ -95,6 +95,7 @@ impl Volume {
                 headers.push(header);
                 break;
             }
+
             if self.replay(&header, !headers.is_empty())? {
                 for older in &headers {
                     self.pool.set(older.list[0], OLDER);
@@ -102,6 +103,7 @@ impl Volume {
                 for block in &newer {
                     self.pool.set(*block, NEWER);
                 }
+
                 // A header whose erase was torn may be unreadable now and readable later. If a running mount
                 // wrote it, it has the generation that is skipped here. If it was a mount's first, the next
                 // checkpoint takes its block.
@@ -111,11 +113,14 @@ impl Volume {
             }
             newer.push(header.list[0]);
         }
+
+        // A journal is incomplete, and no first generation shows that it may be.
         if headers.is_empty()
             && let Some(block) = newer.first()
         {
             return Err(MountError::Damaged { offset: self.chip.address(*block, 0) });
         }
+
         self.pool = Pool::new(self.chip.geometry.blocks);
         self.entries = Vec::new();
         for block in &newer {
@@ -140,6 +145,7 @@ impl Volume {
         // Until a record proves the checkpoint, an earlier mount may have read it as incomplete and begun to
         // erase it.
         let mut may_be_half_erased = has_older;
+
         while let Some(&block) = header.blocks().get(at.index) {
             let damaged = MountError::Damaged { offset: self.chip.address(block, at.offset) };
             let Some(len) = read_record(&mut self.chip, header, at, &mut record)? else {
@@ -151,17 +157,20 @@ impl Volume {
                 }
                 break;
             };
+
             if is_complete {
                 // This record proves that the one before it was not torn.
                 self.pool.clear_all(AVOIDED);
                 may_be_half_erased = false;
             }
+
             let mut ops = record.ops();
             while !ops.is_empty() {
                 let op = Op::decode(&mut ops).ok_or(damaged)?;
                 self.apply(op, &mut slot).ok_or(damaged)?;
                 is_complete |= op.tag == format::DONE;
             }
+
             if is_complete {
                 self.pool.update_wear_min();
             }

@@ -90,6 +90,7 @@ impl Survey {
             Self { flags: vec![0; geometry.blocks], erases: vec![0; geometry.blocks], ..Self::default() };
         let mut refusal = MountError::Foreign;
         let mut repaired = Vec::new();
+
         for block in 0..geometry.blocks as u16 {
             let Some(mut bytes) = read_header(chip, block)? else { continue };
             if bytes.starts_with(&MAGIC) {
@@ -100,6 +101,7 @@ impl Survey {
             if !geometry.extends(stored) {
                 return Err(MountError::GeometryChanged);
             }
+
             if bytes[4] == FLASH_STORE {
                 survey.add(chip, block, &BlockHeader::decode(&bytes), stored.blocks)?;
             } else if flipped.is_some() {
@@ -109,16 +111,19 @@ impl Survey {
                 survey.known_blocks = survey.known_blocks.max(stored.blocks);
             }
         }
+
         // Beside a store, a journal with a damaged header would go unnoticed. Alone, it is refused.
         if survey.newest.seq > 0 {
             survey.journals.append(&mut repaired);
         }
+
         for void in survey.journals.iter().filter(|header| header.generation <= survey.journal_floor) {
             for block in void.blocks() {
                 survey.flags[usize::from(*block)] |= AVOIDED;
             }
         }
         survey.journals.retain(|header| header.generation > survey.journal_floor);
+
         if survey.claims == 0 && !claim::are_unused(chip, survey.known_blocks as u16)? {
             return Err(if survey.known_blocks == 0 { refusal } else { MountError::Foreign });
         }
@@ -138,14 +143,17 @@ impl Survey {
             self.flags[index] = OLDER | AVOIDED;
             return Ok(());
         }
+
         self.known_blocks = self.known_blocks.max(blocks);
         if header.kind == Kind::Claim {
             return Ok(());
         }
+
         self.erases[index] = header.erases;
         self.erases_min = self.erases_min.max(header.erases_min);
         self.journal_floor = self.journal_floor.max(header.journal_floor);
         self.newest = self.newest.max(StoreBlock { seq: header.seq, block });
+
         if Mark::read(chip, block, Layout::of(chip.geometry).retired_at())? != Mark::Whole {
             self.flags[index] = USED | STORE;
             self.reserves.estimate(header, chip.geometry);

@@ -90,9 +90,12 @@ impl BlockBuilder {
         flags |= if entry.meta != 0 { HAS_META } else { 0 };
         flags |= if entry.expires_at != NEVER { HAS_EXPIRY } else { 0 };
         flags |= if same_key { SAME_KEY } else { 0 };
+
+        // The versions of one key stay in one restart run, unless they span blocks.
         let run_bytes = out.len() - self.start - self.restarts.last().map_or(0, |at| *at as usize);
         let run_is_full = self.keys_since_restart >= self.restart_interval || run_bytes >= RUN_BYTES;
         let restart = self.entries == 0 || !same_key && (run_is_full || key.cf != self.cf);
+
         let mut suffix: &[u8] = &[];
         if restart {
             self.restarts.push((out.len() - self.start) as u32);
@@ -110,10 +113,12 @@ impl BlockBuilder {
             varint::encode(shared as u64, out);
             varint::encode(suffix.len() as u64, out);
         }
+
         if restart || !same_key {
             self.keys_since_restart += 1;
             self.keys.push(HashedKey { hash: hash as u32, run: self.restarts.len() as u32 - 1 });
         }
+
         varint::encode(entry.value.len() as u64, out);
         let seq = (entry.seq.0 - self.seq_base).to_le_bytes();
         out.extend_from_slice(&seq[..usize::from(self.seq_width)]);
@@ -126,6 +131,7 @@ impl BlockBuilder {
         if entry.expires_at != NEVER {
             out.extend_from_slice(&entry.expires_at.to_le_bytes());
         }
+
         out.extend_from_slice(suffix);
         out.extend_from_slice(entry.value);
         self.entries += 1;
@@ -137,6 +143,7 @@ impl BlockBuilder {
         for restart in &self.restarts {
             out.extend_from_slice(&restart.to_le_bytes());
         }
+
         let mut buckets = 0;
         if self.restarts.len() <= RESTARTS_MAX_FOR_BUCKETS {
             buckets = self.keys.len() * 4 / 3 + 1;
@@ -151,6 +158,7 @@ impl BlockBuilder {
                 };
             }
         }
+
         out.extend_from_slice(&(self.restarts.len() as u32).to_le_bytes());
         out.extend_from_slice(&(buckets as u32).to_le_bytes());
         assert!(u32::try_from(out.len() - self.start).is_ok(), "a block holds at most one huge entry");

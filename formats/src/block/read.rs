@@ -261,6 +261,7 @@ impl<'a> BlockRef<'a> {
         if kind != Kind::Put && value_len != if kind == Kind::Pointer { VALUE_PTR_BYTES } else { 0 } {
             return Err(bad("length of a value for its kind"));
         }
+
         let word = |p: usize| {
             let rest = self.bytes.get(p..).and_then(|rest| rest.first_chunk::<8>());
             rest.map(|word| u64::from_le_bytes(*word)).ok_or(bad("fields of an entry"))
@@ -272,6 +273,7 @@ impl<'a> BlockRef<'a> {
             return Err(bad("seq of 56 bits"));
         }
         p += width as usize;
+
         let mut version = Version::MAX;
         let mut meta = 0;
         let mut expires_at = NEVER;
@@ -297,6 +299,7 @@ impl<'a> BlockRef<'a> {
                 }
             }
         }
+
         Ok(Entry {
             flags: head.flags,
             kind,
@@ -495,6 +498,7 @@ impl<'a> BlockRef<'a> {
             }
         };
         next(run..run + 1);
+
         let mut at = self.restart(run)?;
         let mut head = self.restart_head(run)?;
         let target = key.user_key;
@@ -504,9 +508,12 @@ impl<'a> BlockRef<'a> {
             Ordering::Greater => return Ok(None),
             Ordering::Less => {}
         }
+
+        // A restart run holds one family, and this one is below the key's.
         if head.a != key.cf.0 {
             return Ok(None);
         }
+
         // Compare each key only from where it diverges from the previous one. The previous key is below the
         // target and shares `matched` bytes with it. A key with a longer shared prefix is also below the
         // target, and one with a shorter prefix is above it.
@@ -520,12 +527,14 @@ impl<'a> BlockRef<'a> {
             if head.flags & RESTART != 0 {
                 return Ok(None);
             }
+
             if head.flags & SAME_KEY != 0 || head.a as usize > matched {
                 continue;
             }
             if (head.a as usize) < matched {
                 return Ok(None);
             }
+
             let suffix = self.head_key(&head);
             let rest = target.get(matched..).unwrap_or(&[]);
             let same = common_prefix(suffix, rest);

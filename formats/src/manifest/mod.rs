@@ -196,6 +196,7 @@ impl Edit {
         body.clear();
         let varints =
             |body: &mut Vec<u8>, values: &[u64]| values.iter().for_each(|v| varint::encode(*v, body));
+
         match self {
             Self::Database { id } => body.extend_from_slice(&id.to_le_bytes()),
             Self::AddTable { level, ingest, meta } => {
@@ -230,6 +231,7 @@ impl Edit {
             }
             Self::RegionRemove { id } => varint::encode(*id, body),
         }
+
         varint::encode(self.tag(), out);
         varint::encode(body.len() as u64, out);
         out.extend_from_slice(body);

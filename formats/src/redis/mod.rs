@@ -237,6 +237,7 @@ impl Head {
         if packed::is_packed(bytes) {
             return packed::split(bytes).map(|(head, _)| head);
         }
+
         let mut reader = Reader::new(bytes);
         let [form, flags, zero_low, zero_high] = reader.array::<4>(HEAD)?;
         if form != form_of(flags) {
@@ -248,9 +249,12 @@ impl Head {
         {
             return Err(Malformed::new(1, "flags of a collection's head"));
         }
+
         let longest = reader.u32(HEAD)?;
         let collection = reader.u64(HEAD)?;
         let count = reader.u64(HEAD)?;
+
+        // Only the remaining length tells which optional fields follow.
         let ends = match reader.remaining() {
             0..=8 => None,
             stream::State::BYTES => {

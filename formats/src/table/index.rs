@@ -258,6 +258,7 @@ impl Index {
             offsets: Vec::with_capacity(groups + 1),
             continues: alloc::vec![0; groups.div_ceil(64)],
         };
+
         let mut offset: u64 = extent.start;
         let mut last: &[u8] = &[];
         index.offsets.push(offset);
@@ -279,20 +280,25 @@ impl Index {
                 if len & 1 != 0 && offset == 0 {
                     return Err(Malformed::new(at, "first block without a key before it"));
                 }
+
                 if i == 0 {
                     index.continues[n / 64] |= (len & 1) << (n % 64);
                 }
                 offset += len >> 1;
                 last = rest;
             }
+
+            // A group is represented by the separator of its last block.
             index.rests.extend_from_slice(last);
             index.ends.push(index.rests.len() as u32);
             index.offsets.push(offset);
         }
+
         r.finish("end of the index")?;
         if offset != extent.end {
             return Err(r.malformed("blocks up to the filter"));
         }
+
         index.rests.shrink_to_fit();
         index.runs = index.runs();
         Ok(index)
@@ -426,6 +432,7 @@ impl Index {
             _ if key < &run.common[..] => return run.start,
             _ => return run.start + run.words.len(),
         };
+
         let target = word(rest);
         // Equal words are ambiguous because of zero padding and longer shared prefixes, so compare whole
         // separators.
@@ -439,6 +446,7 @@ impl Index {
             }
             _ => from,
         };
+
         while from < to {
             let middle = from.midpoint(to);
             if self.rest(run.start + middle).get(run.skip..).unwrap_or_default() < rest {

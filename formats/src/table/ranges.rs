@@ -31,10 +31,11 @@ pub fn encode_range_deletes(ranges: &[RangeDelete], out: &mut Vec<u8>) {
 pub fn decode_range_deletes(bytes: &[u8]) -> Result<Vec<RangeDelete>, Malformed> {
     let mut r = Reader::new(bytes);
     let count = r.varint("count of range deletes")?;
-    // family, two lengths, at least one byte of the end, seq
+    // Each takes at least five bytes: family, two lengths, one byte of the end, and seq.
     if count > r.remaining() as u64 / 5 {
         return Err(r.malformed("count of range deletes"));
     }
+
     let mut ranges: Vec<RangeDelete> = Vec::new();
     for _ in 0..count {
         let at = r.offset();
@@ -52,6 +53,7 @@ pub fn decode_range_deletes(bytes: &[u8]) -> Result<Vec<RangeDelete>, Malformed>
         }
         ranges.push(range);
     }
+
     r.finish("end of the range deletes")?;
     Ok(ranges)
 }

@@ -92,6 +92,7 @@ impl Truncation {
         if stored.version.get() != WALFS_TRUNCATION || stored.zero.get() != 0 {
             return Err(Malformed::new(4, "truncation version 1"));
         }
+
         let end = Position { segment: stored.segment.get(), offset: stored.offset.get() };
         let entries = stored.entries.get();
         match stored.kind.get() {

@@ -49,11 +49,13 @@ pub(crate) fn join<V: Vfs, I: MemIndex>(
 ) -> Result<Value> {
     let corrupt = |malformed| Error::malformed("a chunked string", 0, malformed);
     let mut string = chunked::zeroed(len).map_err(corrupt)?;
+
     let (prefix, end) = rows.bounds(0);
     let range =
         ScanRange { lower: KeyRef::new(cf, &prefix).to_buf(), upper: Some(KeyRef::new(cf, &end).to_buf()) };
     let mut chunks = Scan::new(view.clone(), range, seq, engine.now_ms(), CursorOptions::default())?;
     chunks.seek_first()?;
+
     let mut stored = 0;
     while let (Some(key), Some(chunk)) = (chunks.key(), engine.scan_value(&chunks)?) {
         let part = key.user_key.get(prefix.len()..).unwrap_or_default();
@@ -61,6 +63,7 @@ pub(crate) fn join<V: Vfs, I: MemIndex>(
         stored += chunk.len();
         chunks.next()?;
     }
+
     // A missing chunk reads as zeros, unless a repair may have lost it and no Redis server has started since.
     let lower = KeyRef::new(cf, &prefix);
     let upper = KeyRef::new(cf, &end);

@@ -85,6 +85,7 @@ impl GroupSync {
         if state.is_sync_due(state.waiting.len() + 1) {
             return self.lead(state, sync);
         }
+
         let own = Arc::new(Mailbox::default());
         state.waiting.push(Arc::clone(&own));
         let mut until = None;
@@ -94,11 +95,13 @@ impl GroupSync {
             until = Some(state.delay_deadline());
         }
         drop(state);
+
         loop {
             let wakeup = own.wait(until);
             if wakeup == Some(Wakeup::Synced) {
                 return;
             }
+
             let mut state = self.state.lock();
             let Some(at) = state.waiting.iter().position(|one| Arc::ptr_eq(one, &own)) else {
                 // A sync that covers this writer has started; wait for it to finish.
@@ -111,10 +114,13 @@ impl GroupSync {
                 state.waiting.remove(at);
                 return state.appoint_timekeeper();
             }
+
+            // The delay expired, so the next syncs start without one.
             if wakeup.is_none() {
                 state.timeouts = (state.timeouts + 1).min(TIMEOUTS_MAX);
                 state.undelayed_syncs = 1 << state.timeouts;
             }
+
             if state.is_sync_due(state.waiting.len()) {
                 state.waiting.remove(at);
                 return self.lead(state, sync);

@@ -297,6 +297,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         options.validate()?;
         let dir = options.dir()?;
         let clock = options.clock.clone().unwrap_or_else(system_clock);
+
         let signals = Arc::new(HostSignals::new(&options));
         let mut ids = Ids::new(options.seed);
         let hot = Arc::new(HotRings::new(options.to_hot(ids.next()), clock.clone()));
@@ -305,6 +306,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             heat: hot.clone() as Arc<dyn Heat>,
             signals: signals.clone() as Arc<dyn Signals>,
         };
+
         let engine_options = options.to_engine(index, ids.next());
         let cadence = options.to_cadence(&clock);
         let engine =
@@ -314,6 +316,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             let cut_bytes = report.cut.as_ref().map_or(0, |cut| cut.bytes);
             tracing::info!(batches = report.replayed_batches, cut_bytes, "recovered after an unclean stop");
         }
+
         if options.keep_expired {
             // ORDER: apply `keep_expired` before the background threads start, or a compaction could drop
             // expired entries.
@@ -321,9 +324,11 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
         maintenance::at_open(&engine, &options);
         engine.enable_space_reviews();
+
         let opened_ns = engine.monotonic_ns();
         let has_jobs = !options.read_only && options.background_threads;
         let workers = has_jobs.then(|| Workers::start(&engine, &signals, &options)).transpose()?;
+
         let db = Self {
             inner: Arc::new(Inner {
                 opened_ns,

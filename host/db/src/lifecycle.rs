@@ -92,10 +92,12 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
                 "a database cannot be closed from one of its callbacks".into(),
             ));
         }
+
         let mut result = self.close_result.lock();
         if let Some(result) = &*result {
             return result.clone();
         }
+
         // Wake the calls that wait for background work so that they fail, then wait for all in-flight calls
         // to return.
         self.closing.store(true, Ordering::Release);
@@ -108,6 +110,7 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
         if let Some(workers) = &self.workers {
             workers.stop();
         }
+
         let closed = catch_unwind(AssertUnwindSafe(|| self.maintain_at_close().and(self.engine.close())));
         let closed = closed.unwrap_or_else(|panic| {
             self.engine.note_panic();
@@ -116,6 +119,7 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
             *result = Some(closed.clone());
             if panicking() { closed } else { resume_unwind(panic) }
         });
+
         self.signals.bump();
         *result = Some(closed.clone());
         drop(result);

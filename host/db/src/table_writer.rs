@@ -131,6 +131,7 @@ impl<V: Vfs> TableWriter<V> {
         if value.len() > nokv_core::limits::VALUE_BYTES_MAX {
             return Err(Error::ValueTooLarge(value.len()));
         }
+
         if let Some(last) = &self.last {
             let same_key = (last.cf, last.key.as_slice()) == (cf, key);
             let behind = (last.cf, last.key.as_slice()) < (cf, key) || (same_key && version < last.version);
@@ -142,6 +143,7 @@ impl<V: Vfs> TableWriter<V> {
                 )));
             }
         }
+
         let entry = EntryRef { version, seq: Seq::ZERO, kind, meta, expires_at, value };
         self.builder.add(KeyRef::new(cf, key), &entry)?;
         self.last = Some(LastEntry { cf, key: key.to_vec(), version });

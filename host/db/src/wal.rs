@@ -103,6 +103,7 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         if batch.is_conditional() {
             self.db.check_conflicts_are_detected()?;
         }
+
         let inner = &*self.db.inner;
         inner.queue.check(batch)?;
         let sync = options.sync.unwrap_or(inner.options.sync_writes);

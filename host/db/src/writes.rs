@@ -169,6 +169,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         writer: Writer,
     ) -> Result<(Seq, WriteBatch)> {
         self.check(CfId::DEFAULT)?;
+
+        // Check each operation's column family, unless all up to the highest one exist.
         let mut checked = CfId::DEFAULT;
         if batch.family_max() > CfId::WRITE
             && !self.inner.engine.families().are_live_through(batch.family_max())
@@ -179,12 +181,14 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 }
             }
         }
+
         if batch.is_conditional() {
             if writer == Writer::Ordinary {
                 self.check_conflicts_are_detected()?;
             }
             self.inner.engine.precheck_ranges(&mut batch)?;
         }
+
         let seq = self.commit(&batch, options, writer)?;
         batch.clear();
         Ok((seq, batch))

@@ -119,6 +119,7 @@ impl<'s> Lexer<'s> {
         if self.is_at_end() {
             return Ok(Token::End);
         }
+
         if first.is_ascii_alphabetic() || first == b'_' {
             let from = self.at;
             while self.peek(0).is_ascii_alphanumeric() || self.peek(0) == b'_' {
@@ -128,6 +129,7 @@ impl<'s> Lexer<'s> {
             let keyword = KEYWORDS.iter().find(|keyword| keyword.as_bytes() == word);
             return Ok(keyword.map_or_else(|| Token::Name(word.into()), |keyword| Token::Sign(keyword)));
         }
+
         if first.is_ascii_digit() || (first == b'.' && self.peek(1).is_ascii_digit()) {
             return self.number();
         }
@@ -137,6 +139,7 @@ impl<'s> Lexer<'s> {
         if let Some(level) = self.long_level() {
             return Ok(Token::Text(self.long_text(level, "unfinished long string")?.into()));
         }
+
         let rest = &self.source[self.at..];
         match SIGNS.iter().find(|sign| rest.starts_with(sign.as_bytes())) {
             Some(sign) => {
@@ -204,6 +207,7 @@ impl<'s> Lexer<'s> {
             text.push(b'\n');
             return Ok(());
         }
+
         if byte.is_ascii_digit() {
             let mut code = 0u32;
             for _ in 0..3 {
@@ -218,6 +222,7 @@ impl<'s> Lexer<'s> {
             text.push(code);
             return Ok(());
         }
+
         self.at += 1;
         text.push(match byte {
             b'a' => 7,
@@ -246,6 +251,7 @@ impl<'s> Lexer<'s> {
         if matches!(self.peek(0), b'\n' | b'\r') && !self.is_at_end() {
             self.newline();
         }
+
         let mut text = Vec::new();
         loop {
             if self.is_at_end() {

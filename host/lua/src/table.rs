@@ -151,11 +151,14 @@ impl Table {
         if self.nodes.is_empty() {
             return None;
         }
+
         let mut at = self.main_position(key);
         let occupant = self.nodes[at];
         if !occupant.value.is_nil() {
             let free = self.nodes[..self.free_end as usize].iter().rposition(|node| node.key.is_nil())?;
             self.free_end = free as u32;
+
+            // An occupant in its own main position stays, and the new key takes the free node.
             let mut before = self.main_position(occupant.key);
             if before == at {
                 self.nodes[free].next = occupant.next;
@@ -170,6 +173,7 @@ impl Table {
                 self.nodes[at].next = NO_NODE;
             }
         }
+
         self.nodes[at].key = key;
         Some(at)
     }
@@ -182,6 +186,7 @@ impl Table {
             self.array.resize((self.array.len() + 1).next_power_of_two(), Value::Nil);
             return self.array.len();
         }
+
         // `counts[n]`: integer keys above 2^(n-1), up to 2^n.
         let mut counts = [0; ARRAY_BITS_MAX + 1];
         let mut from = 0;
@@ -194,6 +199,7 @@ impl Table {
             };
             from = to;
         }
+
         let mut total = self.filled as usize;
         for key in self.nodes.iter().filter(|node| !node.value.is_nil()).map(|node| node.key).chain([new]) {
             total += 1;
@@ -202,6 +208,7 @@ impl Table {
                 *count += 1;
             }
         }
+
         let mut size = 0;
         let mut used = 0;
         let mut sum = 0;
@@ -212,6 +219,7 @@ impl Table {
                 used = sum;
             }
         }
+
         let visited = self.slots();
         self.resize(size, total - used);
         visited

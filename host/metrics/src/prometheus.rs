@@ -187,6 +187,7 @@ fn find<'a>(
 ) {
     let (name, behind) = rest.split_once('.').unwrap_or((rest, ""));
     let here = if done.is_empty() { name.to_owned() } else { format!("{done}.{name}") };
+
     let mut go_on = |value: &'a Json, labels: &mut Vec<(&'a str, String)>| {
         if behind.is_empty() {
             found.push((labels.clone(), value));
@@ -194,6 +195,7 @@ fn find<'a>(
             find(value, behind, &here, labels, found);
         }
     };
+
     let names = LABELS.iter().find(|(path, _)| *path == here).map_or(&["name"][..], |(_, names)| names);
     if name == "*" {
         let Json::Object(map) = value else { return };

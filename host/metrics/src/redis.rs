@@ -23,12 +23,14 @@ pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
     let Some(redis) = redis else { return };
     let help = "Execution time of Redis commands, as in INFO latencystats.";
     histogram::render(text, "nokv_redis_command_duration_seconds", help, "command", &redis.histograms());
+
     if let Some(keyspace) = redis.keyspace() {
         render_keyspace(text, keyspace);
     }
     if let Some(replication) = redis.replication() {
         render_replication(text, replication);
     }
+
     let waits = redis.waits();
     if waits.by_cause.is_empty() {
         return;
@@ -36,6 +38,7 @@ pub fn render_redis(text: &mut String, redis: Option<&dyn RedisMetrics>) {
     let by_cause = |value: fn(&RedisWait) -> f64| {
         Vec::from_iter(waits.by_cause.iter().map(|wait| (Some(wait.cause), value(wait))))
     };
+
     for (name, kind, help, samples) in [
         (
             "nokv_redis_waiting_clients",

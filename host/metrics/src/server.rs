@@ -104,6 +104,7 @@ impl MetricsServer {
             .enable_time()
             .build()
             .map_err(listen)?;
+
         let (stop, stopped) = oneshot::channel();
         let state = Arc::new(State {
             source,
@@ -114,6 +115,7 @@ impl MetricsServer {
         let run = move || runtime.block_on(accept_until(stopped, listener, state));
         let thread =
             std::thread::Builder::new().name("nokv-metrics".to_owned()).spawn(run).map_err(listen)?;
+
         tracing::info!(target: LOG_TARGET, %at, "metrics are served");
         Ok(Self { at, stop: Some(stop), thread: Some(thread) })
     }
@@ -171,6 +173,7 @@ async fn accept(listener: ShutdownOnDrop<tokio::net::TcpListener>, state: Arc<St
                 continue;
             }
         };
+
         open.retain(|connection| !connection.is_finished());
         if open.len() >= CONNECTIONS_MAX
             && let Some(oldest) = open.pop_front()
@@ -178,6 +181,7 @@ async fn accept(listener: ShutdownOnDrop<tokio::net::TcpListener>, state: Arc<St
             oldest.abort();
             let _ = oldest.await;
         }
+
         let state = state.clone();
         open.push_back(tokio::spawn(async move {
             let service = service_fn(move |request| {
@@ -187,6 +191,7 @@ async fn accept(listener: ShutdownOnDrop<tokio::net::TcpListener>, state: Arc<St
                     Ok::<_, Infallible>(state.answer(route).await)
                 }
             });
+
             let connection = http1::Builder::new()
                 .keep_alive(false)
                 .max_buf_size(REQUEST_BYTES_MAX)
@@ -194,6 +199,7 @@ async fn accept(listener: ShutdownOnDrop<tokio::net::TcpListener>, state: Arc<St
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEADERS_TIMEOUT)
                 .serve_connection(TokioIo::new(stream), service);
+
             match tokio::time::timeout(CONNECTION_MAX, connection).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!(target: LOG_TARGET, %error, "a metrics connection failed"),
@@ -263,6 +269,7 @@ impl State {
                 "the Host header must be localhost or an IP address\n",
             ));
         }
+
         let path = request.uri().path();
         let part = PARTS.iter().find(|part| part.path == path);
         if part.is_none() && !["/", "/metrics", "/debug/vars", "/health", "/ready", "/live"].contains(&path) {
@@ -274,6 +281,7 @@ impl State {
             refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return Route::Known(refused);
         }
+
         match path {
             "/metrics" => Route::Metrics,
             "/debug/vars" => Route::Vars { alone: request.uri().query() == Some("alone") },

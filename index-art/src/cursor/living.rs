@@ -35,6 +35,7 @@ impl ArtCursor {
         // scanned in full.
         let mut fresh = 0;
         let mut below = resolve(&tree, leaf);
+
         loop {
             let Some(step) = self.path.last_mut() else {
                 return if tree.root() == Some(below) {
@@ -49,6 +50,7 @@ impl ArtCursor {
             if is_old {
                 return self.reseek_and_step(direction);
             }
+
             let Some((branch, child)) = direction.child(inner, Some(step.branch), &mut step.bitmap) else {
                 if fresh > 0 {
                     fresh -= 1;
@@ -62,6 +64,7 @@ impl ArtCursor {
             };
             step.branch = branch;
             below = child;
+
             // Descend to the first leaf, unless a whole subtree can be skipped.
             loop {
                 match below.get() {
@@ -83,12 +86,14 @@ impl ArtCursor {
                         {
                             break;
                         }
+
                         if guard.is_some() {
                             inner.begin_marking();
                             if !tree.sync_with_inserts() {
                                 guard = None;
                             }
                         }
+
                         let mut bitmap = KeyBitmap::NOTHING;
                         // An inner node always has children.
                         let Some((branch, child)) = direction.child(inner, None, &mut bitmap) else { break };

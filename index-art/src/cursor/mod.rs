@@ -161,6 +161,7 @@ impl ArtCursor {
         let tree = &*self.tree;
         let Some(mut at) = tree.root() else { return self.set_position(None) };
         self.path.reserve(PATH_STEPS);
+
         let (leaf, missing) = loop {
             match at.get() {
                 Node::Leaf(leaf) => break (leaf, None),
@@ -177,12 +178,14 @@ impl ArtCursor {
                 }
             }
         };
+
         let Some(depth) = leaf.key().common(key) else {
             // Exact match. It was reached by descent: an inner node's own leaf is linked before the node is
             // published.
             let position = Some((leaf.node().raw(), leaf.entries().first()));
             return self.set_position(position);
         };
+
         if let Some((inner, Some(branch))) = missing
             && depth >= inner.depth()
         {
@@ -190,6 +193,7 @@ impl ArtCursor {
             self.path.push(Step { inner: inner.node().raw(), branch, bitmap: KeyBitmap::NOTHING });
             return self.ascend(direction);
         }
+
         // At `depth`, the key diverges from the whole subtree of the first node deeper than that.
         let mut apart = at.raw();
         while let Some(step) = self.path.last()
@@ -198,6 +202,7 @@ impl ArtCursor {
             apart = step.inner;
             self.path.pop();
         }
+
         let side =
             if key.branch(depth) < leaf.key().branch(depth) { Direction::Forward } else { Direction::Back };
         if side == direction { self.descend(apart, direction) } else { self.ascend(direction) }
@@ -213,6 +218,7 @@ impl ArtCursor {
             if inner.is_replaced() || inner.child(step.branch).map(|found| found.1) != Some(below) {
                 return self.reseek_and_step(direction);
             }
+
             if let Some((branch, child)) = direction.child(inner, Some(step.branch), &mut step.bitmap) {
                 // Scans usually continue, so prefetch the following sibling.
                 if let Some((_, behind)) = direction.child(inner, Some(branch), &mut step.bitmap) {
@@ -225,9 +231,11 @@ impl ArtCursor {
                 step.branch = branch;
                 return self.descend(child, direction);
             }
+
             below = inner.node();
             self.path.pop();
         }
+
         if tree.root() == Some(below) { self.set_position(None) } else { self.reseek_and_step(direction) }
     }
 

@@ -134,12 +134,14 @@ impl BlockHeader {
             (self.journal_floor, 4),
             (self.is_importing.into(), 1),
         ];
+
         let mut bytes = [ERASED; CHUNK_BYTES];
         let mut at = 0;
         for (field, len) in fields {
             bytes[at..at + len].copy_from_slice(&field.to_le_bytes()[..len]);
             at += len;
         }
+
         let crc = crc32c(&bytes[..HEADER_CRC_AT]);
         bytes[HEADER_CRC_AT..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
         bytes

@@ -126,6 +126,7 @@ impl<F: NorFlash> FlashStore<F> {
             Ok(limits) => limits,
             Err(error) => return Err(Refused { error, chip: None, driver }),
         };
+
         let mut chip = Chip::new(driver, geometry, mode == Mode::MountMultiwrite);
         let mut pool = Pool::new(geometry.blocks);
         let mut mount = || {
@@ -141,6 +142,7 @@ impl<F: NorFlash> FlashStore<F> {
         if let Err(error) = mount() {
             return refuse(error, chip.driver);
         }
+
         let mut store = Self(Tree::new(Owned(RefCell::new((chip, pool))), store_id("db"), limits));
         match store.0.open(false) {
             Ok(()) => Ok(store),

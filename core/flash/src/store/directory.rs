@@ -83,6 +83,7 @@ impl Shared<Volume> {
         }
         // ORDER: the files are stable before the store is erased.
         self.change(&mut Volume::commit)?;
+
         let id = store_id(name);
         let blocks = self.lock().pool.blocks();
         for block in blocks {
@@ -104,6 +105,7 @@ impl Shared<Volume> {
                 Ok(())
             })?;
         }
+
         self.lock().pool.reserves.remove(id);
         self.change(&mut |volume| volume.remove_staging(name))
     }

@@ -88,6 +88,7 @@ impl Mounted {
             volume.stores.push(id);
             volume.has_database(&name)
         };
+
         let mut store =
             Box::new(Self { tree: AssertUnwindSafe(Tree::new(shared.clone(), id, limits)), name });
         shared.finish_export(&store.name).at("open", dir)?;

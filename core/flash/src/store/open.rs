@@ -111,6 +111,7 @@ impl<D: Device> Tree<D> {
         let leaves_max = self.quota_blocks().max(found);
         let list_bytes = leaves_max * size_of::<Leaf>() + 2 * geometry.blocks;
         self.buffers = Buffers::new(self.limits, list_bytes, geometry.block_bytes);
+
         let mut is_garbage = Vec::new();
         let mut candidates = Vec::new();
         let mut logs = Vec::new();
@@ -121,6 +122,7 @@ impl<D: Device> Tree<D> {
         reserve(&mut self.leaves, leaves_max, usize::MAX)?;
         reserve(&mut candidates, found, usize::MAX)?;
         reserve(&mut is_garbage, geometry.blocks, usize::MAX)?;
+
         for block in 0..geometry.blocks as u16 {
             let is_store = self.flash.device.with(|_, pool| pool.has(block, STORE));
             let header = if is_store { intact(self.flash.header(block))? } else { None };
@@ -137,6 +139,7 @@ impl<D: Device> Tree<D> {
                 _ => {}
             }
         }
+
         self.choose_leaves(candidates)?;
         while let Some(&(_, head)) = logs.last()
             && !self.is_complete(head, self.log_frame_bytes())?
@@ -145,12 +148,14 @@ impl<D: Device> Tree<D> {
         }
         // Bits that were corrected so far may be those of torn blocks.
         self.flash.device.with(|_, pool| (pool.corrected, pool.weak) = report);
+
         let log = logs.last().map(|(_, head)| *head);
         for head in self.leaves.iter().map(|leaf| leaf.segment.head).chain(log) {
             for index in 0..self.flash.header(head)?.segment_blocks.into() {
                 is_garbage[usize::from(self.flash.block(head, index)?)] = false;
             }
         }
+
         self.flash.device.with(|_, pool| {
             for block in pool.blocks().filter(|block| is_garbage[usize::from(*block)]) {
                 pool.clear(block, USED | STORE);
@@ -179,6 +184,7 @@ impl<D: Device> Tree<D> {
         let Some(bounds) = intact(self.bounds(head))? else { return Ok(()) };
         let high = bounds.high.as_deref();
         let prefix = core::array::from_fn(|at| high.map_or(0xff, |high| high.get(at).copied().unwrap_or(0)));
+
         let mut from = 0;
         let mut to = candidates.len();
         while from < to {
@@ -199,6 +205,7 @@ impl<D: Device> Tree<D> {
             }
             if order == Ordering::Less { from = middle + 1 } else { to = middle }
         }
+
         candidates.insert(from, (prefix, head));
         Ok(())
     }
@@ -212,6 +219,7 @@ impl<D: Device> Tree<D> {
             else {
                 continue;
             };
+
             let overlap =
                 above.as_ref().filter(|(low, _)| bounds.high.as_ref().is_none_or(|high| high > low));
             if overlap.is_some_and(|(_, seq)| *seq >= header.seq)
@@ -225,6 +233,7 @@ impl<D: Device> Tree<D> {
             {
                 hidden.tail = Tail::Closed;
             }
+
             if header.seq > newest {
                 newest = header.seq;
                 self.is_importing = header.is_importing;
@@ -233,6 +242,7 @@ impl<D: Device> Tree<D> {
             self.leaves.push(Leaf { segment, live: UNMEASURED, tail: Tail::Blank, is_left_alone: false });
             above = Some((bounds.low, header.seq));
         }
+
         self.leaves.reverse();
         Ok(())
     }
@@ -245,15 +255,18 @@ impl<D: Device> Tree<D> {
         }
         let log = log.map(|head| self.flash.inspect(head, self.log_frame_bytes())).transpose()?;
         self.log = log.map(|(segment, ..)| segment);
+
         if self.leaves.is_empty() && !self.is_importing {
             self.check_never_written()?;
             self.extend(&|_, _| Ok(()), &[])?;
         }
+
         for index in 0..self.leaves.len() {
             if self.leaves[index].tail == Tail::Closed {
                 self.refresh(index, Prefer::LeastWorn)?;
             }
         }
+
         let Some((log, tail, last)) = log else { return Ok(()) };
         let mut batch = Vec::new();
         // Frames follow a batch only once it is applied.
@@ -264,6 +277,7 @@ impl<D: Device> Tree<D> {
                 return Err(self.flash.damaged(log.head, last));
             }
         }
+
         self.is_log_sealed = tail == Tail::Sealed;
         if tail > Tail::Sealed {
             // ORDER: the batch is stable before any of it is applied.

@@ -98,6 +98,7 @@ impl<D: Device> Tree<D> {
         let size = |bytes, key: &[u8]| {
             layout.marked(FRAME_BYTES + bounds_len(low.len(), high_bytes.max(key.len() + 1)) + bytes)
         };
+
         let mut bytes = 0;
         let mut data_bytes = 0;
         let mut high = None;
@@ -109,15 +110,18 @@ impl<D: Device> Tree<D> {
             let capacity = now.next_multiple_of(layout.data_bytes);
             let is_full = (shape.cuts > 0 && now >= shape.bytes)
                 || (then > capacity && now >= capacity / 8 * shape.eighths);
+
             if let Some(high_min) = high_min.as_deref().filter(|high| is_full && bytes > 0 && key >= *high) {
                 high = Some(copy(high_min.max(&key[..=common_prefix(&framer.key, key)])));
                 return false;
             }
+
             framer.push(key, len);
             bytes = more;
             data_bytes = data_bytes + key.len() + value.len();
             true
         })?;
+
         let high = high.or(end.map(copy)).transpose()?;
         let bytes = FRAME_BYTES + bounds_len(low.len(), high.as_ref().map_or(0, Vec::len)) + bytes;
         Ok(Cut { high, bytes, data_bytes, last_key: framer.key })
@@ -189,10 +193,12 @@ impl<D: Device> Tree<D> {
             writer.put(low);
             writer.put(high.unwrap_or_default());
             writer.end_frame();
+
             source(low, &mut |key, value| {
                 if high.is_some_and(|high| key >= high) {
                     return false;
                 }
+
                 let (shared, len) = framer.peek(key, value);
                 if framer.push(key, len) {
                     writer.begin_frame(body.len() + len);
@@ -205,6 +211,7 @@ impl<D: Device> Tree<D> {
                 }
                 writer.outcome.is_ok()
             })?;
+
             if !body.is_empty() {
                 writer.begin_frame(body.len());
                 writer.put(&body);
@@ -235,6 +242,7 @@ impl<D: Device> Tree<D> {
             is_importing: self.is_importing,
             ..BlockHeader::default()
         };
+
         let mut blocks = Vec::new();
         reserve(&mut blocks, header.segment_blocks.into(), usize::MAX)?;
         let written = flash.create(header, prefer, &mut blocks).and_then(|head| {
@@ -247,6 +255,7 @@ impl<D: Device> Tree<D> {
             flash.device.with(|_, pool| blocks.iter().for_each(|block| pool.clear(*block, USED | STORE)));
         }
         let head = written?;
+
         // ORDER: the mark is durable, and with it what the claims and the avoided blocks were kept for.
         flash.device.with(|chip, pool| {
             pool.clear_all(AVOIDED);

@@ -52,6 +52,7 @@ impl Page {
         let found = self.starts.binary_search_by(|start| self.key(*start as usize).cmp(key));
         let (Ok(index) | Err(index)) = found;
         let at = self.start(index);
+
         if found.is_ok() {
             let len = self.start(index + 1) - at;
             self.bytes.drain(at..at + len);
@@ -60,8 +61,12 @@ impl Page {
                 *start -= len as u32;
             }
         }
+
+        // The old entry is gone, which completes a delete.
         let Some(value) = value else { return Ok(()) };
         let len = HEAD_BYTES + key.len() + value.len();
+
+        // Evict the highest keys until the entry fits. Lowering the limit leaves them for another pass.
         while self.bytes.len() + len > self.bytes.capacity() || self.starts.len() == self.starts.capacity() {
             match self.starts.len() {
                 0 => return Err(Fault::NoMemory),
@@ -74,6 +79,7 @@ impl Page {
                 }
             }
         }
+
         let end = self.bytes.len();
         let mut to = at;
         self.bytes.resize(end + len, 0);
@@ -82,6 +88,7 @@ impl Page {
             self.bytes[to..to + part.len()].copy_from_slice(part);
             to += part.len();
         }
+
         for start in &mut self.starts[index..] {
             *start += len as u32;
         }

@@ -78,6 +78,7 @@ impl<D: Device> Tree<D> {
         let mut key = Vec::new();
         let mut at = 0;
         reserve(&mut key, self.buffers.key_bytes, usize::MAX)?;
+
         while at < end {
             let is_base = at < base_bytes;
             let damaged = flash.damaged(head, at);
@@ -87,6 +88,7 @@ impl<D: Device> Tree<D> {
                 Err(Fault::Damaged(_)) => (limit - at, false),
                 other => other?,
             };
+
             let mut reader = Reader::new(&body);
             let mut wants_more = is_intact || replay(Err(damaged), is_base)?;
             key.clear();
@@ -101,11 +103,13 @@ impl<D: Device> Tree<D> {
                 key.extend_from_slice(rest);
                 wants_more = replay(Ok((&key, value)), is_base)?;
             }
+
             if is_base && !wants_more {
                 len = base_bytes - at;
             }
             at = if at + len < base_bytes { at + len } else { flash.layout.marked(at + len) };
         }
+
         if leaf.tail == Tail::Lost {
             replay(Err(flash.damaged(head, end)), false)?;
         }
@@ -147,6 +151,7 @@ impl<D: Device> Tree<D> {
             Some(end) if high.as_deref().is_none_or(|high| end < high) => Some(copy(end)?),
             _ => high,
         };
+
         let mut page = Page::new(self.buffers.page_bytes, limit)?;
         let mut damage = Ok(());
         self.replay(self.leaves[index], &mut |op, is_base| {
@@ -157,6 +162,8 @@ impl<D: Device> Tree<D> {
                 }
                 other => other?,
             };
+
+            // Damage before a key of the base that is not above `start` hides only keys outside the page.
             if is_base && op.0 <= start {
                 damage = Ok(());
             }
@@ -167,12 +174,14 @@ impl<D: Device> Tree<D> {
             Ok(is_covered)
         })?;
         damage?;
+
         for op in ops.split(Some(start)).1.iter() {
             if !page.covers(op.0) {
                 break;
             }
             page.apply(op)?;
         }
+
         page.limit.take_if(|limit| Some(&limit[..]) == end);
         Ok(page)
     }

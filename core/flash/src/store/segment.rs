@@ -187,10 +187,12 @@ impl<D: Device> Flash<D> {
         if len + FRAME_BYTES - FRAME_HEAD_BYTES > bytes_max && !self.is_intact(head, at, len)? {
             return Ok((len + FRAME_BYTES, false));
         }
+
         reserve(body, len + FRAME_BYTES - FRAME_HEAD_BYTES, bytes_max)?;
         body.resize(len + FRAME_BYTES - FRAME_HEAD_BYTES, 0);
         let is_read = self.read(head, at + FRAME_HEAD_BYTES, body)?;
         let checked = is_read.then(|| correct(self.address(head, at), body)).flatten();
+
         match checked {
             Some(Some(index)) => self.note_flip(head, at + FRAME_HEAD_BYTES + index)?,
             Some(None) if is_flipped => self.note_flip(head, at)?,
@@ -247,6 +249,7 @@ impl<D: Device> Flash<D> {
         let mut at = layout.marked(header.base_bytes as usize);
         let mut last = 0;
         let mut tail = Tail::Blank;
+
         if is_flipped {
             self.device.with(|chip, pool| pool.corrected = Some(chip.address(head, 0)));
         }
@@ -255,6 +258,7 @@ impl<D: Device> Flash<D> {
         } else if !self.device.with(|chip, _| chip.is_multiwrite) {
             tail = Tail::Sealed;
         }
+
         while let Some((len, is_flipped)) = self.body_len(head, at, capacity - layout.unit)? {
             let next = at + layout.marked(len + FRAME_BYTES);
             match self.mark(head, next - layout.unit)? {
@@ -268,6 +272,9 @@ impl<D: Device> Flash<D> {
             last = at;
             at = next;
         }
+
+        // Programmed bytes behind the last accepted frame are a torn append, unless a mark shows that it was
+        // durable.
         if !self.is_blank(head, at, capacity.min(at + 16))? {
             tail = if self.has_mark(head, at, capacity)? { Tail::Lost } else { Tail::Closed };
         }

@@ -75,6 +75,7 @@ impl<D: Device> Tree<D> {
             if leaf.is_left_alone || self.flash.room(leaf.segment) >= wanted {
                 continue;
             }
+
             let is_done = self.attempt(index, &mut |tree| {
                 let plan = tree.plan(index, Ops::default(), wanted)?;
                 let shape = match plan.split {
@@ -90,6 +91,8 @@ impl<D: Device> Tree<D> {
                 return Ok(true);
             }
         }
+
+        // No leaf was rewritten, so try the log.
         let wanted = self.log_bytes + layout.marked(FRAME_BYTES);
         if self.log_bytes == 0
             || wanted > layout.data_bytes / 8

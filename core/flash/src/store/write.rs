@@ -75,9 +75,12 @@ impl<D: Device> Tree<D> {
         if encoded.len() > BODY_BYTES_MAX {
             return Err(Fault::NoMemory);
         }
+
         let order = Ops::sort(encoded)?;
         let ops = Ops { encoded, order: &order };
         let leaves = self.leaves.len();
+
+        // Operations that all go to one leaf fit one frame, which is atomic without the log.
         match self.first_group(ops)? {
             None => return Ok(()),
             Some((index, group, rest)) if rest.order.is_empty() && self.append(index, group)? => {
@@ -89,6 +92,7 @@ impl<D: Device> Tree<D> {
         // One operation cannot need more blocks than the reserve has, twice over.
         let is_roomy = !is_logged && self.spare_blocks() >= 2 * self.reserve_blocks();
         let promised = if is_roomy { 0 } else { self.admit(ops)? };
+
         if is_logged {
             self.log_bytes = self.flash.layout.marked(encoded.len() + FRAME_BYTES);
             self.append_to_log(encoded)?;
@@ -99,6 +103,7 @@ impl<D: Device> Tree<D> {
             self.append_to_log(&[])?;
         }
         self.is_half_done = false;
+
         self.tidy(self.leaves.len() > leaves, order.len())
     }
 

@@ -251,6 +251,7 @@ impl<I: MemIndex> CommitQueue<I> {
         if batch.is_empty() {
             return Ok(target.engine.published());
         }
+
         if !params.no_wait {
             let debt = (params.is_paced && !target.is_inline).then_some(&self.debt);
             slow_down(target, batch.bytes() + batch.value_bytes_max(), options.deadline, debt)?;
@@ -261,6 +262,7 @@ impl<I: MemIndex> CommitQueue<I> {
         {
             return Err(WOULD_WAIT);
         }
+
         let (prepared, _separated) = self.prepare(target, batch, options.deadline, params)?;
         let followers = {
             let mut state = self.state.lock();
@@ -271,10 +273,12 @@ impl<I: MemIndex> CommitQueue<I> {
                 Some(self.take_followers(&mut state, &prepared, params.scale))
             }
         };
+
         if let Some(followers) = followers {
             let ticket = self.lead(target, &prepared, options, params, followers)?;
             return self.finish(target, &prepared, &ticket, params.sync);
         }
+
         // Only a follower needs to own its batch: the leader reads it from another thread.
         let request = Arc::new(Request {
             batch: prepared.into_owned(),
@@ -299,6 +303,7 @@ impl<I: MemIndex> CommitQueue<I> {
     ) -> Result<(Seq, Position)> {
         slow_down(target, batch.bytes() + batch.value_bytes_max(), deadline, None)?;
         let (prepared, _separated) = self.prepare(target, batch, deadline, params)?;
+
         let request = Request {
             batch: prepared.into_owned(),
             disable_wal: false,
@@ -309,6 +314,7 @@ impl<I: MemIndex> CommitQueue<I> {
         let request = Arc::new(request);
         let outcome = self.take_turn(&request, deadline)?;
         debug_assert!(outcome.is_none(), "a group leader took a batch that must be logged alone");
+
         let batch = &request.batch;
         let mut counts = LeaderCounts::default();
         let epoch = target.signals.epoch();
@@ -317,6 +323,8 @@ impl<I: MemIndex> CommitQueue<I> {
         if logged.is_ok() {
             counts.logged(1, batch.len(), batch.bytes());
         }
+
+        // Hand over the leadership even if logging failed.
         self.hand_over_leadership(&counts);
         let (ticket, at) = logged?;
         Ok((self.finish(target, batch, &ticket, params.sync)?, at))
@@ -336,9 +344,11 @@ impl<I: MemIndex> CommitQueue<I> {
         if !params.no_wait && (!params.is_paced || target.is_inline) {
             wait_for_space(target, deadline, || target.engine.poll_space(batch))?;
         }
+
         if batch.value_bytes_max() < target.engine.value_threshold_min() {
             return target.engine.prepare(batch);
         }
+
         let poll = || target.engine.poll_space_for(batch.bytes());
         loop {
             if params.no_wait {
@@ -346,6 +356,7 @@ impl<I: MemIndex> CommitQueue<I> {
             } else {
                 wait_for_space(target, deadline, poll)?
             }
+
             let started = self.clock.monotonic_ns();
             let prepared = target.engine.prepare(batch);
             self.counters.separated(self.clock.monotonic_ns().saturating_sub(started));
@@ -393,6 +404,7 @@ impl<I: MemIndex> CommitQueue<I> {
                 self.arrived.notify_one();
             }
         }
+
         let mut until = deadline;
         loop {
             match request.wait(until, &*self.clock, &self.counters) {
@@ -446,12 +458,14 @@ impl<I: MemIndex> CommitQueue<I> {
         if batches_max < 2 || own.bytes() >= bytes_max {
             return Followers(Vec::new());
         }
+
         let from = now();
         let mut wait = self.options.wait;
         if let Some(deadline) = options.deadline {
             // Leave half of the time until the deadline for the write itself.
             wait = wait.min(deadline.saturating_duration_since(from) / 2);
         }
+
         let started = self.clock.monotonic_ns();
         self.counters.coalesces();
         let mut state = self.state.lock();
@@ -464,6 +478,7 @@ impl<I: MemIndex> CommitQueue<I> {
         state.is_awaiting = false;
         let followers = self.take_followers(&mut state, own, scale);
         drop(state);
+
         self.counters.waited(self.clock.monotonic_ns().saturating_sub(started));
         followers
     }
@@ -482,6 +497,7 @@ impl<I: MemIndex> CommitQueue<I> {
         if followers.0.is_empty() && !self.options.wait.is_zero() && !params.no_wait && !target.is_inline {
             followers = self.wait_for_others(target, own, options, params.scale);
         }
+
         let mut counts = LeaderCounts::default();
         // Read the event counter (epoch) before calling the engine, so that `wait_change` cannot miss a later
         // event.
@@ -496,6 +512,7 @@ impl<I: MemIndex> CommitQueue<I> {
         } else {
             self.log_group(target, own, options.disable_wal, followers, &mut counts)
         };
+
         let again = || log_alone(&mut counts);
         let ticket = self.retry_while_busy(target, options.deadline, params.no_wait, epoch, logged, again);
         self.hand_over_leadership(&counts);
@@ -531,6 +548,7 @@ impl<I: MemIndex> CommitQueue<I> {
             followers.0.iter().all(|request| !request.is_alone),
             "a batch that needs its own record joined a group (invariant 6)"
         );
+
         let mut group = Vec::with_capacity(followers.0.len() + 1);
         group.push(Member { batch: own, disable_wal, outcome: None });
         group.extend(followers.0.iter().map(|r| Member {
@@ -539,6 +557,7 @@ impl<I: MemIndex> CommitQueue<I> {
             outcome: None,
         }));
         Self::log(target, &mut group, counts);
+
         let mut members = group.into_iter();
         let outcome = members.next().and_then(|m| m.outcome);
         let mut put_back = Vec::new();
@@ -550,12 +569,15 @@ impl<I: MemIndex> CommitQueue<I> {
                 Some(outcome) => request.mailbox.send(Reply::Outcome(outcome)),
             }
         }
+
         let mut state = self.state.lock();
         // In reverse, so that the requests keep their order of arrival.
         for request in put_back.into_iter().rev() {
             state.waiting.push_front(request.clone());
         }
         drop(state);
+
+        // Every follower is answered or requeued, so `Drop` must not fail them.
         followers.0.clear();
         outcome.unwrap_or(Err(NOT_TAKEN))
     }
@@ -576,6 +598,7 @@ impl<I: MemIndex> CommitQueue<I> {
         if let Some(started) = started {
             self.counters.applied(self.clock.monotonic_ns().saturating_sub(started));
         }
+
         // Batches become visible in commit order. Wait for earlier writers, so that the caller can read
         // its own write.
         if !engine.is_published(ticket) {
@@ -584,6 +607,7 @@ impl<I: MemIndex> CommitQueue<I> {
                 return Err(Error::OutcomeUnknown(PANICKED.into()));
             }
         }
+
         if sync {
             self.sync_to(engine, ticket)?;
         }

@@ -123,6 +123,7 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
 ) -> Result<()> {
     use std::cell::Cell;
     thread_local!(static OWED: Cell<u64> = const { Cell::new(0) });
+
     loop {
         let epoch = target.signals.epoch();
         match stall {
@@ -140,6 +141,7 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
                     OWED.set(owed);
                     return Ok(());
                 }
+
                 OWED.set(0);
                 target.signals.note_throttle(target.engine.monotonic_ns());
                 let until = now() + Duration::from_nanos(owed.min(DELAY_NS_MAX));
@@ -154,6 +156,7 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
                 target.wait_for_work(epoch, deadline)?;
             }
         }
+
         stall = target.engine.stall();
     }
 }

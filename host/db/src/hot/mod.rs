@@ -167,6 +167,7 @@ impl HotRings {
         let limit = u64::from(self.options.write_limit);
         let counts_are_used = limit > 0 || self.options.burst_threshold > 0;
         let mut hottest = 0;
+
         for (n, op) in batch.iter().take(batch.data_len()).enumerate() {
             // Hot-key tracking skips range deletes, which have no single key to count.
             if op.kind == Kind::RangeDelete {
@@ -176,8 +177,10 @@ impl HotRings {
                 ring.record(op.key, now);
                 continue;
             }
+
             let (count, limited) = ring.touch_and_clamp(op.key, limit, now);
             if limited {
+                // A throttled batch is not written, so undo the counts of its earlier keys.
                 for op in batch.iter().take(n).filter(|op| op.kind != Kind::RangeDelete) {
                     ring.untouch(op.key, now);
                 }

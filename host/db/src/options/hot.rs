@@ -51,6 +51,7 @@ impl Options {
             },
             rotation_ns: ns(self.hot_ring_rotation_interval),
         };
+
         let own = RotatingOptions {
             ring: RingOptions {
                 bits: if self.value_log_hot_ring_bits == 0 {
@@ -68,6 +69,7 @@ impl Options {
             },
             rotation_ns: ns(self.value_log_hot_ring_rotation_interval),
         };
+
         let hot_buckets = if self.value_log_bucket_count > 1 { self.value_log_hot_bucket_count } else { 0 };
         HotOptions {
             enabled: self.hot_ring_enabled,

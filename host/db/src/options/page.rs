@@ -50,6 +50,7 @@ pub fn page() -> String {
             group = field.group;
             let _ = write!(out, "\n## {group}\n\n| option | type | default | meaning |\n|---|---|---|---|\n");
         }
+
         let doc: Vec<&str> = field.doc.iter().map(|line| line.trim()).collect();
         let doc = doc.join(" ").replace('|', "\\|");
         let default = match field.name {
@@ -63,6 +64,7 @@ pub fn page() -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(out, "| `{}` | {kind} | {default} | {doc} |", field.name);
     }
+
     out.push_str(HOSTS);
     for (name, [server, node]) in TREATMENTS {
         let _ = writeln!(out, "| `{name}` | {server} | {node} |");

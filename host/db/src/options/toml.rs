@@ -144,6 +144,7 @@ impl Options {
             source.error(line, &syntax_error(text, &error))
         })?;
         let table = table.get_ref();
+
         // Process the keys in file order, so that the first error in the file is the one reported.
         let mut entries: Vec<_> = table.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
@@ -160,6 +161,7 @@ impl Options {
                 .map_err(|what| source.error(source.line(value.span().start), &format!("{key} {what}")))?;
             lines.insert(field.name, line);
         }
+
         options.validate().map_err(|error| match error {
             Error::InvalidArgument(what) => {
                 // A constraint may involve two options. Report the line of the first one that the file sets.

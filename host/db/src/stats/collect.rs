@@ -53,6 +53,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let compaction = self.engine().compaction_stats(self.options().compaction_value_alert_threshold);
         let regions = self.inner.stats.regions.read().clone();
         let redis = self.inner.stats.redis.read().clone();
+
         StatsSnapshot {
             entries: signed(e.levels.iter().map(|l| l.entries).sum::<u64>() + e.memtable_entries),
             flush: flush(&e),

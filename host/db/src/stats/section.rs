@@ -69,6 +69,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             Stall::Slow { ns_per_kib } => ("slow", ns_per_kib),
             Stall::Stop => ("stop", 0),
         };
+
         let options = self.engine().options();
         let slow = options.level0_slowdown_tables as u64;
         let stop = options.level0_stop_tables as u64;
@@ -79,6 +80,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             sealed: e.sealed_memtables,
         };
         let rates = self.inner.stats.loads.lock().rates(now);
+
         let sealed_max = options.sealed_memtables_max as u64;
         let sooner = |level0_mark: u64, sealed_mark: u64| {
             let by_tables = seconds_until(now.level0_tables, level0_mark, rates.level0_tables);
@@ -86,6 +88,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             let in_sight = [by_tables, by_memtables].into_iter().flatten();
             in_sight.fold(None, |a: Option<f64>, b| Some(a.map_or(b, |a| a.min(b)))).unwrap_or(0.0)
         };
+
         StallSnapshot {
             state: state.to_string(),
             delay_ns_per_kib,
@@ -110,6 +113,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let iterators = e.pins.iter().map(|p| p.memory_bytes).sum();
         let files = OPEN_FILE_BYTES;
         let (filter_loan, block_loan) = self.engine().caches().loans();
+
         let uses = [
             ("memtables", e.memtable_bytes, memtables),
             ("block_cache", e.cache.bytes as u64, options.block_cache_bytes as u64 + block_loan as u64),
@@ -120,6 +124,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             ("iterators", iterators, 0),
             ("commit_queue", u64::try_from(write.queue_bytes).unwrap_or(0), 0),
         ];
+
         let consumer = |(name, used_bytes, budget_bytes): (&str, u64, u64)| {
             (name.to_string(), MemoryUse { used_bytes, budget_bytes })
         };

@@ -38,7 +38,11 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
         if bytes == 0 {
             return Ok(self.snapshot.seq());
         }
+
         self.require_reads_unchanged();
+
+        // Choose by size: tables if the writes cannot fit a memtable, the value log if only their large
+        // values are too much, and otherwise one batch.
         let state = self.state.lock();
         if !self.db.inner.engine.fits_memtable(state.writes.rows().flat_map(Row::ops), bytes) {
             return self.db.commit_as_tables(&state.writes, &self.conditions, options.deadline);
@@ -50,6 +54,7 @@ impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
             self.db.check_families(&state.writes)?;
             return self.db.commit_separated(&batch, &rows, bytes, options);
         }
+
         for op in rows.into_iter().flat_map(Row::ops) {
             batch.push(&op)?;
         }
@@ -108,6 +113,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 Ok((started, batch, separated))
             })?
         };
+
         let deadline =
             options.deadline.zip(started).and_then(|(end, start)| end.checked_add(start.elapsed()));
         self.write(batch, &WriteOptions { deadline, ..*options })

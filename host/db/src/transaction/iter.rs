@@ -186,6 +186,7 @@ impl TransactionIter {
                     self.stored = None;
                 }
             }
+
             let own_comes = match (&self.own, &self.ahead) {
                 (Some((own, _)), Some((key, ..))) if self.options.reverse => key.cmp(own),
                 (Some((own, _)), Some((key, ..))) => own.cmp(key),
@@ -195,10 +196,12 @@ impl TransactionIter {
             let Some((key, value)) = own else {
                 break self.ahead.take().inspect(|(key, ..)| self.move_past(key));
             };
+
             if own_comes.is_eq() {
                 self.ahead = None;
             }
             self.move_past(&key);
+
             if value.is_none() {
                 gap[1] = sort_key(self.options.cf, &key);
                 if deletes == 0 {
@@ -206,11 +209,14 @@ impl TransactionIter {
                 }
                 deletes += if self.jump_over_gap(&gap[1])? { GAP_DELETES_MIN } else { 1 };
             }
+
             self.own = self.first_write(self.halves()[1]);
             if let Some(value) = value {
                 break Some((key, Value::owned(value), None));
             }
         };
+
+        // Remember a long run of deletes, so that later iterators jump over it.
         if deletes >= GAP_DELETES_MIN {
             gap.sort();
             let [first, last] = gap;
@@ -227,6 +233,7 @@ impl TransactionIter {
             return Ok(false);
         };
         self.move_past(&key);
+        // Keep the row that was read ahead if it lies beyond the gap.
         if self
             .ahead
             .as_ref()
@@ -234,6 +241,7 @@ impl TransactionIter {
         {
             return Ok(true);
         }
+
         let [_, (start, end)] = self.halves();
         let is_empty = end.is_some_and(|end| end <= start);
         let rest = IterOptions {
@@ -241,6 +249,7 @@ impl TransactionIter {
             upper: end.map(<[u8]>::to_vec),
             ..self.options.clone()
         };
+
         self.ahead = None;
         if is_empty {
             self.stored = None;

@@ -155,11 +155,13 @@ impl Attempts {
             self.began = (self.conflicts > 0).then(now);
             return Ok(());
         }
+
         let admission = &*self.admission;
         let mut state = admission.state.lock();
         if self.ticket.is_none() && state.is_own_turn() {
             return Ok(());
         }
+
         let ticket = *self.ticket.get_or_insert_with(|| {
             let ticket = state.last_ticket + 1;
             state.last_ticket = ticket;
@@ -175,6 +177,8 @@ impl Attempts {
             admission
                 .set_turn(&mut state, Some(Turn { ticket, thread: thread_id(), expires: now() + lease }));
         }
+
+        // Wait for the writes in flight, so that the attempt's snapshot includes them.
         admission.wait(&mut state, deadline, |state| {
             !state.is_own_turn() || admission.in_flight.load(Ordering::SeqCst) == 0
         })

@@ -31,6 +31,7 @@ impl ScannedRanges {
         if end.is_some_and(|end| end <= start) {
             return;
         }
+
         let ranges = &mut self.0;
         let ends_before = |r: &ScannedRange| r.end.as_deref().is_some_and(|end| end < start);
         let starts_within = |r: &ScannedRange| end.is_none_or(|end| r.start.as_slice() <= end);
@@ -43,6 +44,7 @@ impl ScannedRanges {
             }
             return;
         }
+
         self.join(from, to);
         let range = &mut self.0[from];
         if start < range.start.as_slice() {

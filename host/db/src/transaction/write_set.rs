@@ -68,11 +68,14 @@ impl WriteSet {
         };
         check(size)?;
         self.size = size;
+
         if row.value().is_some() {
             self.last_put_stamp = self.next_stamp;
             self.split_gap(row.sort_key());
         }
         self.next_stamp += 1;
+
+        // Keep the replaced row if an open iterator may see it, and drop the newest kept rows that none sees.
         let open = &self.open_iterators;
         if let Some(old) = self.rows.replace(row).filter(|old| open.last() >= Some(&old.stamp())) {
             let kept = self.replaced.entry(old.sort_key().to_vec()).or_default();

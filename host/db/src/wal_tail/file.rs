@@ -129,6 +129,7 @@ impl<V: Vfs> FileTail<V> {
             if let FrameRead::Record(payload) = self.read_frame()? {
                 break self.take(payload)?;
             }
+
             let Progress::Done { sealed_end } = self.progress()? else { return Ok(None) };
             // Read again: everything written before the segment was finished is now visible.
             match self.read_frame()? {
@@ -147,6 +148,7 @@ impl<V: Vfs> FileTail<V> {
                 }
             }
         };
+
         let payload = self.buf.get(payload).unwrap_or_default();
         Ok(Some(Record { position, log_index, payload }))
     }
@@ -265,6 +267,8 @@ fn read_frame_at<F: VfsFile>(file: &F, path: &str, offset: u64, buf: &mut Vec<u8
         buf.resize(want, 0);
         let read = file.read_at(buf, offset).at("read", path)?;
         buf.truncate(read);
+
+        // If the frame is longer than what was read, read it again whole.
         if read == want
             && let Some(len) = buf.get(4..FRAME_HEAD_BYTES).and_then(|b| b.first_chunk())
             && let Some(whole) = frame_len(u32::from_le_bytes(*len) as usize).filter(|n| *n > want)
@@ -273,6 +277,7 @@ fn read_frame_at<F: VfsFile>(file: &F, path: &str, offset: u64, buf: &mut Vec<u8
             want = whole;
             continue;
         }
+
         return Ok(match frame_at(buf, 0) {
             Found::Record(frame) => {
                 FrameRead::Record(FRAME_HEAD_BYTES..FRAME_HEAD_BYTES + frame.payload.len())

@@ -84,17 +84,20 @@ impl Compiler<'_> {
                     self.chain(first, before, to)?;
                     u16::from(to)
                 };
+
                 let since = self.here();
                 let right_at = self.operand(right)?;
                 if before.is_empty() {
                     self.reload(first, left, since);
                 }
+
                 self.line = *line;
                 let (how, is_so, a, b) = compare(*op, left, right_at);
                 self.emit(Op::Compare { how, is: is_so == is, a, b });
                 vec![self.emit(Op::Jump { to: 0 })]
             }
         };
+
         self.free = free;
         Ok(jumps)
     }

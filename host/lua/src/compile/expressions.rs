@@ -73,6 +73,7 @@ impl Compiler<'_> {
             Expr::Chain { first, rest } => self.chain(first, rest, to)?,
             Expr::Concat(line, parts) => self.concat(*line, parts, to)?,
         }
+
         self.free = free;
         Ok(())
     }
@@ -90,12 +91,14 @@ impl Compiler<'_> {
                 let register = self.take(1)?;
                 self.to(part, register)?;
             }
+
             let mut count = end - from;
             if let Some(carried) = carried {
                 let register = self.take(1)?;
                 self.emit(Op::Move { to: register, from: carried });
                 count += 1;
             }
+
             self.line = line;
             for (at, part) in parts[from..end].iter().enumerate() {
                 self.name(at as u8, part);
@@ -104,6 +107,7 @@ impl Compiler<'_> {
                 self.emit(Op::Concat { to, from: first, count: count as u8 });
                 break;
             }
+
             self.free = free;
             let kept = self.take(1)?;
             self.emit(Op::Concat { to: kept, from: first, count: count as u8 });
@@ -126,6 +130,7 @@ impl Compiler<'_> {
         } else {
             self.operand(first)?
         };
+
         for (at, (op, line, right)) in rest.iter().enumerate() {
             if matches!(op, Binary::And | Binary::Or) {
                 let skip = self.emit(Op::JumpIf { of: to, is: *op == Binary::Or, to: 0 });
@@ -140,9 +145,12 @@ impl Compiler<'_> {
                     self.name(0, first);
                 }
                 self.name(1, right);
+
                 if let Some(how) = arithmetic(*op) {
                     self.emit(Op::Arithmetic { how, to, a: left, b: right_at });
                 } else {
+                    // A comparison skips or takes the next jump and has no value, so each branch loads a
+                    // boolean.
                     let (how, is, a, b) = compare(*op, left, right_at);
                     self.emit(Op::Compare { how, is, a, b });
                     let is_so = self.emit(Op::Jump { to: 0 });
@@ -211,6 +219,7 @@ impl Compiler<'_> {
                 at
             }
         };
+
         for (done, (line, suffix)) in suffixes.iter().enumerate() {
             match suffix {
                 Suffix::Index(key) => {
@@ -277,10 +286,13 @@ impl Compiler<'_> {
             }
             Suffix::Index(_) => return Ok(()),
         };
+
         let args = if args == OPEN { OPEN } else { args + has_self };
         self.line = line;
         self.emit(Op::Call { at, args, results });
         self.free = free;
+
+        // The results need registers in the frame, although the caller takes them.
         if results != OPEN && usize::from(results) > 1 {
             let room = self.free;
             self.take(usize::from(results) - 1)?;
@@ -350,6 +362,7 @@ impl Compiler<'_> {
                 self.to(value, to)?;
             }
         }
+
         let missing = (first + count).saturating_sub(self.free);
         if missing > 0 {
             let to = self.take(missing)?;
@@ -366,6 +379,7 @@ impl Compiler<'_> {
         let entries = encode_size(fields.len() - items);
         let table = self.take(1)?;
         self.emit(Op::Table { to: table, list, entries });
+
         let mut pending = 0;
         let mut done = 0u32;
         for (at, field) in fields.iter().enumerate() {
@@ -388,6 +402,8 @@ impl Compiler<'_> {
                     self.free = room;
                 }
             }
+
+            // Append items in groups, so that a long constructor does not run out of registers.
             if pending == APPENDED {
                 self.emit(Op::Append { table, count: pending as u8, start: done });
                 done += pending as u32;
@@ -395,6 +411,7 @@ impl Compiler<'_> {
                 self.free = usize::from(table) + 1;
             }
         }
+
         if pending > 0 {
             self.emit(Op::Append { table, count: pending as u8, start: done });
         }

@@ -64,15 +64,18 @@ pub(crate) fn compile(heap: &mut Heap, body: &Body, source: &Rc<str>) -> Compile
         line: body.line,
         breaks: Vec::new(),
     };
+
     compiler.take(body.params)?;
     for param in 0..body.params {
         compiler.declare(param as u32, param as u8);
     }
+
     if let Some(arg) = body.arg.filter(|arg| body.locals[*arg as usize].is_used) {
         let to = compiler.take(1)?;
         compiler.emit(if body.uses_vararg { Op::Nil { to, count: 1 } } else { Op::Arguments { to } });
         compiler.declare(arg, to);
     }
+
     compiler.statements(&body.block)?;
     compiler.line = body.last_line;
     compiler.emit(Op::Return { from: 0, count: 0 });
@@ -284,6 +287,7 @@ impl Compiler<'_> {
                 self.to(from, at)?;
                 self.to(to, at + 1)?;
                 self.to(step.as_ref().unwrap_or(&Expr::Number(1.0)), at + 2)?;
+
                 let variable = self.take(1)?;
                 let start = self.emit(Op::CountStart { at, end: 0 });
                 let line = self.line;
@@ -302,6 +306,7 @@ impl Compiler<'_> {
                 self.list(values, 3)?;
                 // A call needs room for a function and two arguments there.
                 self.take((*count as usize).max(3))?;
+
                 let start = self.emit(Op::Jump { to: 0 });
                 let again = self.here();
                 let line = self.line;
@@ -325,6 +330,7 @@ impl Compiler<'_> {
                 }
             }
         }
+
         self.free = free;
         Ok(())
     }
@@ -386,6 +392,7 @@ impl Compiler<'_> {
                 _ => None,
             });
         }
+
         let first = self.free as u8;
         self.list(values, targets.len())?;
         for (at, (target, place)) in targets.iter().zip(places).enumerate().rev() {
@@ -414,6 +421,7 @@ impl Compiler<'_> {
                 let since = self.here();
                 let key_at = self.operand(key)?;
                 let value = self.operand(value)?;
+
                 if before.is_empty() {
                     self.reload(first, of.into(), since);
                 }

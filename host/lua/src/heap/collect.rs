@@ -36,6 +36,7 @@ impl Heap {
         if let Some(meta) = self.text_meta {
             self.reach(Value::Table(meta), &mut open);
         }
+
         let mut inside = Vec::new();
         let mut code = Code::default();
         let mut weak = Vec::new();
@@ -50,9 +51,11 @@ impl Heap {
                 self.reach(value, &mut open);
             }
         }
+
         for table in weak {
             self.clear_unreached(table);
         }
+
         self.sweep();
         self.bytes += code.bytes + self.waiting_bytes;
         // Garbage counts against the limit, so it may take only half of the room that is left.
@@ -99,6 +102,7 @@ impl Heap {
                 }
                 inside.extend(table.meta.map(Value::Table));
             }
+
             Value::Function(id) => {
                 let Closure { proto, cells, globals } = self.closure(id);
                 inside.push(Value::Table(*globals));

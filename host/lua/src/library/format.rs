@@ -20,6 +20,7 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
     let mut result = Vec::new();
     let mut next = 0;
     let mut at = 0;
+
     while let Some(&byte) = format.get(at) {
         at += 1;
         if byte != b'%' {
@@ -31,10 +32,12 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
             at += 1;
             continue;
         }
+
         let spec = read(&format, &mut at)?;
         let option = format.get(at).copied().unwrap_or(0);
         at += 1;
         next += 1;
+
         match option {
             b'c' => {
                 let from = result.len();
@@ -57,6 +60,7 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
                     b'x' => format!("{number:x}"),
                     _ => format!("{number:X}"),
                 });
+
                 let prefix: &[u8] = match option {
                     b'o' if spec.is_full && !digits.starts_with('0') => b"0",
                     b'x' | b'X' if spec.is_full && number != 0 => &[b'0', option],
@@ -74,6 +78,7 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
                     _ if !size.is_finite() => not_finite(size),
                     _ => format!("{size:.digits$}"),
                 };
+
                 if spec.is_full && size.is_finite() && !text.contains('.') {
                     text.insert(text.find('e').unwrap_or(text.len()), '.');
                 }
@@ -109,8 +114,10 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
                 return Err(message.into());
             }
         }
+
         args.has_room(result.len())?;
     }
+
     args.give_text(&result);
     Ok(())
 }
@@ -132,6 +139,7 @@ fn read(format: &[u8], at: &mut usize) -> Result<Spec, Error> {
     if flags > 5 {
         return Err("invalid format (repeated flags)".into());
     }
+
     // Two digits each, as Lua has it.
     let mut number = || {
         let from = *at;
@@ -145,6 +153,7 @@ fn read(format: &[u8], at: &mut usize) -> Result<Spec, Error> {
         Ok(digits.iter().fold(0, |number, digit| number * 10 + usize::from(digit - b'0')))
     };
     spec.width = number()?;
+
     if format.get(*at) == Some(&b'.') {
         *at += 1;
         let mut digits = 0;

@@ -30,6 +30,7 @@ pub(crate) fn open(lua: &mut Lua) {
     let version = lua.heap.text(b"Lua 5.1");
     lua.heap.set_field(globals, "_VERSION", version);
     add(lua, globals, base::FUNCTIONS);
+
     let specials = [
         ("pcall", Special::Pcall { unwraps: false }),
         ("collectgarbage", Special::CollectGarbage),
@@ -41,6 +42,7 @@ pub(crate) fn open(lua: &mut Lua) {
         ("loadstring", Special::Load),
     ];
     add_specials(lua, globals, &specials);
+
     let coroutine = lua.heap.table();
     lua.heap.set_field(globals, "coroutine", Value::Table(coroutine));
     let specials = [
@@ -51,6 +53,7 @@ pub(crate) fn open(lua: &mut Lua) {
     ];
     add_specials(lua, coroutine, &specials);
     add(lua, coroutine, &[("create", base::create_coroutine)]);
+
     let libraries = [
         ("string", text::FUNCTIONS),
         ("table", tables::FUNCTIONS),
@@ -66,6 +69,7 @@ pub(crate) fn open(lua: &mut Lua) {
         lua.heap.set_field(globals, name, Value::Table(table));
         add(lua, table, functions);
     }
+
     for (library, name, value) in [
         ("math", "pi", Value::Number(std::f64::consts::PI)),
         ("math", "huge", Value::Number(f64::INFINITY)),
@@ -86,10 +90,12 @@ pub(crate) fn open(lua: &mut Lua) {
             lua.heap.set_field(table, name, value);
         }
     }
+
     let text = lua.heap.field(globals, "string");
     let meta = lua.heap.table();
     lua.heap.set_field(meta, "__index", text);
     lua.heap.text_meta = Some(meta);
+
     let next = lua.heap.field(globals, "next");
     lua.heap.iterators = [lua.function("next", base::next), lua.function("ipairs", base::ipairs_step), next];
     prelude(lua);
@@ -118,6 +124,7 @@ fn prelude(lua: &mut Lua) {
             Ok(())
         }
     }
+
     let program = lua.load(include_bytes!("prelude.lua"), LIBRARY_SOURCE).expect("the prelude is a program");
     let helpers: [(&str, Function); 8] = [
         ("gsub", search::match_at),
@@ -131,6 +138,7 @@ fn prelude(lua: &mut Lua) {
         }),
         ("cjson", json::call_with_settings),
     ];
+
     let helpers = helpers.map(|(name, function)| lua.helper(name, function));
     lua.start(program, &helpers);
     let result = lua.run(&mut Nobody, u32::MAX);

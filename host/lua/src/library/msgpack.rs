@@ -72,6 +72,7 @@ fn write_number(number: f64, into: &mut Vec<u8>) {
         }
         return;
     }
+
     let whole = number as i64;
     let bytes = whole.to_be_bytes();
     let (tag, size) = match whole {
@@ -85,6 +86,7 @@ fn write_number(number: f64, into: &mut Vec<u8>) {
         -0x8000_0000..=-0x8001 => (0xd2, 4),
         _ => (0xd3, 8),
     };
+
     into.push(tag);
     into.extend_from_slice(&bytes[8 - size..]);
 }
@@ -133,6 +135,7 @@ fn read_all(args: &mut Args<'_>, limit: i64, from: i64) -> Result<(), Error> {
     if start > data.len() {
         return Err(format!("Start offset {from} greater than input length {}.", data.len()).into());
     }
+
     let is_all = limit == 0 && start == 0;
     let mut reader = Reader { heap: args.heap, rest: &data[start..] };
     let mut values = Vec::new();
@@ -142,6 +145,7 @@ fn read_all(args: &mut Args<'_>, limit: i64, from: i64) -> Result<(), Error> {
         }
         values.push(reader.value(0)?);
     }
+
     let left = reader.rest.len();
     if !is_all {
         args.give(if left == 0 { -1.0 } else { (data.len() - left) as f64 });
@@ -174,6 +178,7 @@ impl<'a> Reader<'a> {
             return Err(no_memory());
         }
         self.heap.spend(1);
+
         let tag = self.take(1)?[0];
         let signed = |bits: u64, size: usize| {
             Value::Number(((bits << (64 - 8 * size)) as i64 >> (64 - 8 * size)) as f64)

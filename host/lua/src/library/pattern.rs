@@ -212,6 +212,7 @@ impl<'a> Matcher<'a> {
         let s = search.s;
         let p = search.p;
         let end = self.class_end(p)?;
+
         let (min, to) = match self.pattern.get(end) {
             Some(b'?') => (s, s + usize::from(self.fits(s, p, end))),
             Some(quantifier @ (b'*' | b'+')) => {
@@ -223,6 +224,8 @@ impl<'a> Matcher<'a> {
                     to += 1;
                 }
                 self.steps += (to - from) * cost;
+
+                // The slice is used up. `search.p` stays, so the next call continues this item.
                 if to == stop {
                     search.taken = to - s;
                     return Ok(true);
@@ -239,6 +242,7 @@ impl<'a> Matcher<'a> {
                 return Ok(self.fits(s, p, end));
             }
         };
+
         if to > min {
             search.choices.push(Choice::Shorter { min, s: to, p: end + 1 });
         }
@@ -269,6 +273,7 @@ impl<'a> Matcher<'a> {
                         }
                         None => Some(s - 1),
                     };
+
                     let Some(s) = found else { continue };
                     if s > min {
                         search.choices.push(Choice::Shorter { min, s, p });
@@ -289,6 +294,7 @@ impl<'a> Matcher<'a> {
                         }
                         None => Some(from + 1),
                     };
+
                     self.steps += (end - p) / SET_STEP_BYTES;
                     let Some(s) = found else { continue };
                     search.choices.push(Choice::Longer { s, p, end });

@@ -148,12 +148,15 @@ fn replace(
     while *count < limit {
         let Poll::Ready(found) = matcher.run(search)? else { return Ok(Poll::Pending) };
         let Some((start, end)) = found else { break };
+
         result.extend_from_slice(&text[*copied..start]);
         expand(args, result, by, text, Capture::Text(start, end), &search.captures)?;
         args.has_room(result.len())?;
         matcher.steps += by.len() / 4;
         *copied = end;
         *count += 1;
+
+        // Advance by at least one byte, so that an empty match is not found again.
         let next = end.max(start + 1);
         if matcher.is_anchored || next > text.len() {
             break;
@@ -177,6 +180,7 @@ fn expand(
             result.push(byte);
             continue;
         }
+
         args.has_room(result.len())?;
         // After a final `%`, Lua reads the string's terminator.
         let capture = match bytes.next().unwrap_or(0) {
@@ -188,6 +192,7 @@ fn expand(
                 continue;
             }
         };
+
         match capture {
             Capture::Text(from, to) => result.extend_from_slice(&text[from..to]),
             Capture::Position(at) => result.extend_from_slice(at.to_string().as_bytes()),

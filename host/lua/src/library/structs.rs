@@ -73,6 +73,7 @@ impl<'f> Format<'f> {
                 other if self.is_lenient && other.is_ascii_alphanumeric() => continue,
                 other => return Err(args.bad(0, &format!("invalid format option '{}'", char::from(*other)))),
             };
+
             let align = size.min(self.align);
             let is_aligned = align > 1 && !matches!(option, b'c' | b's');
             let before = if is_aligned { (align - (at & (align - 1))) & (align - 1) } else { 0 };
@@ -93,6 +94,7 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
     let mut format = Format::new(&format);
     let mut packed = Vec::new();
     let mut next = 1;
+
     while let Some((option, size, before)) = format.next(args, packed.len())? {
         args.has_room(packed.len() + size)?;
         packed.resize(packed.len() + before, 0);
@@ -117,9 +119,11 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
                 packed.extend((0..size).map(|at| bytes.get(at).copied().unwrap_or(0)));
             }
         }
+
         format.order(&mut packed[from..]);
         next += usize::from(option != b'x');
     }
+
     args.give_text(&packed);
     Ok(())
 }
@@ -129,6 +133,7 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     let data = args.text(1)?;
     let mut format = Format::new(&format);
     let offset = args.long_or(2, 1)?;
+
     // Redis notices a negative offset only when it reads there.
     if offset < 0 && format.rest.is_empty() {
         args.give(offset as f64);
@@ -140,6 +145,7 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     if at > data.len() && !format.rest.is_empty() {
         return Err(args.bad(1, "data string too short"));
     }
+
     let mut found: Vec<Value> = Vec::new();
     while let Some((option, mut size, before)) = format.next(args, at)? {
         if found.len() == RESULTS_MAX {
@@ -149,6 +155,7 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
         at += before;
         let too_short = || args.bad(1, "data string too short");
         let mut bytes = data.get(at..).and_then(|rest| rest.get(..size)).ok_or_else(too_short)?;
+
         match option {
             b'x' => {}
             b'f' | b'd' => {
@@ -192,6 +199,7 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
         }
         at += size;
     }
+
     for value in found {
         args.give(value);
     }

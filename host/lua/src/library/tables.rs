@@ -53,6 +53,7 @@ fn concat(args: &mut Args<'_>) -> Result<(), Error> {
     let separator = if args.get(1).is_nil() { b""[..].into() } else { args.text(1)? };
     let from = args.int_or(2, 1)?;
     let to = args.int_or(3, args.heap.len(table) as i32)?;
+
     let mut joined = Vec::new();
     for at in from..=to {
         args.heap.spend(1);
@@ -69,6 +70,7 @@ fn concat(args: &mut Args<'_>) -> Result<(), Error> {
                 }
             },
         }
+
         if at < to {
             joined.extend_from_slice(&separator);
         }
@@ -153,6 +155,8 @@ fn sort_natively(args: &mut Args<'_>, table: TableId) -> bool {
     let Some(mut values) = heap.at_mut(table).sequence_mut(len).map(|values| values.to_vec()) else {
         return false;
     };
+
+    // NaN has no order, and -0 equals 0 but can be told apart, so either needs Lua's own algorithm.
     let is_ordinary = |number: f64| !number.is_nan() && (number != 0.0 || number.is_sign_positive());
     let are_numbers =
         values.iter().all(|value| matches!(value, Value::Number(number) if is_ordinary(*number)));
@@ -165,6 +169,7 @@ fn sort_natively(args: &mut Args<'_>, table: TableId) -> bool {
     if heap.is_readonly(table) || !(are_numbers || are_texts) {
         return false;
     }
+
     values.sort_by(|a, b| match (a, b) {
         (Value::Number(a), Value::Number(b)) => a.total_cmp(b),
         (Value::Text(a), Value::Text(b)) => heap.bytes(*a).cmp(heap.bytes(*b)),

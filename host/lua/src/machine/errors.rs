@@ -32,6 +32,7 @@ impl Lua {
                 }
                 Error::Stop(message) => (self.heap.text(&message), true),
             };
+
             let catches = |frame: &Frame| {
                 matches!(frame, Frame::Native { waiter: Waiter::Pcall { .. } | Waiter::Xpcall { .. }, .. })
             };
@@ -47,6 +48,7 @@ impl Lua {
                     return Err(Failure { value, place });
                 }
             };
+
             match next {
                 Ok(()) => return Ok(()),
                 Err(again) => error = again,

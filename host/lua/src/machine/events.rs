@@ -145,6 +145,7 @@ impl Heap {
             } else {
                 self.event(of, Event::NewIndex).ok_or(None)?
             };
+
             if event.is_function() {
                 return Ok(Some((event, of)));
             }
@@ -209,6 +210,7 @@ impl Lua {
                 self.thread.stack[from + count - 1] = joined;
                 continue;
             }
+
             let event =
                 self.heap.event(pair[0], Event::Concat).or_else(|| self.heap.event(pair[1], Event::Concat));
             let Some(event) = event else {
@@ -219,6 +221,7 @@ impl Lua {
             let then = Then::Concat { to: to as u32, from: from as u32, count: count as u8 - 1 };
             return self.invoke(host, event, &pair, then);
         }
+
         self.thread.stack[to] = self.thread.stack[from];
         Ok(())
     }

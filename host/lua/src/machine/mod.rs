@@ -281,18 +281,22 @@ impl Lua {
             self.thread.top = at + count + 1;
             self.collect()?;
         }
+
         match self.thread.stack[at] {
             Value::Function(function) => {
                 let proto = Rc::clone(&self.heap.closure(function).proto);
                 if self.thread.frames.len() >= FRAMES_MAX || at + count > REGISTERS_MAX {
                     return Err("stack overflow".into());
                 }
+
+                // With extra arguments, the frame starts behind them, so that `...` can still read them.
                 let params = usize::from(proto.params);
                 let (base, varargs) = if proto.is_vararg && count > params {
                     (at + 1 + count, count - params)
                 } else {
                     (at + 1, 0)
                 };
+
                 self.thread.reserve(base + usize::from(proto.registers) + params + SPARE);
                 let stack = &mut self.thread.stack;
                 if varargs > 0 {
@@ -301,6 +305,7 @@ impl Lua {
                 } else if count < params {
                     stack[base + count..base + params].fill(Value::Nil);
                 }
+
                 self.thread.frames.push(Frame::Lua(Call {
                     function,
                     proto,
@@ -317,6 +322,7 @@ impl Lua {
                 let Some(function) = self.heap.event(other, Event::Call) else {
                     return Err(self.no_function(other));
                 };
+                // The object becomes the first argument of its `__call` metamethod.
                 self.thread.reserve(at + count + 2);
                 self.thread.stack.copy_within(at..=at + count, at + 1);
                 self.thread.stack[at] = function;
@@ -347,6 +353,7 @@ impl Lua {
             self.count_native_steps(count);
             return result;
         }
+
         let Self { heap, natives, thread, .. } = self;
         let name = &natives[id.0 as usize].0;
         let mut args = Args { heap, stack: &mut thread.stack, from: at + 1, count, given: 0, name };
@@ -358,12 +365,15 @@ impl Lua {
             }
             Native::Special(_) => Ok(()),
         };
+
         let given = args.given;
         self.count_native_steps(count + given);
         match (result, native) {
             (Err(Error::Message(message)), Native::Helper(_)) => return Err(self.positioned(&message, 1)),
             (result, _) => result?,
         }
+
+        // The function used up its slice. `run` repeats the call, so its arguments must stay on the stack.
         if self.heap.unfinished.is_some() {
             self.thread.top = at + count + 1;
             self.unfinished = Some(NativeCall { at, count, then });
@@ -403,6 +413,7 @@ impl Lua {
                 let to = to as usize;
                 let wanted = if wanted == OPEN { count } else { usize::from(wanted) };
                 self.thread.reserve(to + wanted + 1);
+
                 let given = wanted.min(count);
                 if given == 1 {
                     self.thread.stack[to] = first;

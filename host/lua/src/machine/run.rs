@@ -70,6 +70,7 @@ impl Lua {
         let registers = &mut thread.stack[base..];
         let mut work = Work { heap, registers, proto: &proto, function, base, top: thread.top, steps };
         let left = work.run(&mut call.at)?;
+
         match left {
             Leave::Look => {
                 if self.heap.is_due() {
@@ -85,6 +86,8 @@ impl Lua {
             Leave::Tail { at, args } => {
                 let at = base + usize::from(at);
                 let count = if args == OPEN { self.thread.top - at - 1 } else { usize::from(args) };
+
+                // A script keeps its frame when it calls the prelude, as it would for a native function.
                 let called = self.thread.stack[at];
                 let is_lua = match self.heap.event(called, Event::Call).unwrap_or(called) {
                     Value::Function(id) => !self.heap.closure(id).proto.is_library() || proto.is_library(),
@@ -94,6 +97,8 @@ impl Lua {
                     // Its results are returned by the next instruction.
                     return self.call(host, at, count, Then::Registers { to: at as u32, count: OPEN });
                 }
+
+                // The callee replaces this frame, so the stack does not grow.
                 let Some(Frame::Lua(Call { varargs, tails, then, .. })) = self.thread.frames.pop() else {
                     return Ok(());
                 };
@@ -202,6 +207,7 @@ impl Work<'_> {
                 }
             };
         }
+
         let proto = self.proto;
         loop {
             let op = proto.code[at];
@@ -276,6 +282,7 @@ impl Work<'_> {
                             continue;
                         }
                     }
+
                     match attempt!(self.heap.index(value, key)) {
                         Some(Found::Value(value)) => self.registers[usize::from(to)] = value,
                         Some(Found::Ask(function, of)) => {
@@ -332,6 +339,7 @@ impl Work<'_> {
                         self.registers[usize::from(to)] = value;
                         continue;
                     }
+
                     let event = Event::from(how);
                     let function = self.heap.event(a, event).or_else(|| self.heap.event(b, event));
                     let Some(function) = function else {
@@ -369,6 +377,7 @@ impl Work<'_> {
                     self.registers[usize::from(to)] = Value::Number(len as f64);
                 }
                 Op::Concat { to, from, count } => {
+                    // Collect before allocating, and then run this instruction again.
                     if self.heap.is_due() {
                         at -= 1;
                         leave!(Look);
@@ -426,6 +435,7 @@ impl Work<'_> {
                             leave!(Ask { function, args, count: 2, then: Then::Compare { is } })
                         }
                     };
+
                     if answer != is {
                         at += 1;
                     }
@@ -449,6 +459,7 @@ impl Work<'_> {
                         };
                         self.registers[first + part] = Value::Number(number);
                     }
+
                     if let [Value::Number(value), Value::Number(limit), Value::Number(step), variable, ..] =
                         &mut self.registers[first..]
                     {
@@ -490,6 +501,7 @@ impl Work<'_> {
                         }
                         continue;
                     }
+
                     self.registers.copy_within(place..place + 3, place + 3);
                     let then = Then::Registers { to: (self.base + place + 3) as u32, count };
                     leave!(Call { at: first + 3, args: 2, then })
@@ -578,6 +590,7 @@ impl Work<'_> {
             let function = self.heap.event(a, event)?;
             (self.heap.event(b, event) == Some(function)).then_some(function)
         };
+
         if how == Compare::Less
             && let Some(function) = by(Event::Less)
         {
@@ -592,6 +605,7 @@ impl Work<'_> {
                 return Ok((function, [b, a, Value::Nil], !is));
             }
         }
+
         let (a, b) = (a.type_name(), b.type_name());
         Err(if a == b {
             format!("attempt to compare two {a} values").into()

@@ -64,6 +64,7 @@ impl Lua {
         let heap = &mut self.heap;
         let stack = &mut self.thread.stack;
         let args = Args { heap, stack, from: at + 1, count, given: 0, name };
+
         let result = match special {
             Special::Pcall { unwraps: true } if count == 0 => {
                 vec![Value::Bool(false), self.heap.text(b"attempt to call a boolean value")]
@@ -176,6 +177,7 @@ impl Lua {
                 }
             }
         };
+
         self.give(host, then, at + 1 + count, &result)
     }
 
@@ -220,12 +222,14 @@ impl Lua {
             let why = self.heap.text(why);
             return self.give(host, then, at, &[Value::Bool(false), why]);
         }
+
         let values = self.thread.stack[at + 2..=at + count].to_vec();
         let mut thread = self.heap.resume(id, &self.thread);
         self.heap.thread_mut(id).status = Status::Running;
         thread.status = Status::Running;
         let waiting = std::mem::replace(&mut self.thread, thread);
         self.parents.push(Parent { thread: waiting, id: self.current.replace(id), at: at as u32, then });
+
         match self.thread.waits.take() {
             None => {
                 self.thread.put(1, &values);

@@ -81,6 +81,7 @@ impl Parser<'_> {
             }
             None => self.simple()?,
         };
+
         while let Token::Sign(sign) = self.token
             && let Some((to_left, to_right)) = strength(sign)
             && to_left > limit
@@ -95,11 +96,13 @@ impl Parser<'_> {
                 left = Expr::Concat(self.line, parts);
                 continue;
             }
+
             let right = self.above(to_right)?;
             if let Some(number) = folded(binary(sign), &left, &right) {
                 left = Expr::Number(number);
                 continue;
             }
+
             let line = self.line;
             left = match left {
                 Expr::Chain { first, mut rest } => {
@@ -109,6 +112,7 @@ impl Parser<'_> {
                 first => Expr::Chain { first: Box::new(first), rest: vec![(binary(sign), line, right)] },
             };
         }
+
         self.depth -= 1;
         Ok(left)
     }
@@ -161,6 +165,7 @@ impl Parser<'_> {
             Token::Name(_) => self.variable()?,
             _ => return Err(self.lexer.error_near("unexpected symbol")),
         };
+
         let mut suffixes = Vec::new();
         loop {
             let line = self.lexer.line;
@@ -185,6 +190,7 @@ impl Parser<'_> {
             };
             suffixes.push((line, suffix));
         }
+
         Ok(if suffixes.is_empty() { first } else { Expr::Suffixed { first: Box::new(first), suffixes } })
     }
 
@@ -212,6 +218,7 @@ impl Parser<'_> {
     fn table(&mut self) -> Parsed<Expr> {
         let line = self.lexer.line;
         self.expect("{")?;
+
         let mut fields = Vec::new();
         while !self.is("}") {
             let is_named = matches!(self.token, Token::Name(_)) && *self.peek()? == Token::Sign("=");
@@ -231,6 +238,7 @@ impl Parser<'_> {
                 break;
             }
         }
+
         self.close("}", "{", line)?;
         Ok(Expr::Table(fields))
     }
@@ -242,6 +250,7 @@ impl Parser<'_> {
         if is_method {
             self.declare(b"self"[..].into());
         }
+
         self.expect("(")?;
         while !self.is(")") {
             if self.accept("...")? {
@@ -258,6 +267,7 @@ impl Parser<'_> {
             }
         }
         self.expect(")")?;
+
         let params = self.scope().body.locals.len();
         self.scope().body.params = params;
         self.show(0, params as u32)?;
@@ -266,10 +276,12 @@ impl Parser<'_> {
             self.scope().body.arg = Some(arg);
             self.show(arg, 1)?;
         }
+
         let block = self.block()?;
         let last_line = self.lexer.line;
         self.close("end", "function", line)?;
         self.depth -= 1;
+
         let mut body = self.scopes.pop().unwrap_or_default().body;
         body.block = block;
         body.last_line = last_line;

@@ -181,6 +181,7 @@ impl Parser<'_> {
         if let Some(at) = scope.body.captures.iter().position(|(_, known)| **known == *name) {
             return Ok(Found::Captured(at as u8));
         }
+
         if depth == 0 {
             return Ok(Found::Global);
         }
@@ -192,6 +193,7 @@ impl Parser<'_> {
             }
             Found::Captured(at) => Capture::Captured(at),
         };
+
         let line = self.scopes[depth].body.line;
         let captures = &mut self.scopes[depth].body.captures;
         captures.push((capture, name.into()));
@@ -256,6 +258,7 @@ impl Parser<'_> {
                 let seen = self.scope().visible.len();
                 let block = self.open_block()?;
                 self.scope().loops -= 1;
+                // The block's variables are still visible in the condition.
                 self.close("until", "repeat", line)?;
                 let condition = self.expression()?;
                 self.scope().visible.truncate(seen);
@@ -316,6 +319,7 @@ impl Parser<'_> {
         self.advance()?;
         let mut names = vec![self.name()?];
         let seen = self.scope().visible.len();
+
         let statement = if self.accept("=")? {
             let from = self.expression()?;
             self.expect(",")?;
@@ -332,6 +336,7 @@ impl Parser<'_> {
             if !self.is("in") {
                 return Err(self.lexer.error_near("'=' or 'in' expected"));
             }
+
             self.advance()?;
             let values = self.expressions()?;
             self.expect("do")?;
@@ -341,6 +346,7 @@ impl Parser<'_> {
             self.show(first, count)?;
             Statement::ForIn { first, count, values, block: self.loop_block()? }
         };
+
         self.scope().visible.truncate(seen);
         self.close("end", "for", line)?;
         Ok(statement)

@@ -143,12 +143,14 @@ pub(crate) fn list(dir: &Name) -> IoResult<Vec<DirEntry>> {
         let Some(name) = entry.file_name().to_str().ok().filter(|name| !matches!(*name, "." | "..")) else {
             continue;
         };
+
         let stat = match dir.fd().and_then(|dir| fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)) {
             Ok(stat) => stat,
             // Removed since the name was read.
             Err(Errno::NOENT) => continue,
             Err(errno) => return Err(from_errno(errno)),
         };
+
         if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
             let target = dir.fd().and_then(|dir| fs::statat(dir, name, AtFlags::empty()));
             let size = target.unwrap_or(stat).st_size as u64;
@@ -156,6 +158,7 @@ pub(crate) fn list(dir: &Name) -> IoResult<Vec<DirEntry>> {
             entries.push(DirEntry { name: name.to_owned(), size, is_dir: false, links: 2 });
             continue;
         }
+
         let is_dir = is_dir(&stat);
         let links = u32::try_from(u128::from(stat.st_nlink)).unwrap_or(u32::MAX);
         let (size, links) = if is_dir { (0, 1) } else { (stat.st_size as u64, links) };

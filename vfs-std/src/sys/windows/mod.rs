@@ -189,6 +189,7 @@ pub(crate) fn list(dir: &str) -> IoResult<Vec<DirEntry>> {
     if dir.is_file() {
         return Err(IoError::new(IoErrorKind::InvalidInput));
     }
+
     let mut entries = Vec::new();
     let mut files = Vec::new();
     let mut hidden = Vec::new();
@@ -208,6 +209,7 @@ pub(crate) fn list(dir: &str) -> IoResult<Vec<DirEntry>> {
             }
         }
     }
+
     entries.extend(files.into_iter().map(|(name, info)| {
         // A hidden name is no link.
         let links = info.links.saturating_sub(hidden.iter().filter(|id| **id == info.id).count() as u32);

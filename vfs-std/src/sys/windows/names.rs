@@ -106,6 +106,7 @@ pub(super) fn recover(dir: &Path, depth: u32) -> io::Result<()> {
         let path = entry.path();
         let name = entry.file_name();
         let Some(name) = name.to_str() else { continue };
+
         if entry.file_type()?.is_dir() {
             match (depth < DEPTH_MAX).then(|| recover(&path, depth + 1)) {
                 // Not a directory of the database, such as `System Volume Information`.
@@ -115,6 +116,7 @@ pub(super) fn recover(dir: &Path, depth: u32) -> io::Result<()> {
             }
             continue;
         }
+
         let old_name = name.strip_prefix(REPLACED).and_then(|rest| Some(dir.join(rest.split_once('-')?.1)));
         match old_name {
             Some(old_name) if !fs::exists(&old_name)? => retry(|| api::rename_noreplace(&path, &old_name))?,

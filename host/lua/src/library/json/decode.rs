@@ -182,6 +182,7 @@ impl Reader<'_> {
                 return token;
             }
         }
+
         let is_invalid = match rest.strip_prefix(b"-").unwrap_or(rest) {
             [b'0', b'x' | b'X' | b'0'..=b'9', ..] => true,
             [a, b, c, ..] if matches!(&[a, b, c].map(u8::to_ascii_lowercase), b"inf" | b"nan") => true,
@@ -191,6 +192,7 @@ impl Reader<'_> {
         if !is_allowed && !matches!(rest.first(), Some(b'-' | b'0'..=b'9')) {
             return Token::Bad("invalid token");
         }
+
         match parse_prefix(rest) {
             Some((number, len)) if is_allowed || !is_invalid => {
                 self.at += len;
@@ -228,6 +230,7 @@ impl Reader<'_> {
                         }
                         _ => return Token::Bad("invalid escape code"),
                     };
+
                     text.push(byte);
                     at += 2;
                 }

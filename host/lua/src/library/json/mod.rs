@@ -81,6 +81,7 @@ fn list_len(heap: &Heap, table: TableId) -> Result<Option<usize>, Error> {
     if heap.event(Value::Table(table), Event::JsonArray).is_some_and(Value::is_true) {
         return Ok(Some(heap.len(table)));
     }
+
     let mut key = Value::Nil;
     let mut items = 0usize;
     let mut max = 0;
@@ -98,6 +99,7 @@ fn list_len(heap: &Heap, table: TableId) -> Result<Option<usize>, Error> {
         key = next;
         items += 1;
     }
+
     let max = usize::try_from(max).unwrap_or(0);
     let ratio = heap.json.get(Setting::SparseRatio);
     let safe = heap.json.get(Setting::SparseSafe);
@@ -134,6 +136,7 @@ fn object(table: TableId, depth: usize, out: &mut Output<'_>) -> Result<(), Erro
         if !key.is_nil() {
             out.bytes.push(b',');
         }
+
         match next {
             Value::Text(text) => quoted(heap.bytes(text), out)?,
             Value::Number(_) => {
@@ -143,6 +146,7 @@ fn object(table: TableId, depth: usize, out: &mut Output<'_>) -> Result<(), Erro
             }
             _ => return Err(refused(next, "table key must be a number or string")),
         }
+
         out.bytes.push(b':');
         value(item, depth, out)?;
         key = next;
